@@ -9,7 +9,7 @@
 //! does not work for a function of a public module or type, because `pub` would add the function to
 //! the stable API. In that case, add a thin wrapper here instead.
 
-#![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
+#![allow(clippy::missing_errors_doc, reason = "the wrapped functions document their errors")]
 
 pub mod api;
 pub mod client;

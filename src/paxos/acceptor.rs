@@ -137,7 +137,7 @@ impl<V: Value> Acceptor<V> {
                 continue;
             }
             bytes += vote.entry.weight();
-            parts.last_mut().expect("there is always one part").push(vote.clone());
+            parts.last_mut().expect("there is always at least one part").push(vote.clone());
         }
         let count = parts.len() as u32;
         for (part, votes) in parts.into_iter().enumerate() {
@@ -276,10 +276,17 @@ impl<V: Value> Acceptor<V> {
     /// Panics if an invariant of the acceptor is violated.
     pub(super) fn invariants(&self, chosen: Slot) {
         if let Some(slot) = self.votes.first_slot() {
-            assert!(slot > chosen, "a vote for slot {slot} outlived its choice at {chosen}");
+            assert!(
+                slot > chosen,
+                "a vote for slot {slot} remains although slot {chosen} is chosen"
+            );
         }
         if let Some(vote) = self.votes.values().next_back() {
-            assert!(vote.ballot <= self.promised, "a vote above the promise {}", self.promised);
+            assert!(
+                vote.ballot <= self.promised,
+                "a vote has a higher ballot than the promise {}",
+                self.promised
+            );
         }
     }
 }

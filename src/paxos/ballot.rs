@@ -75,7 +75,10 @@ impl fmt::Display for BallotError {
                 write!(f, "proposer id {id} is out of range; use 0 to 99, unique among the members")
             }
             BallotError::Exhausted => {
-                write!(f, "the proposal counter left 64 bits; the cluster needs a new genesis")
+                write!(
+                    f,
+                    "the proposal counter overflowed 64 bits; the cluster needs a new genesis"
+                )
             }
         }
     }

@@ -108,16 +108,16 @@ impl fmt::Display for ConfigurationError {
             ConfigurationError::Quorum(error) => write!(f, "{error}"),
             ConfigurationError::AcceptorCount { members, quorums } => write!(
                 f,
-                "the quorum sizes are for {quorums} acceptors, but the members hold {members}; \
-                 give sizes for {members}"
+                "the quorum sizes are for {quorums} acceptors, but the cluster has {members}; \
+                 specify sizes for {members}"
             ),
             ConfigurationError::ProposerTwice(id) => write!(
                 f,
-                "two members have proposer id {}; give each its own between 0 and 99",
+                "two members have proposer id {}; give each a unique id between 0 and 99",
                 id.value()
             ),
             ConfigurationError::NameTwice(name) => {
-                write!(f, "two members are named {name}; give each a name of its own")
+                write!(f, "two members are named {name}; give each a unique name")
             }
             ConfigurationError::NoProposer => {
                 write!(f, "no member is a proposer; a cluster needs at least one")
@@ -317,12 +317,12 @@ impl Configurations {
         let newest = self.by_first_slot.last_key_value().filter(|(first, _)| **first <= slot);
         let found = newest.or_else(|| self.by_first_slot.range(..=slot).next_back());
         let found = found.or_else(|| self.by_first_slot.first_key_value());
-        found.expect("there is always the genesis or what a snapshot says").1
+        found.expect("the genesis or a snapshot provides a configuration").1
     }
 
     /// Returns the newest known configuration, even if it is not in effect yet.
     pub fn newest(&self) -> &Configuration {
-        self.by_first_slot.values().next_back().expect("there is always the genesis")
+        self.by_first_slot.values().next_back().expect("there is at least one configuration")
     }
 
     /// Returns the last slot that configuration `number` governs, or `None` if no successor is

@@ -312,7 +312,7 @@ impl<V: Value> Learner<V> {
         self.tail_bytes += entry.weight();
         self.tail.push_back(Arc::clone(&entry));
         while self.tail.len() > TAIL_ENTRIES_MAX || self.tail_bytes > TAIL_BYTES_MAX {
-            let oldest = self.tail.pop_front().expect("something weighs");
+            let oldest = self.tail.pop_front().expect("a tail over its limit is not empty");
             self.tail_bytes -= oldest.weight();
         }
         Some((slot, entry))
@@ -351,7 +351,11 @@ impl<V: Value> Learner<V> {
         let firsts =
             [self.proposals.first_slot(), self.tallies.first_slot(), self.ahead.first_slot()];
         for first in firsts.into_iter().flatten() {
-            assert!(first > self.chosen, "slot {first} is kept though {} is chosen", self.chosen);
+            assert!(
+                first > self.chosen,
+                "slot {first} is still tracked although {} is chosen",
+                self.chosen
+            );
         }
         assert!(self.tail.len() as u64 <= self.chosen.0, "the tail is longer than the log");
     }

@@ -48,12 +48,12 @@ impl fmt::Display for QuorumError {
             }
             QuorumError::OutOfRange { acceptors, phase1, phase2 } => write!(
                 f,
-                "quorum sizes phase1={phase1} phase2={phase2} do not fit {acceptors} acceptors; \
-                 each must lie between 1 and {acceptors}"
+                "quorum sizes phase1={phase1} phase2={phase2} are invalid for {acceptors} \
+                 acceptors; each must be between 1 and {acceptors}"
             ),
             QuorumError::Disjoint { acceptors, phase1, phase2 } => write!(
                 f,
-                "quorums phase1={phase1} and phase2={phase2} of {acceptors} acceptors need not \
+                "quorums phase1={phase1} and phase2={phase2} of {acceptors} acceptors might not \
                  intersect; phase1 + phase2 must be above {acceptors}"
             ),
         }
@@ -141,7 +141,7 @@ mod tests {
                         assert!(all_subsets_meet(n, a, confirmation), "n={n} a={a}");
                         assert!(
                             confirmation == 1 || !all_subsets_meet(n, a, confirmation - 1),
-                            "n={n} a={a}: a smaller confirmation would do"
+                            "n={n} a={a}: the confirmation quorum is not minimal"
                         );
                     }
                 }

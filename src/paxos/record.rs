@@ -107,10 +107,10 @@ impl fmt::Display for ReplayError {
             ReplayError::NoGenesis(at) => write!(f, "record {} comes before the genesis", at.0),
             ReplayError::GenesisTwice(at) => write!(f, "record {} is a second genesis", at.0),
             ReplayError::VoteBelowPromise(at) => {
-                write!(f, "record {} accepts below a promise given earlier", at.0)
+                write!(f, "record {} accepts a ballot below an earlier promise", at.0)
             }
             ReplayError::ChosenWithoutValue(at, slot) => {
-                write!(f, "record {} says slot {slot} is chosen, but its value is missing", at.0)
+                write!(f, "record {} marks slot {slot} as chosen, but its value is missing", at.0)
             }
         }
     }

@@ -194,7 +194,7 @@ impl<V: Value> Replica<V> {
             if *after > self.durable {
                 break;
             }
-            let (_, pledge) = self.loopback.held.pop_front().expect("the front is there");
+            let (_, pledge) = self.loopback.held.pop_front().expect("the queue is not empty");
             let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
             // A pledge to this node's own proposer never goes over the network, so record a
             // protocol event for it here. Other pledges are recorded when they are sent.
@@ -600,6 +600,6 @@ impl<V: Value> Replica<V> {
         if let Some(proposer) = &self.proposer {
             proposer.invariants(chosen, self.configurations.window());
         }
-        assert!(self.loopback.now.is_empty(), "a message to oneself was left behind");
+        assert!(self.loopback.now.is_empty(), "a loopback message was not delivered");
     }
 }

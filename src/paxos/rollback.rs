@@ -246,7 +246,7 @@ mod tests {
             assert!(!memory.bears_out(lost), "{lost:?}");
         }
         let stranger = HighestPledge { generation: VoterGeneration(2), ..seen(301, 9) };
-        assert!(memory.bears_out(stranger), "another life of the log");
+        assert!(memory.bears_out(stranger), "a different voter generation");
     }
 
     #[test]
@@ -278,8 +278,8 @@ mod tests {
         assert!(!memory.bears_out(seen(201, 1)) && !memory.bears_out(seen(201, 5)));
         memory.pledged(&promise(301));
         assert!(memory.bears_out(seen(301, 0)) && !memory.bears_out(seen(301, 1)));
-        assert!(memory.bears_out(seen(201, 9)), "not all of it is kept");
+        assert!(memory.bears_out(seen(201, 9)), "only part of the history is kept");
         assert!(!memory.bears_out(seen(201, 1)), "the lowest slot under the first ballot was 2");
-        assert!(!memory.bears_out(seen(101, 9)), "nothing below the first ballot was said since");
+        assert!(!memory.bears_out(seen(101, 9)), "nothing below the first ballot was sent since");
     }
 }

@@ -53,8 +53,11 @@ impl Timing {
     /// Panics if the timeouts cannot sustain a leader: if one is zero, or if the heartbeat interval
     /// exceeds half the election timeout.
     pub(super) fn check(&self) {
-        assert!(self.heartbeat >= 1 && self.request >= 1, "a wait of no ticks never ends");
-        assert!(self.election >= 2 * self.heartbeat, "a leader would be lost between heartbeats");
+        assert!(self.heartbeat >= 1 && self.request >= 1, "intervals must be at least one tick");
+        assert!(
+            self.election >= 2 * self.heartbeat,
+            "the election timeout is under two heartbeats"
+        );
     }
 }
 

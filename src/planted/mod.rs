@@ -14,7 +14,7 @@
 //! `planted!` can see which mistake the tests are known to catch.
 
 #[cfg(all(feature = "planted", feature = "programs"))]
-compile_error!("planted bugs never go into programs; build with --no-default-features");
+compile_error!("the binaries must not contain planted bugs; build with --no-default-features");
 
 /// Returns whether the given bug is enabled, which is never the case in this build.
 #[cfg(not(feature = "planted"))]

@@ -12,10 +12,10 @@ pub enum CallError {
     #[error("{} ({})", .0.message, .0.code.name())]
     Failed(Failure),
     /// The channel broke or the node stopped responding. The node may have received the request.
-    #[error("the node may have received the call, but did not answer: {0}")]
+    #[error("the node may have received the request, but did not respond: {0}")]
     Lost(String),
     /// The request was not sent because the channel was already broken.
-    #[error("the call was not sent: {0}")]
+    #[error("the request was not sent: {0}")]
     NotSent(String),
 }
 

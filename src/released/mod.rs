@@ -9,7 +9,7 @@
 //! code uses the new paths. `tests/library/released_paths.rs` lists the old paths that must keep
 //! working.
 
-#![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
+#![allow(clippy::missing_errors_doc, reason = "the wrapped functions document their errors")]
 
 mod api;
 pub mod bench_load;

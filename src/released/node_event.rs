@@ -250,7 +250,7 @@ impl Event {
 
 /// Returns the error for a request that the released types cannot represent.
 pub(super) fn unsupported_request() -> new::RequestError {
-    let why = "this node does not know the request; nothing was applied";
+    let why = "this node does not support the request; nothing was applied";
     new::RequestError::Internal(why.to_owned())
 }
 

@@ -371,7 +371,7 @@ mod tests {
         ];
         for (kind, outcome) in (0..).zip(outcomes) {
             let (found, number) = outcome.numbers();
-            assert_eq!(found, kind, "{outcome:?} has another number at nodes that run already");
+            assert_eq!(found, kind, "{outcome:?} has a different number in released versions");
             assert_eq!(Outcome::from_numbers(kind, number), Some(outcome));
         }
         assert_eq!(Outcome::from_numbers(14, 0), None);

@@ -18,6 +18,6 @@ pub fn encode_command(command: &Command) -> Bytes {
 /// Fails if the input is malformed, has an unknown version, exceeds a limit, or contains a newer
 /// kind of request that this `Command` type cannot represent.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    let newer = || DecodeError::invalid("command", "its request is newer than this type");
+    let newer = || DecodeError::invalid("command", "this type cannot represent the request");
     Command::of(command::decode_command(input)?).ok_or_else(newer)
 }

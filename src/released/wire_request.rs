@@ -143,7 +143,7 @@ pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
 }
 
 fn newer() -> Failure {
-    Failure::usage("this request is newer than the type Verb", "use the Client")
+    Failure::usage("the type Verb cannot represent this newer request", "use the Client")
 }
 
 /// Converts a request to the released `Verb` type. Fails if that type cannot represent the request.

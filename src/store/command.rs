@@ -91,7 +91,7 @@ impl fmt::Display for LimitError {
             LimitError::TooLong { what, bytes, bytes_max } => {
                 write!(f, "the {what} has {bytes} bytes; use at most {bytes_max}")
             }
-            LimitError::EmptyKey => write!(f, "the key is empty; give at least one byte"),
+            LimitError::EmptyKey => write!(f, "the key is empty; use at least one byte"),
         }
     }
 }

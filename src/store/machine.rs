@@ -120,12 +120,13 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// Fails if the metadata row is missing, invalid, or does not match the engine's slot.
     pub fn load(engine: E) -> Result<Store<E>, &'static str> {
-        let row = engine.get(Space::Meta, &META_KEY).ok_or("no row says how far the store is")?;
+        let row =
+            engine.get(Space::Meta, &META_KEY).ok_or("the store's metadata row is missing")?;
         if !has_layout(Space::Meta, &META_KEY, &row) {
-            return Err("the row that says how far the store is cannot be read");
+            return Err("the store's metadata row is invalid");
         }
         if Meta::decode(&row).applied != engine.applied() {
-            return Err("the rows are those of another slot");
+            return Err("the rows belong to a different slot");
         }
         Ok(Store::new(engine))
     }
@@ -569,7 +570,7 @@ impl<E: Engine> Writer<'_, E> {
         let closes = matches!(command.operation, Operation::CloseSession);
         let sequences = if closes { self.sequences(command.session) } else { Vec::new() };
         self.once(slot, command, |writer| match &command.operation {
-            Operation::OpenSession { .. } => unreachable!("opening needs no session, see above"),
+            Operation::OpenSession { .. } => unreachable!("OpenSession is handled above"),
             Operation::CloseSession => {
                 writer.close_session(command.session, &sequences);
                 Outcome::SessionClosed

@@ -178,7 +178,7 @@ fn client_of(scoped_id: &str) -> &str {
 pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime) -> bool {
     let used = decode_request_time(age).unwrap_or_else(|| {
         let raised = engine.get(Space::Meta, &IDS_TIMED_KEY);
-        let raised = raised.expect("the slot that raised the version wrote its time");
+        let raised = raised.expect("the time of the version upgrade was recorded");
         ClusterTime(decode_number(&raised))
     });
     now.0.saturating_sub(used.0) > REQUEST_ID_KEPT_MIN || planted!(RequestIdDroppedYoung)
@@ -207,7 +207,7 @@ impl<E: Engine> Writer<'_, E> {
     pub(super) fn open_session(&mut self, slot: Slot, principal: &str, nonce: u128) -> Outcome {
         if let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, principal), decode_number) {
             let id = SessionId(id);
-            let mut session = self.session(id, principal).expect("a nonce goes with its session");
+            let mut session = self.session(id, principal).expect("every nonce has a session");
             self.use_session(id, principal, &mut session, 0);
             return Outcome::SessionOpened(id);
         }
@@ -370,7 +370,7 @@ impl<E: Engine> Writer<'_, E> {
     fn drop_oldest_id_if_full(&mut self) {
         if self.meta.requests >= REQUEST_IDS_MAX {
             let oldest = self.range(Space::RequestAges, Bound::Unbounded).next();
-            let (age, id) = oldest.expect("as many ages are kept as requests");
+            let (age, id) = oldest.expect("every request id has an age row");
             self.drop_request_id(&age, &id);
         }
     }
@@ -472,7 +472,7 @@ impl<E: Engine> Writer<'_, E> {
     /// compatibility. Nodes compare their stores by a digest that every deletion affects, so this
     /// code must perform the same deletions as older releases.
     pub(super) fn close_session(&mut self, id: SessionId, sequences: &[u64]) {
-        let row = self.get(Space::Sessions, &session_key(id)).expect("only open sessions end");
+        let row = self.get(Space::Sessions, &session_key(id)).expect("the session is open");
         let (session, principal) = Session::decode(&row);
         for sequence in sequences {
             self.delete(Space::Outcomes, &pair(id.0, *sequence));

@@ -177,53 +177,57 @@ impl ChangeError {
         let (message, hint) = match self {
             Self::BadName(name) => {
                 hint = format!(
-                    "use up to {NAME_BYTES_MAX} small letters, digits, dots, dashes and \
-                     underscores, and begin with a letter or digit"
+                    "use up to {NAME_BYTES_MAX} lowercase letters, digits, dots, dashes and \
+                     underscores, starting with a letter or digit"
                 );
-                (format!("a node cannot be called {name:?}"), hint.as_str())
+                (format!("invalid node name {name:?}"), hint.as_str())
             }
-            Self::BadAddress(address) => (format!("{address:?} is no address"), "write HOST:PORT"),
+            Self::BadAddress(address) => (format!("invalid address {address:?}"), "use HOST:PORT"),
             Self::Unknown(name, members) => {
                 hint = format!("the members are {}", members.join(", "));
                 (format!("no member is called {name:?}"), hint.as_str())
             }
             Self::IdTaken(id, name) => {
-                (format!("id {} belongs to {name}", id.0), "take one that no node ever had")
+                (format!("id {} belongs to {name}", id.0), "choose an id that has never been used")
             }
             Self::NameTaken(name, id) => {
-                (format!("the node with id {} is called {name}", id.0), "take another name")
+                (format!("the node with id {} is called {name}", id.0), "choose another name")
             }
             Self::Elsewhere { name, now, asked } => {
                 hint = format!("to change its address: `paxos members address {name} {asked}`");
-                (format!("{name} is a member already, at {now}"), hint.as_str())
+                (format!("{name} is already a member, at {now}"), hint.as_str())
             }
             Self::TooManyMembers => (
-                format!("the cluster has {MEMBERS_MAX} members, as many as it can"),
-                "remove one that is gone",
+                format!("the cluster already has the maximum of {MEMBERS_MAX} members"),
+                "remove an unused member first",
             ),
             Self::TooManyProposers => (
-                format!("the cluster has {PROPOSERS_PER_COUNTER} proposers, as many as it can"),
-                "demote one",
+                format!("the cluster already has the maximum of {PROPOSERS_PER_COUNTER} proposers"),
+                "demote a proposer first",
             ),
             Self::LacksRoles(name, roles) => {
-                hint = format!("give it roles with: `paxos members promote {name} --to {roles}`");
-                (format!("{name} does not have all roles that it is to keep ({roles})"), &*hint)
+                hint = format!("to add roles: `paxos members promote {name} --to {roles}`");
+                (
+                    format!("cannot demote {name} to {roles}: it does not have all of these roles"),
+                    &*hint,
+                )
             }
             Self::NoAcceptor(name) => {
-                hint = format!("make it one with: `paxos members promote {name} --to acceptor`");
-                (format!("{name} is no acceptor, so it has no vote to replace"), hint.as_str())
+                hint =
+                    format!("to make it an acceptor: `paxos members promote {name} --to acceptor`");
+                (format!("{name} is not an acceptor, so it has no vote to replace"), hint.as_str())
             }
             Self::NoVoter(id) => (
-                format!("node {} has not said which voter its log is", id.0),
-                "repeat the command in a moment",
+                format!("node {} has not reported its voter generation yet", id.0),
+                "retry in a moment",
             ),
             Self::Sizes { acceptors, sizes: (phase1, phase2), fitting: (first, second) } => {
                 hint = format!(
-                    "set sizes first that do for both: `paxos members quorums --phase1 {first} \
-                     --phase2 {second}`"
+                    "first set sizes that are valid before and after the change: `paxos members \
+                     quorums --phase1 {first} --phase2 {second}`"
                 );
                 let quorums = format!("quorums of {phase1} for phase 1 and {phase2} for phase 2");
-                (format!("{quorums} do not do for {acceptors} acceptors"), hint.as_str())
+                (format!("{quorums} are invalid for {acceptors} acceptors"), hint.as_str())
             }
             Self::Invalid(error) => match error {
                 ConfigurationError::NoProposer => none_left("proposer"),
@@ -587,13 +591,13 @@ mod tests {
             (add("n9", 2, "h:1"), "id 2 belongs to n2"),
             (add("n2", 9, "h:1"), "the node with id 2 is called n2"),
             (add("n2", 2, "h9:1"), "paxos members address n2 h9:1"),
-            (add("N 9", 9, "h:1"), "cannot be called"),
-            (add("n9", 9, "h"), "write HOST:PORT"),
-            (add("n9", 9, "::1:7022"), "write HOST:PORT"),
+            (add("N 9", 9, "h:1"), "invalid node name"),
+            (add("n9", 9, "h"), "use HOST:PORT"),
+            (add("n9", 9, "::1:7022"), "use HOST:PORT"),
             (promote("n9", acceptor), "the members are n1, n2, n3, n4"),
-            (demote("n4", acceptor), "does not have all roles"),
+            (demote("n4", acceptor), "does not have all of these roles"),
             (MemberChange::Replace { name: "n4".to_owned() }, "no vote to replace"),
-            (MemberChange::Quorums { phase1: 2, phase2: 1 }, "need not intersect"),
+            (MemberChange::Quorums { phase1: 2, phase2: 1 }, "might not intersect"),
         ] {
             let error = apply(&three, &change).unwrap_err().to_string();
             assert!(error.contains(part) && error.contains("; "), "{change:?}: {error}");

@@ -56,11 +56,15 @@ impl fmt::Display for ChangeRefused {
         match self {
             ChangeRefused::NotLeading => f.write_str("this node does not lead"),
             ChangeRefused::JustElected => f.write_str("the leader was elected just now"),
-            ChangeRefused::Changing => f.write_str("another change of the members is under way"),
+            ChangeRefused::Changing => f.write_str("another membership change is in progress"),
             ChangeRefused::Outdated(newest) => {
-                write!(f, "the members changed meanwhile; configuration {} is the newest", newest.0)
+                write!(
+                    f,
+                    "the membership has changed in the meantime; the latest configuration is {}",
+                    newest.0
+                )
             }
-            ChangeRefused::LeavesLeader => f.write_str("the leader would be no proposer any more"),
+            ChangeRefused::LeavesLeader => f.write_str("the leader would no longer be a proposer"),
         }
     }
 }

@@ -103,23 +103,28 @@ impl fmt::Display for UnsafeRecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             UnsafeRecoveryError::NoGenesis => {
-                f.write_str("the log never began, so it holds nothing")
+                f.write_str("the log is empty because it was never initialized")
             }
-            UnsafeRecoveryError::OtherCluster(found) => write!(f, "the log is of cluster {found}"),
+            UnsafeRecoveryError::OtherCluster(found) => {
+                write!(f, "the log belongs to cluster {found}")
+            }
             UnsafeRecoveryError::NoVoter(id, Some(generation)) => write!(
                 f,
-                "node {} has no vote as voter {:016x} among the survivors",
+                "node {} with voter generation {:016x} is not one of the surviving voters",
                 id.0, generation.0
             ),
-            UnsafeRecoveryError::NoVoter(id, None) => write!(f, "node {} never had a vote", id.0),
-            UnsafeRecoveryError::Fenced => f.write_str("its voter is fenced, so its log is behind"),
+            UnsafeRecoveryError::NoVoter(id, None) => write!(f, "node {} was never a voter", id.0),
+            UnsafeRecoveryError::Fenced => {
+                f.write_str("the node is fenced, so its log is incomplete")
+            }
             UnsafeRecoveryError::HoldsMore { holds, known } => write!(
                 f,
-                "the log reaches slot {holds}, and the recovery file covers slots up to {known}"
+                "the log reaches slot {holds}, but the recovery file only covers slots up to \
+                 {known}"
             ),
             UnsafeRecoveryError::Outdated { known, wanted } => write!(
                 f,
-                "the log knows configuration {}, so {} is none of its successors",
+                "the log already has configuration {}, so configuration {} cannot follow it",
                 known.0, wanted.0
             ),
         }

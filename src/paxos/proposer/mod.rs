@@ -412,15 +412,24 @@ impl<V: Value> Proposer<V> {
     /// Panics if an invariant of the proposer is violated.
     pub(super) fn invariants(&self, chosen: Slot, window: u64) {
         if let Phase::Leading(leading) = &self.phase {
-            assert!(leading.ballot.number.proposer() == self.id, "leads under a foreign ballot");
-            assert!(leading.ballot <= self.highest, "leads above the highest ballot seen");
+            assert!(
+                leading.ballot.number.proposer() == self.id,
+                "the leader uses another node's ballot"
+            );
+            assert!(
+                leading.ballot <= self.highest,
+                "the leader's ballot is above the highest seen"
+            );
             assert!(leading.batches.len() <= PIPELINE_DEPTH_MAX, "the pipeline overflows");
             let mut expected = None;
             for batch in &leading.batches {
                 assert!(expected.is_none_or(|slot| slot == batch.first), "a gap between batches");
                 expected = Some(batch.last().next());
             }
-            assert!(expected.is_none_or(|slot| slot == leading.next), "the last batch is not last");
+            assert!(
+                expected.is_none_or(|slot| slot == leading.next),
+                "the last batch ends at the wrong slot"
+            );
             let ahead = leading.next.previous().0.saturating_sub(chosen.0);
             assert!(ahead <= window, "proposed {ahead} slots ahead of a window of {window}");
         }

@@ -243,13 +243,13 @@ impl<V: Value> CommandQueue<V> {
                 Timeliness::InTime if waiting.is_expensive => at += 1,
                 Timeliness::InTime => break,
                 Timeliness::Overtaken => {
-                    let overtaken = self.waiting.remove(at).expect("it is there");
+                    let overtaken = self.waiting.remove(at).expect("the index is valid");
                     let to =
                         self.overtaken.partition_point(|it| it.deadline() <= overtaken.deadline());
                     self.overtaken.insert(to, overtaken);
                 }
                 Timeliness::Late => {
-                    let late = self.waiting.remove(at).expect("it is there");
+                    let late = self.waiting.remove(at).expect("the index is valid");
                     self.refuse(late, out);
                 }
             }

@@ -174,7 +174,7 @@ impl History {
         if self.length.is_multiple_of(CHUNK_CHANGES) {
             Arc::make_mut(&mut self.chunks).push_back(Arc::new(Vec::with_capacity(CHUNK_CHANGES)));
         }
-        let last = Arc::make_mut(&mut self.chunks).back_mut().expect("one was added");
+        let last = Arc::make_mut(&mut self.chunks).back_mut().expect("there is at least one chunk");
         let last = Arc::make_mut(last);
         if let Some((_, before)) = last.last().filter(|(_, before)| before.user == change.user) {
             change.user = Arc::clone(&before.user);
@@ -292,7 +292,7 @@ impl History {
         out.put_u64(change.time.0);
         out.put_u8(u8::from(change.after.is_some()) + HAS_LOGIN * u8::from(change.login.is_some()));
         for length in [change.user.len(), change.key.len()] {
-            out.put_u16(u16::try_from(length).expect("names and keys have a few kibibytes"));
+            out.put_u16(u16::try_from(length).expect("names and keys are at most a few KiB"));
         }
         if let Some(login) = &change.login {
             out.put_u8(u8::try_from(login.as_str().len()).expect("login names are short"));
@@ -361,7 +361,7 @@ impl HistoryLoader {
         keys: &impl ReadEngine,
         revision: u64,
     ) -> Result<History, &'static str> {
-        const MISMATCH: &str = "the history does not fit the keys";
+        const MISMATCH: &str = "the history does not match the keys";
         let Some((oldest, first)) = self.bounds else { return Ok(History::after(revision)) };
         if oldest > revision || self.changes.last().is_some_and(|last| last.revision > revision) {
             return Err(MISMATCH);

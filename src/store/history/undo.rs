@@ -194,7 +194,11 @@ impl Undo {
                 bytes = 0;
             }
             bytes += more;
-            parts.last_mut().expect("there is one").0.push((key.clone(), step.clone()));
+            parts
+                .last_mut()
+                .expect("there is at least one part")
+                .0
+                .push((key.clone(), step.clone()));
         }
         parts
     }

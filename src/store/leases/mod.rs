@@ -263,7 +263,7 @@ pub(super) fn keys(engine: &impl ReadEngine, id: LeaseId) -> impl Iterator<Item 
 /// Returns the number of keys attached to a lease.
 pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
     let start = row_key(ATTACHED, id, &[]);
-    let end = KeyRange::Prefix(&start).end().expect("its first byte can be raised");
+    let end = KeyRange::Prefix(&start).end().expect("the prefix does not start with 0xff");
     engine.count_between(Space::Meta, &start, Some(&end))
 }
 

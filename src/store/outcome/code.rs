@@ -95,7 +95,7 @@ impl OutcomeCode {
             (BUNDLE_EPOCH, Some(_)) => Refusal::unpacked(self.number).map(Outcome::Refused),
             _ => None,
         };
-        shared.or_else(|| self.outcome()).expect("a code is checked when it is made")
+        shared.or_else(|| self.outcome()).expect("codes are validated on construction")
     }
 
     fn outcome(self) -> Option<Outcome> {

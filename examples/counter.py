@@ -1,6 +1,6 @@
-"""Adds one to a counter. Any number of processes may do this at once: none is lost.
+"""Adds one to a counter. No increment is lost, even if many processes run this at once.
 
-After the first steps of the README: python3 examples/counter.py
+Start a cluster as in the README, then run: python3 examples/counter.py
 """
 
 import paxos
@@ -19,7 +19,7 @@ def add_one(client, key):
             return count + 1
         except paxos.ConditionFailed:
             pass
-    raise SystemExit("other processes were first a thousand times; run it again")
+    raise SystemExit("gave up after 1000 conflicts with other processes; try again")
 
 
 print(add_one(paxos.Client("keys/local/ssh_config"), "counter"))

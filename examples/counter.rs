@@ -1,6 +1,6 @@
-//! Adds one to a counter. Any number of processes may do this at once: none is lost.
+//! Adds one to a counter. No increment is lost, even if many processes run this at once.
 //!
-//! After the first steps of the README: `cargo run --release --example counter`
+//! Start a cluster as in the README, then run: `cargo run --release --example counter`
 
 use paxos_ssh::client::Error;
 use paxos_ssh::client::blocking::Client;
@@ -25,5 +25,5 @@ pub fn main() -> Result<(), Box<dyn std::error::Error>> {
             Err(error) => return Err(error.into()),
         }
     }
-    Err("other processes were first a thousand times; run it again".into())
+    Err("gave up after 1000 conflicts with other processes; try again".into())
 }

@@ -1,6 +1,6 @@
 """Lists the keys under a prefix.
 
-After the first steps of the README: python3 examples/list.py
+Start a cluster as in the README, then run: python3 examples/list.py
 """
 
 import paxos

@@ -1,6 +1,6 @@
 //! Lists the keys under a prefix, with the async client.
 //!
-//! After the first steps of the README: `cargo run --release --example list`
+//! Start a cluster as in the README, then run: `cargo run --release --example list`
 
 use paxos_ssh::client::Client;
 

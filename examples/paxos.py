@@ -1,6 +1,6 @@
-"""A client for programs in Python: the standard library and the stock ssh, nothing else.
+"""A Python client that needs only the standard library and OpenSSH's ssh.
 
-Copy this file beside your program. docs/use/python.md is the manual.
+Copy this file into your project. See docs/use/python.md for the manual.
 
 python/bundle.py generates it from the modules in python/paxos: make changes there. The client
 for asyncio is only in that package.
@@ -45,7 +45,7 @@ from typing import (Any, Awaitable, Callable, Coroutine, Dict, Generic, IO, Iter
 
 # The hints in a node's errors refer to the command line. These substitutions rewrite them for the
 # Python API.
-HINT_WORDS = [
+HINT_REWRITES = [
     (r'["`]paxos list --keys-only["`]', "list(prefix)"),
     (r'["`]paxos watch --initial["`]', "watch(key, initial=True), or view(prefix)"),
     (r'["`]paxos lease grant (\d+)s["`]', r"lease(\1)"),
@@ -181,7 +181,7 @@ def cluster_replaced(oldest: int | None = None) -> Compacted:
 
 
 def python_hint(hint: str) -> str:
-    for pattern, words in HINT_WORDS:
+    for pattern, words in HINT_REWRITES:
         hint = re.sub(pattern, words, hint)
     return hint
 
@@ -199,7 +199,7 @@ def failure(code: str, *details: Any) -> Error:
 
 
 def local_error(action: str, cause: Exception) -> LocalError:
-    error = LocalError(f"cannot {action}: {cause}", "check the limits and files of this process")
+    error = LocalError(f"cannot {action}: {cause}", "check this process's limits and open files")
     error.errno = getattr(cause, "errno", None)
     return error
 
@@ -318,14 +318,14 @@ def claim(item: Fields) -> Claim:
                  item.get("foreign", False))
 
 
-def parse_answer(line: bytes) -> Fields:
+def parse_response(line: bytes) -> Fields:
     """Parses a JSON response line. Raises the matching exception if the line reports an error."""
-    answer: Fields = json.loads(line.decode())
-    if "error" in answer:
-        error = answer["error"]
+    response: Fields = json.loads(line.decode())
+    if "error" in response:
+        error = response["error"]
         hint = python_hint(error["hint"])
         raise failure(error["code"], error["message"], hint, error.get("revision"))
-    return answer
+    return response
 
 
 def lease_id(lease: LeaseOrId) -> str:
@@ -345,7 +345,7 @@ def with_base64(value: Any) -> Any:
 def as_bytes(text: Text) -> bytes:
     """Encodes a str as UTF-8, and returns bytes unchanged."""
     if not isinstance(text, (str, bytes, bytearray)):
-        raise TypeError(f"a key, value or name is str or bytes, not {type(text).__name__}")
+        raise TypeError(f"a key, value or name must be str or bytes, not {type(text).__name__}")
     return text.encode() if isinstance(text, str) else text
 
 
@@ -556,14 +556,14 @@ class Waiters:
                 self._wakeups.discard(wakeup)
 
 
-class Gate:
+class FairSemaphore:
     """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
 
-    def __init__(self, places: int) -> None:
-        self._free = [None] * places
+    def __init__(self, permits: int) -> None:
+        self._free = [None] * permits
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
-    async def enter(self, waiting: Waiting, seconds: float) -> bool:
+    async def acquire(self, waiting: Waiting, seconds: float) -> bool:
         """Acquires a permit. Returns False if no permit becomes free within `seconds`."""
         wakeup = waiting.wakeup()
         self._queue[wakeup] = True
@@ -573,11 +573,11 @@ class Gate:
                 await wakeup.wait(seconds)
         except BaseException:
             if not self._queue.pop(wakeup, False):
-                self.leave()
+                self.release()
             raise
         return not self._queue.pop(wakeup, False)
 
-    def leave(self) -> None:
+    def release(self) -> None:
         self._free.append(None)
         self._admit()
 
@@ -671,7 +671,7 @@ class Session:
 
     def __init__(self) -> None:
         self.is_over = False
-        self.under_way: set[int] = set()
+        self.in_flight: set[int] = set()
         self._name = f"session-{random_id()}"
         self._next, self._oldest = -WRITES_BEFORE_SESSION, 0
         self._used = time.monotonic()
@@ -685,7 +685,7 @@ class Session:
             return None
         try:
             now, number = time.monotonic(), self._next
-            while self._oldest < number and self._oldest not in self.under_way:
+            while self._oldest < number and self._oldest not in self.in_flight:
                 self._oldest += 1
             if now - self._used > IDLE_SECONDS_MAX:
                 self.is_over = True
@@ -694,7 +694,7 @@ class Session:
             self._next, self._used = number + 1, now
             if number < 0:
                 return None
-            self.under_way.add(number)
+            self.in_flight.add(number)
             return number, f"{self._name}-{number}-{self._oldest}"
         finally:
             self._numbering.release()
@@ -940,7 +940,7 @@ def certificate_fault(path: str) -> str | None:
         return None
     if ends <= time.time():
         date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends))
-        return f"the certificate {path} expired at {date}: have it renewed"
+        return f"the certificate {path} expired at {date}: renew it"
     if time.time() < begins:
         return f"the certificate {path} is not valid yet: check the clocks"
     return None
@@ -951,10 +951,10 @@ def certificate_fault(path: str) -> str | None:
 
 # Matches the ssh errors that occur before the command is sent.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
-# SSH_CUT matches the ssh errors for a broken connection. SSH_LOCAL matches the errors caused by a
-# problem on the local machine.
-SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|broken pipe|"
-           "not responding|disconnect|kex_exchange|request failed|open failed")
+# SSH_DISCONNECTED matches the ssh errors for a broken connection. SSH_LOCAL matches the errors
+# caused by a problem on the local machine.
+SSH_DISCONNECTED = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|"
+                    "broken pipe|not responding|disconnect|kex_exchange|request failed|open failed")
 SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
              "No user exists|host key is known|Too many open files|error while loading shared")
 # The exit statuses which mean that ssh crashed, or that a wrapper script could not start it.
@@ -980,9 +980,9 @@ SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
-# A frame ("piece") on a local socket has a type, a length and a payload. See src/wire/local.rs.
-PIECE_HEADER = struct.Struct(">BI")
-PIECE_BYTES_MAX = 1 << 20
+# A chunk on a local socket has a type, a length and a payload. See src/wire/local.rs.
+CHUNK_HEADER = struct.Struct(">BI")
+CHUNK_BYTES_MAX = 1 << 20
 COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19
 SOCKET_PATH_MAX = 107
 
@@ -1031,7 +1031,7 @@ class Channel(ProcessBound):
         `lost` is the exception class to use if the node may have received the command.
         """
         reason = self.errors.decode(errors="replace").strip() or "the connection was closed"
-        return lost(f"{self.node} gave no answer: {reason}")
+        return lost(f"no response from {self.node}: {reason}")
 
     def stop(self) -> None:
         """Aborts the command and wakes the reader. It takes no lock, so finalizers may call it."""
@@ -1092,7 +1092,7 @@ class SshChannel(Channel):
                 ours.pop_all()
         except OSError as error:
             if error.errno == errno.ENOENT and error.filename == "ssh":
-                raise NoProgram("there is no ssh in PATH", "install OpenSSH's client") from error
+                raise NoProgram("ssh not found in PATH", "install the OpenSSH client") from error
             raise local_error("start ssh", error) from error
 
     def receive(self) -> None:
@@ -1101,8 +1101,8 @@ class SshChannel(Channel):
         if self.ended or now > self._drained + 1:
             self._drained = now
             with contextlib.suppress(OSError):
-                said = self._stderr.recv(1 << 18)
-                self.errors = (self.errors + said)[-ERROR_BYTES:]
+                output = self._stderr.recv(1 << 18)
+                self.errors = (self.errors + output)[-ERROR_BYTES:]
 
     async def succeeded(self, waiting: Waiting) -> bool:
         deadline = time.monotonic() + 2
@@ -1111,7 +1111,7 @@ class SshChannel(Channel):
         self.receive()
         # Also check stderr, because `returncode` is always 0 if the application reaps its child
         # processes itself.
-        return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
+        return self._ssh.returncode == 0 and not re.search(SSH_DISCONNECTED.encode(), self.errors)
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
         reason = self.errors.decode(errors="replace").strip()
@@ -1126,9 +1126,9 @@ class SshChannel(Channel):
             return super().failure(NoQuorum)
         status = self._ssh.returncode
         if status in SSH_BROKEN and (unsent or lost is NoQuorum):
-            return SshError(f"ssh ended with status {status}: {reason or 'no message'}",
-                            "check the ssh in PATH")
-        if is_local or (unsent and reason and not re.search(SSH_CUT, reason)):
+            return SshError(f"ssh exited with status {status}: {reason or 'no message'}",
+                            "check the ssh binary in PATH")
+        if is_local or (unsent and reason and not re.search(SSH_DISCONNECTED, reason)):
             return SshError(f"ssh to {self.node} failed: {reason}", "check the ssh_config")
         return super().failure(lost)
 
@@ -1193,14 +1193,14 @@ class SocketChannel(Channel):
 
     def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
-        if len(command) > PIECE_BYTES_MAX:
+        if len(command) > CHUNK_BYTES_MAX:
             error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
-        pieces = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
+        chunks = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
         self._unsent = memoryview(b"".join(
-            PIECE_HEADER.pack(kind, len(data)) + data
-            for kind, data in [(COMMAND, command), *pieces, (STDIN_END, b"")]))
+            CHUNK_HEADER.pack(kind, len(data)) + data
+            for kind, data in [(COMMAND, command), *chunks, (STDIN_END, b"")]))
         self._unread = bytearray()
         self._status: int | None = None
         try:
@@ -1211,11 +1211,11 @@ class SocketChannel(Channel):
                 self._bind()
                 ours.pop_all()
         except PermissionError as error:
-            raise Denied(f"this user may not open {path}", "see the sidecar's `access`") from error
+            raise Denied(f"permission denied for {path}", "check the sidecar's `access`") from error
         except (FileNotFoundError, ConnectionRefusedError) as error:
-            raise NoListener(f"nothing listens at {path}", "start the sidecar") from error
+            raise NoListener(f"nothing is listening on {path}", "start the sidecar") from error
         except BlockingIOError as error:
-            raise Busy(f"too many programs wait at {path}", "try again") from error
+            raise Busy(f"too many pending connections to {path}", "try again") from error
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
 
@@ -1235,19 +1235,19 @@ class SocketChannel(Channel):
 
     def _take(self, data: bytes) -> None:
         self._unread += data
-        while len(self._unread) >= PIECE_HEADER.size:
-            kind, length = PIECE_HEADER.unpack_from(self._unread)
-            end = PIECE_HEADER.size + length
+        while len(self._unread) >= CHUNK_HEADER.size:
+            kind, length = CHUNK_HEADER.unpack_from(self._unread)
+            end = CHUNK_HEADER.size + length
             if len(self._unread) < end:
                 return
-            piece = bytes(self._unread[PIECE_HEADER.size:end])
+            chunk = bytes(self._unread[CHUNK_HEADER.size:end])
             del self._unread[:end]
             if kind == STDOUT:
-                super()._take(piece)
+                super()._take(chunk)
             elif kind == STDERR:
-                self.errors = (self.errors + piece)[-ERROR_BYTES:]
+                self.errors = (self.errors + chunk)[-ERROR_BYTES:]
             else:
-                self._status, self.ended = piece[0] if kind == EXIT and piece else None, True
+                self._status, self.ended = chunk[0] if kind == EXIT and chunk else None, True
 
 
 def socket_pair(ours: contextlib.ExitStack,
@@ -1339,7 +1339,7 @@ class Link:
         self.started = self._active = time.monotonic()
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
-        self._answers: dict[bytes, bytes] = {}
+        self._responses: dict[bytes, bytes] = {}
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
@@ -1363,8 +1363,8 @@ class Link:
             while True:
                 wakeup = self._callers[name] = waiting.wakeup()
                 has_ended = self._has_ended
-                if name in self._answers:
-                    return parse_answer(self._answers[name])
+                if name in self._responses:
+                    return parse_response(self._responses[name])
                 if has_ended:
                     raise self.channel.failure(lost if is_sent else NoQuorum, not self.is_open)
                 if self.is_open and not is_sent:
@@ -1375,11 +1375,11 @@ class Link:
                 if left <= 0:
                     self.is_usable = False
                     kind = lost if is_sent else NoQuorum
-                    raise kind(f"{self.node} did not answer in {limit:.1f} s")
+                    raise kind(f"{self.node} did not respond within {limit:.1f} s")
                 await wakeup.wait(left)
         finally:
             self._callers.pop(name, None)
-            self._answers.pop(name, None)
+            self._responses.pop(name, None)
             if not self.is_usable:
                 self.retire()
 
@@ -1455,12 +1455,12 @@ class Link:
             self._wake_all()
 
     def _deliver(self, name: bytes, line: bytes) -> None:
-        self._answers[name] = line
+        self._responses[name] = line
         wakeup = self._callers.get(name)
         if wakeup:
             wakeup.set()
         else:
-            self._answers.pop(name, None)
+            self._responses.pop(name, None)
 
     def _wake_all(self) -> None:
         for wakeup in self._callers.copy().values():
@@ -1578,9 +1578,9 @@ class BaseClient(ProcessBound):
 
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
-        self._gate = Gate(OWN_CONNECTIONS_MAX)
+        self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
         self._session = Session()
-        self._left: set[str] = set()
+        self._failed: set[str] = set()
         self._probes: dict[str, Probe] = {}
         self._chosen: str | None = None
         self._links: dict[tuple[str, str], Link] = {}
@@ -1592,10 +1592,10 @@ class BaseClient(ProcessBound):
 
     def _first_node(self) -> str:
         if self._closed:
-            raise Closed("the client is closed", "make a new one")
+            raise Closed("the client is closed", "create a new client")
         self._follow_config()
         if not self.nodes:
-            raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
+            raise LocalError("the ssh_config has no Host entry", "use the file from paxos-ctl")
         return self.nodes[0]
 
     def _reachable_node(self) -> str | None:
@@ -1612,7 +1612,7 @@ class BaseClient(ProcessBound):
                 if node not in probes:
                     probes[node] = Probe(self._config.address(node))
                 if probes[node].has_answer:
-                    wait = DISTANT_SECONDS if node in self._left else SILENT_SECONDS
+                    wait = DISTANT_SECONDS if node in self._failed else SILENT_SECONDS
                     if place and probes[nodes[place - 1]].age() < wait:
                         return None
                     self.nodes.rotate(-place)
@@ -1649,14 +1649,14 @@ class BaseClient(ProcessBound):
             return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN))
         # Use a short timeout at first, to fail over quickly from a dead node. Allow more time when
         # retrying a node, because the network may just be slow.
-        return math.ceil(self._seconds_per_node()) if node in self._left else NODE_SECONDS_MIN
+        return math.ceil(self._seconds_per_node()) if node in self._failed else NODE_SECONDS_MIN
 
-    def _leave(self, node: str) -> None:
+    def _fail_over(self, node: str) -> None:
         """Fails over from `node` to the next node, only once even if many threads saw it fail."""
         with self._mutex:
             if self.nodes and self.nodes[0] == node:
                 self.nodes.rotate(-1)
-                self._left.add(node)
+                self._failed.add(node)
 
     def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
         with self._mutex:
@@ -1670,7 +1670,7 @@ class BaseClient(ProcessBound):
                                      self._config.certificates(node), self._is_behind_sshd(node))
             else:
                 # Do not run ssh, which would try to resolve the unknown alias through DNS.
-                raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
+                raise NoHost(f"the ssh_config no longer has {node}", "regenerate the file")
             self._channels.add(channel)
             return channel
 
@@ -1685,7 +1685,7 @@ class BaseClient(ProcessBound):
         if link and link.is_usable and link.is_open:
             return link
         with self._mutex:
-            self._retire(lane, lambda old: not old.is_usable or not self._is_awaited(old, node))
+            self._retire(lane, lambda old: not old.is_usable or not self._should_keep(old, node))
             if (lane, node) not in self._links:
                 channel = self._open(node, BATCH_COMMAND, None)
                 try:
@@ -1694,7 +1694,7 @@ class BaseClient(ProcessBound):
                     return None
             return self._links.get((lane, node))
 
-    def _is_awaited(self, link: Link, node: str) -> bool:
+    def _should_keep(self, link: Link, node: str) -> bool:
         """Returns whether to keep `link` while the client tries `node`.
 
         An unused link through an sshd may be slow to open. It is allowed to keep connecting in
@@ -1783,7 +1783,7 @@ class Failover:
 
     def leave(self, node: str, error: Error) -> bool:
         """Fails over to the next node. Returns False once ssh has failed locally for all nodes."""
-        self._client._leave(node)
+        self._client._fail_over(node)
         self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
         return self._ssh_errors < len(self._client.nodes)
 
@@ -1812,9 +1812,9 @@ class Requests:
         if numbered := None if request_id else session.begin():
             number, goes_on = numbered[0], False
             try:
-                answer = await self._write(verb, operands, numbered[1], flags, data)
+                response = await self._write(verb, operands, numbered[1], flags, data)
                 goes_on = True
-                return answer
+                return response
             except SessionExpired:
                 pass
             except (ConditionFailed, NotFound):
@@ -1827,7 +1827,7 @@ class Requests:
                 raise
             finally:
                 if goes_on:
-                    session.under_way.discard(number)
+                    session.in_flight.discard(number)
                 else:
                     session.is_over = True
         return await self._write(verb, operands, request_id or random_id(), flags, data)
@@ -1879,17 +1879,17 @@ class Requests:
                 limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
             return await link.ask(self.waiting, line, limit, deadline, lost)
         if lane == RENEWALS:
-            return await self._ask_alone(node, request, limit, lost)
-        gate = self.client._gate
-        if not await gate.enter(self.waiting, max(deadline - time.monotonic(), 0.1)):
-            raise Busy("this client has too many calls in flight", "make fewer at a time")
+            return await self._run_standalone(node, request, limit, lost)
+        permits = self.client._permits
+        if not await permits.acquire(self.waiting, max(deadline - time.monotonic(), 0.1)):
+            raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
             if self.client._is_indirect(node):
                 limit += INDIRECT_SECONDS_MIN
             limit = max(min(limit, deadline - time.monotonic()), 0.1)
-            return await self._ask_alone(node, request, limit, lost)
+            return await self._run_standalone(node, request, limit, lost)
         finally:
-            gate.leave()
+            permits.release()
 
     async def _connected(self, lane: str, link: Link, limit: float) -> Link:
         """Waits for `link` to open or fail, and returns it, unless another link opens first."""
@@ -1897,24 +1897,24 @@ class Requests:
         while not (first := self.client._first_open(lane)) and link.is_usable:
             if time.monotonic() > deadline:
                 raise NoQuorum(f"there is no connection to {link.node} yet",
-                               "if the way is slow, raise the client's timeout")
+                               "if the network is slow, increase the client's timeout")
             await self.waiting.sleep(0.01)
         return first or link
 
-    async def _ask_alone(self, node: str, request: Request, limit: float,
+    async def _run_standalone(self, node: str, request: Request, limit: float,
                          lost: type[Error]) -> Fields:
         channel = request.open(self.client, node, limit)
         try:
             line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)
             if line is None and not channel.ended:
-                raise lost(f"{node} did not answer in {limit:.1f} s")
+                raise lost(f"{node} did not respond within {limit:.1f} s")
             if line is None:
                 await channel.succeeded(self.waiting)
                 raise channel.failure(lost)
             try:
-                return parse_answer(line)
+                return parse_response(line)
             except ValueError:
-                raise lost(f"{node} broke off its answer") from None
+                raise lost(f"incomplete response from {node}") from None
         finally:
             channel.close()
 
@@ -1928,7 +1928,7 @@ class Requests:
                 check_cancel(cancel)
                 line = await channel.next_line(self.waiting, time.monotonic() + step)
                 if line is not None:
-                    lines.append(parse_answer(line))
+                    lines.append(parse_response(line))
             if not await channel.succeeded(self.waiting):
                 raise channel.failure(UnknownOutcome if stdin else NoQuorum)
             return lines
@@ -1946,7 +1946,7 @@ class Requests:
             except RETRIED as error:
                 if isinstance(error, UnknownOutcome):
                     unknown = error
-                self.client._leave(node)
+                self.client._fail_over(node)
                 if tries <= 0 and not self.client._closed:
                     raise unknown or error
             except (LocalError, Closed) as error:
@@ -1969,10 +1969,10 @@ class Calls(Requests):
 
     async def listing(self, prefix: Text) -> Fields:
         request = Request("list", [prefix])
-        answer = await self.call(request)
+        response = await self.call(request)
         # The batch connection returns only one page. If there are more keys, run a standalone
         # command, which returns all of them at one revision.
-        return await self.call(request, lane=None) if answer["more"] else answer
+        return await self.call(request, lane=None) if response["more"] else response
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
@@ -2001,11 +2001,11 @@ class Calls(Requests):
         key = put["key"]
         if revision is None:
             return int((await self.txn([], [put], [], request_id))["revision"])
-        answer = await self.txn([Compare.revision(key, "=", revision)], [put],
-                                [{**Op.get(key), "keys_only": True}], request_id)
-        if answer["succeeded"]:
-            return int(answer["revision"])
-        found = [item["revision"] for got in answer.get("results", ()) for item in got["items"]]
+        response = await self.txn([Compare.revision(key, "=", revision)], [put],
+                                  [{**Op.get(key), "keys_only": True}], request_id)
+        if response["succeeded"]:
+            return int(response["revision"])
+        found = [item["revision"] for got in response.get("results", ()) for item in got["items"]]
         raise ConditionFailed(f"{key!r} is not at revision {revision}; nothing was written",
                               "read the key again", found[0] if found else None)
 
@@ -2031,9 +2031,9 @@ class Calls(Requests):
     async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
                   otherwise: Sequence[Fields], request_id: str | None) -> Fields:
         text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
-        answer = await self.write("txn", [], request_id, data=text.encode())
-        answer.pop("id", None)
-        return answer
+        response = await self.write("txn", [], request_id, data=text.encode())
+        response.pop("id", None)
+        return response
 
     async def revision(self) -> int:
         """Returns the revision after which a new watch starts. Waits for a running deployment."""
@@ -2061,9 +2061,9 @@ class Calls(Requests):
         return int((await self.at_any_node(Request("import", []), lines))[0]["imported"])
 
     async def lock_info(self, name: Text) -> LockInfo:
-        answer = await self.call(Request("lock", [name], ["--show"]))
-        return LockInfo([*map(claim, answer["holders"])], [*map(claim, answer["waiters"])],
-                        answer["count"])
+        response = await self.call(Request("lock", [name], ["--show"]))
+        return LockInfo([*map(claim, response["holders"])], [*map(claim, response["waiters"])],
+                        response["count"])
 
 
 # ---- _watch.py ----
@@ -2187,7 +2187,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         if not self._cursor.gives_none:
             return None
         if self.closed:
-            raise Closed("the watch is closed", "make a new one")
+            raise Closed("the watch is closed", "start a new watch")
         raise TimeoutError("the leader has not changed")
 
     async def _next(self, waiting: Waiting, timeout: float | None) -> tuple[T] | None:
@@ -2196,7 +2196,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         if not reading.acquire(False):
             if self.closed:
                 return None
-            raise ValueError("another thread or task already waits for this watch")
+            raise ValueError("another thread or task is already waiting on this watch")
         try:
             while not self.closed and time.monotonic() < deadline:
                 found = await self._read(waiting, deadline)
@@ -2227,7 +2227,7 @@ class BaseWatch(ProcessBound, Generic[T]):
                 return None
             line = await channel.next_line(waiting, deadline)
             if line is not None:
-                fields = parse_answer(line)
+                fields = parse_response(line)
                 self._cursor.check_cluster(fields)
                 self._deployment.reset()
                 self._has_started = True
@@ -2541,7 +2541,7 @@ def random_lease_id() -> str:
 
 
 def closed_in_wait() -> Closed:
-    return Closed("the client was closed during the wait", "make a new one")
+    return Closed("the client was closed while waiting", "create a new client")
 
 
 class BaseLease(HasLeaseId, ProcessBound):
@@ -2563,7 +2563,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._mutex = threading.RLock()
         self._changed = threading.Event()
         self._retry_at = 0.0
-        self._asked: str | None = None
+        self._renewal_node: str | None = None
 
     def is_lost(self) -> bool:
         """Returns whether the holder must stop relying on the lease.
@@ -2703,7 +2703,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
                 if self.is_lost():
-                    raise Lost("the lease was not renewed in time", "take the lock again")
+                    raise Lost("the lease was not renewed in time", "acquire the lock again")
         except GeneratorExit:
             self._end()
             raise
@@ -2737,34 +2737,34 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     def _start_renewal(self) -> None:
         self._retry_at = time.monotonic() + min(max(self.ttl / 8, 0.4), 2)
-        if self._asked:
-            self._client._leave(self._asked)
+        if self._renewal_node:
+            self._client._fail_over(self._renewal_node)
         try:
-            self._asked = self._client._first_node()
-            start_thread("renewal", self._renew, self._asked)
+            self._renewal_node = self._client._first_node()
+            start_thread("renewal", self._renew, self._renewal_node)
         except Closed:
             self._end()
         except LocalError:
             # Renew on this thread. Python 3.12 cannot start threads after the main thread has
             # exited.
-            if self._asked:
-                self._renew(self._asked)
+            if self._renewal_node:
+                self._renew(self._renewal_node)
 
     def _renew(self, node: str) -> None:
         calls, sent = Calls(self._client, BLOCKING), clocks()
         request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
         try:
             first, node = node, run_blocking(calls.node())
-            if self._asked == first:
-                self._asked = node
+            if self._renewal_node == first:
+                self._renewal_node = node
             run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
         except (NotFound, Denied, Closed):
             self._end()
             return
         except Error as error:
-            if self._asked == node:
+            if self._renewal_node == node:
                 if not isinstance(error, RETRIED):
-                    self._asked = None
+                    self._renewal_node = None
                 self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
                 self._changed.set()
             return
@@ -2772,7 +2772,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             # Count the TTL from when the renewal was sent, not from when the response arrived.
             if not (self.key and self.is_lost()):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
-            self._asked, self._retry_at = None, 0.0
+            self._renewal_node, self._retry_at = None, 0.0
         self._changed.set()
         self._check_key(calls)
 
@@ -2852,7 +2852,7 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
                 raise
         if left == 0:
-            raise NoQuorum("no node answered before the wait was over")
+            raise NoQuorum("timed out waiting for a node to respond")
         await calls.waiting.sleep(RETRY_SECONDS)
 
 
@@ -2881,7 +2881,7 @@ BACKOFF_SECONDS_MAX = 2
 DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
-PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
+TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
 
 
 class BaseRegistration(ProcessBound):
@@ -2902,7 +2902,7 @@ class BaseRegistration(ProcessBound):
         self._healthy_until = math.inf
         self._takes_over = True
         # The request id of the first write, if its outcome is unknown.
-        self._unanswered: str | None = None
+        self._pending_request_id: str | None = None
         self._has_key = self._has_tried = self._released = False
         self._bind()
 
@@ -2918,7 +2918,7 @@ class BaseRegistration(ProcessBound):
         Without a health check, also waits for the first write, and raises any permanent error.
         """
         if not interval > 0:
-            raise ValueError("the interval of a check must be above 0")
+            raise ValueError("the check interval must be greater than 0")
         try:
             if check:
                 self._healthy_until = -math.inf
@@ -2926,7 +2926,7 @@ class BaseRegistration(ProcessBound):
             start_thread("registration", self._keep)
             if not check:
                 await self._waiters.until(waiting, lambda: self._has_tried, None)
-                if (error := self.error) and not isinstance(error, PASSING):
+                if (error := self.error) and not isinstance(error, TRANSIENT_ERRORS):
                     raise error
         except BaseException:
             self._released = True
@@ -2941,14 +2941,14 @@ class BaseRegistration(ProcessBound):
     def _after_fork(self) -> None:
         self._released, self._waiters = True, Waiters()
 
-    def _is_over(self) -> bool:
+    def _should_stop(self) -> bool:
         return self._released or self._client._closing
 
     def _pause(self, seconds: float) -> None:
-        run_blocking(self._waiters.until(BLOCKING, self._is_over, seconds))
+        run_blocking(self._waiters.until(BLOCKING, self._should_stop, seconds))
 
     def _run_checks(self, check: Callable[[], object], interval: float) -> None:
-        while not self._is_over():
+        while not self._should_stop():
             try:
                 passed = bool(run_callback(check, self._ttl))
             except BaseException as error:
@@ -2959,7 +2959,7 @@ class BaseRegistration(ProcessBound):
     def _keep(self) -> None:
         calls, backoff = Calls(self._client, BLOCKING), RETRY_SECONDS
         try:
-            while not self._is_over():
+            while not self._should_stop():
                 try:
                     run_blocking(self._step(calls))
                     backoff = RETRY_SECONDS
@@ -2998,31 +2998,31 @@ class BaseRegistration(ProcessBound):
             lease = BaseLease(self._client)
             await lease._grant(calls, self._ttl)
             self._lease = lease
-        if self._is_over():
-            raise Closed("the registration has ended")
+        if self._should_stop():
+            raise Closed("the registration is no longer active")
         put = Op.put(self._key, self._value, lease=lease)
         try:
             if self._takes_over:
-                answer = await calls.txn([], [put], [], self._unanswered)
+                response = await calls.txn([], [put], [], self._pending_request_id)
             else:
-                answer = await calls.txn([Compare.absent(self._key)], [put],
-                                         [{**Op.get(self._key), "keys_only": True}], None)
+                response = await calls.txn([Compare.absent(self._key)], [put],
+                                           [{**Op.get(self._key), "keys_only": True}], None)
         except UnknownOutcome as error:
-            self._unanswered = error.request_id
+            self._pending_request_id = error.request_id
             raise
         except NotFound:
             lease._end()
             raise
-        self._has_key = answer["succeeded"] or any(
-            item.get("lease") == lease.id for got in answer.get("results", ())
+        self._has_key = response["succeeded"] or any(
+            item.get("lease") == lease.id for got in response.get("results", ())
             for item in got["items"])
         self._takes_over, self.error = False, None
-        return int(answer["revision"])
+        return int(response["revision"])
 
     async def _withdraw(self, calls: Calls) -> None:
         self._stop_watching()
         self._has_key = False
-        if self._unanswered:
+        if self._pending_request_id:
             # Do not overwrite the key again. The first write may have been applied, and a successor
             # may have taken over since.
             self._takes_over = False

@@ -1,6 +1,6 @@
 """Writes a key and reads it.
 
-After the first steps of the README: python3 examples/put_get.py
+Start a cluster as in the README, then run: python3 examples/put_get.py
 """
 
 import paxos

@@ -1,6 +1,6 @@
 //! Writes a key and reads it.
 //!
-//! After the first steps of the README: `cargo run --release --example put_get`
+//! Start a cluster as in the README, then run: `cargo run --release --example put_get`
 
 use paxos_ssh::client::blocking::Client;
 

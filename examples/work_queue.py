@@ -1,8 +1,8 @@
-"""A work queue for any number of workers. The job of a worker that dies goes to another.
+"""A work queue for any number of workers. If a worker dies, another takes over its job.
 
-A job may so be started twice, but its result is stored once.
+A job may therefore start twice, but its result is stored only once.
 
-After the first steps of the README:
+Start a cluster as in the README, then run:
 
     python3 examples/work_queue.py red green blue    # adds three jobs
     python3 examples/work_queue.py                   # works until no job is left
@@ -25,12 +25,12 @@ def add(client: paxos.Client, text: str) -> None:
 
 def try_job(client: paxos.Client, name: bytes, text: bytes) -> None:
     job, claim = JOBS + name, CLAIMS + name
-    # The claim ends with the lease: after this block, or when the worker dies.
+    # The claim is deleted with the lease: after this block, or when the worker dies.
     with client.lease(10) as lease:
         is_free = [Compare.exists(job), Compare.absent(claim)]
         if not client.txn(is_free, [Op.put(claim, "", lease=lease)])["succeeded"]:
             return
-        result = text.upper()  # The work.
+        result = text.upper()  # The real work goes here.
         finish = [Op.delete(job), Op.put(RESULTS + name, result)]
         if client.txn([Compare.lease(claim, "=", lease)], finish)["succeeded"]:
             print(result.decode(), flush=True)

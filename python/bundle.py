@@ -21,9 +21,9 @@ MODULES = ["_errors", "_values", "_txn", "_waiting", "_session", "_process", "_c
            "_watch", "_view", "_lease", "_register", "_client", "__init__"]
 
 HEADER = '''\
-"""A client for programs in Python: the standard library and the stock ssh, nothing else.
+"""A Python client that needs only the standard library and OpenSSH's ssh.
 
-Copy this file beside your program. docs/use/python.md is the manual.
+Copy this file into your project. See docs/use/python.md for the manual.
 
 python/bundle.py generates it from the modules in python/paxos: make changes there. The client
 for asyncio is only in that package.

@@ -27,10 +27,10 @@ class Calls(Requests):
 
     async def listing(self, prefix: Text) -> Fields:
         request = Request("list", [prefix])
-        answer = await self.call(request)
+        response = await self.call(request)
         # The batch connection returns only one page. If there are more keys, run a standalone
         # command, which returns all of them at one revision.
-        return await self.call(request, lane=None) if answer["more"] else answer
+        return await self.call(request, lane=None) if response["more"] else response
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
@@ -59,11 +59,11 @@ class Calls(Requests):
         key = put["key"]
         if revision is None:
             return int((await self.txn([], [put], [], request_id))["revision"])
-        answer = await self.txn([Compare.revision(key, "=", revision)], [put],
-                                [{**Op.get(key), "keys_only": True}], request_id)
-        if answer["succeeded"]:
-            return int(answer["revision"])
-        found = [item["revision"] for got in answer.get("results", ()) for item in got["items"]]
+        response = await self.txn([Compare.revision(key, "=", revision)], [put],
+                                  [{**Op.get(key), "keys_only": True}], request_id)
+        if response["succeeded"]:
+            return int(response["revision"])
+        found = [item["revision"] for got in response.get("results", ()) for item in got["items"]]
         raise ConditionFailed(f"{key!r} is not at revision {revision}; nothing was written",
                               "read the key again", found[0] if found else None)
 
@@ -89,9 +89,9 @@ class Calls(Requests):
     async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
                   otherwise: Sequence[Fields], request_id: str | None) -> Fields:
         text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
-        answer = await self.write("txn", [], request_id, data=text.encode())
-        answer.pop("id", None)
-        return answer
+        response = await self.write("txn", [], request_id, data=text.encode())
+        response.pop("id", None)
+        return response
 
     async def revision(self) -> int:
         """Returns the revision after which a new watch starts. Waits for a running deployment."""
@@ -119,6 +119,6 @@ class Calls(Requests):
         return int((await self.at_any_node(Request("import", []), lines))[0]["imported"])
 
     async def lock_info(self, name: Text) -> LockInfo:
-        answer = await self.call(Request("lock", [name], ["--show"]))
-        return LockInfo([*map(claim, answer["holders"])], [*map(claim, answer["waiters"])],
-                        answer["count"])
+        response = await self.call(Request("lock", [name], ["--show"]))
+        return LockInfo([*map(claim, response["holders"])], [*map(claim, response["waiters"])],
+                        response["count"])

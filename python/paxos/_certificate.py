@@ -37,7 +37,7 @@ def certificate_fault(path: str) -> str | None:
         return None
     if ends <= time.time():
         date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends))
-        return f"the certificate {path} expired at {date}: have it renewed"
+        return f"the certificate {path} expired at {date}: renew it"
     if time.time() < begins:
         return f"the certificate {path} is not valid yet: check the clocks"
     return None

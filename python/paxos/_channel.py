@@ -25,10 +25,10 @@ from ._waiting import Waiting, start_thread
 
 # Matches the ssh errors that occur before the command is sent.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
-# SSH_CUT matches the ssh errors for a broken connection. SSH_LOCAL matches the errors caused by a
-# problem on the local machine.
-SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|broken pipe|"
-           "not responding|disconnect|kex_exchange|request failed|open failed")
+# SSH_DISCONNECTED matches the ssh errors for a broken connection. SSH_LOCAL matches the errors
+# caused by a problem on the local machine.
+SSH_DISCONNECTED = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|"
+                    "broken pipe|not responding|disconnect|kex_exchange|request failed|open failed")
 SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
              "No user exists|host key is known|Too many open files|error while loading shared")
 # The exit statuses which mean that ssh crashed, or that a wrapper script could not start it.
@@ -54,9 +54,9 @@ SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
-# A frame ("piece") on a local socket has a type, a length and a payload. See src/wire/local.rs.
-PIECE_HEADER = struct.Struct(">BI")
-PIECE_BYTES_MAX = 1 << 20
+# A chunk on a local socket has a type, a length and a payload. See src/wire/local.rs.
+CHUNK_HEADER = struct.Struct(">BI")
+CHUNK_BYTES_MAX = 1 << 20
 COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19
 SOCKET_PATH_MAX = 107
 
@@ -105,7 +105,7 @@ class Channel(ProcessBound):
         `lost` is the exception class to use if the node may have received the command.
         """
         reason = self.errors.decode(errors="replace").strip() or "the connection was closed"
-        return lost(f"{self.node} gave no answer: {reason}")
+        return lost(f"no response from {self.node}: {reason}")
 
     def stop(self) -> None:
         """Aborts the command and wakes the reader. It takes no lock, so finalizers may call it."""
@@ -166,7 +166,7 @@ class SshChannel(Channel):
                 ours.pop_all()
         except OSError as error:
             if error.errno == errno.ENOENT and error.filename == "ssh":
-                raise NoProgram("there is no ssh in PATH", "install OpenSSH's client") from error
+                raise NoProgram("ssh not found in PATH", "install the OpenSSH client") from error
             raise local_error("start ssh", error) from error
 
     def receive(self) -> None:
@@ -175,8 +175,8 @@ class SshChannel(Channel):
         if self.ended or now > self._drained + 1:
             self._drained = now
             with contextlib.suppress(OSError):
-                said = self._stderr.recv(1 << 18)
-                self.errors = (self.errors + said)[-ERROR_BYTES:]
+                output = self._stderr.recv(1 << 18)
+                self.errors = (self.errors + output)[-ERROR_BYTES:]
 
     async def succeeded(self, waiting: Waiting) -> bool:
         deadline = time.monotonic() + 2
@@ -185,7 +185,7 @@ class SshChannel(Channel):
         self.receive()
         # Also check stderr, because `returncode` is always 0 if the application reaps its child
         # processes itself.
-        return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
+        return self._ssh.returncode == 0 and not re.search(SSH_DISCONNECTED.encode(), self.errors)
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
         reason = self.errors.decode(errors="replace").strip()
@@ -200,9 +200,9 @@ class SshChannel(Channel):
             return super().failure(NoQuorum)
         status = self._ssh.returncode
         if status in SSH_BROKEN and (unsent or lost is NoQuorum):
-            return SshError(f"ssh ended with status {status}: {reason or 'no message'}",
-                            "check the ssh in PATH")
-        if is_local or (unsent and reason and not re.search(SSH_CUT, reason)):
+            return SshError(f"ssh exited with status {status}: {reason or 'no message'}",
+                            "check the ssh binary in PATH")
+        if is_local or (unsent and reason and not re.search(SSH_DISCONNECTED, reason)):
             return SshError(f"ssh to {self.node} failed: {reason}", "check the ssh_config")
         return super().failure(lost)
 
@@ -267,14 +267,14 @@ class SocketChannel(Channel):
 
     def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
-        if len(command) > PIECE_BYTES_MAX:
+        if len(command) > CHUNK_BYTES_MAX:
             error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
-        pieces = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
+        chunks = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
         self._unsent = memoryview(b"".join(
-            PIECE_HEADER.pack(kind, len(data)) + data
-            for kind, data in [(COMMAND, command), *pieces, (STDIN_END, b"")]))
+            CHUNK_HEADER.pack(kind, len(data)) + data
+            for kind, data in [(COMMAND, command), *chunks, (STDIN_END, b"")]))
         self._unread = bytearray()
         self._status: int | None = None
         try:
@@ -285,11 +285,11 @@ class SocketChannel(Channel):
                 self._bind()
                 ours.pop_all()
         except PermissionError as error:
-            raise Denied(f"this user may not open {path}", "see the sidecar's `access`") from error
+            raise Denied(f"permission denied for {path}", "check the sidecar's `access`") from error
         except (FileNotFoundError, ConnectionRefusedError) as error:
-            raise NoListener(f"nothing listens at {path}", "start the sidecar") from error
+            raise NoListener(f"nothing is listening on {path}", "start the sidecar") from error
         except BlockingIOError as error:
-            raise Busy(f"too many programs wait at {path}", "try again") from error
+            raise Busy(f"too many pending connections to {path}", "try again") from error
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
 
@@ -309,19 +309,19 @@ class SocketChannel(Channel):
 
     def _take(self, data: bytes) -> None:
         self._unread += data
-        while len(self._unread) >= PIECE_HEADER.size:
-            kind, length = PIECE_HEADER.unpack_from(self._unread)
-            end = PIECE_HEADER.size + length
+        while len(self._unread) >= CHUNK_HEADER.size:
+            kind, length = CHUNK_HEADER.unpack_from(self._unread)
+            end = CHUNK_HEADER.size + length
             if len(self._unread) < end:
                 return
-            piece = bytes(self._unread[PIECE_HEADER.size:end])
+            chunk = bytes(self._unread[CHUNK_HEADER.size:end])
             del self._unread[:end]
             if kind == STDOUT:
-                super()._take(piece)
+                super()._take(chunk)
             elif kind == STDERR:
-                self.errors = (self.errors + piece)[-ERROR_BYTES:]
+                self.errors = (self.errors + chunk)[-ERROR_BYTES:]
             else:
-                self._status, self.ended = piece[0] if kind == EXIT and piece else None, True
+                self._status, self.ended = chunk[0] if kind == EXIT and chunk else None, True
 
 
 def socket_pair(ours: contextlib.ExitStack,

@@ -24,7 +24,7 @@ from ._link import BATCH_COMMAND, Link
 from ._probe import DISTANT_SECONDS, NEXT_PROBE_SECONDS, SILENT_SECONDS, Probe
 from ._process import EXITING, ProcessBound
 from ._session import Session
-from ._waiting import Gate
+from ._waiting import FairSemaphore
 
 if TYPE_CHECKING:
     from ._lease import BaseLease
@@ -86,9 +86,9 @@ class BaseClient(ProcessBound):
 
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
-        self._gate = Gate(OWN_CONNECTIONS_MAX)
+        self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
         self._session = Session()
-        self._left: set[str] = set()
+        self._failed: set[str] = set()
         self._probes: dict[str, Probe] = {}
         self._chosen: str | None = None
         self._links: dict[tuple[str, str], Link] = {}
@@ -100,10 +100,10 @@ class BaseClient(ProcessBound):
 
     def _first_node(self) -> str:
         if self._closed:
-            raise Closed("the client is closed", "make a new one")
+            raise Closed("the client is closed", "create a new client")
         self._follow_config()
         if not self.nodes:
-            raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
+            raise LocalError("the ssh_config has no Host entry", "use the file from paxos-ctl")
         return self.nodes[0]
 
     def _reachable_node(self) -> str | None:
@@ -120,7 +120,7 @@ class BaseClient(ProcessBound):
                 if node not in probes:
                     probes[node] = Probe(self._config.address(node))
                 if probes[node].has_answer:
-                    wait = DISTANT_SECONDS if node in self._left else SILENT_SECONDS
+                    wait = DISTANT_SECONDS if node in self._failed else SILENT_SECONDS
                     if place and probes[nodes[place - 1]].age() < wait:
                         return None
                     self.nodes.rotate(-place)
@@ -157,14 +157,14 @@ class BaseClient(ProcessBound):
             return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN))
         # Use a short timeout at first, to fail over quickly from a dead node. Allow more time when
         # retrying a node, because the network may just be slow.
-        return math.ceil(self._seconds_per_node()) if node in self._left else NODE_SECONDS_MIN
+        return math.ceil(self._seconds_per_node()) if node in self._failed else NODE_SECONDS_MIN
 
-    def _leave(self, node: str) -> None:
+    def _fail_over(self, node: str) -> None:
         """Fails over from `node` to the next node, only once even if many threads saw it fail."""
         with self._mutex:
             if self.nodes and self.nodes[0] == node:
                 self.nodes.rotate(-1)
-                self._left.add(node)
+                self._failed.add(node)
 
     def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
         with self._mutex:
@@ -178,7 +178,7 @@ class BaseClient(ProcessBound):
                                      self._config.certificates(node), self._is_behind_sshd(node))
             else:
                 # Do not run ssh, which would try to resolve the unknown alias through DNS.
-                raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
+                raise NoHost(f"the ssh_config no longer has {node}", "regenerate the file")
             self._channels.add(channel)
             return channel
 
@@ -193,7 +193,7 @@ class BaseClient(ProcessBound):
         if link and link.is_usable and link.is_open:
             return link
         with self._mutex:
-            self._retire(lane, lambda old: not old.is_usable or not self._is_awaited(old, node))
+            self._retire(lane, lambda old: not old.is_usable or not self._should_keep(old, node))
             if (lane, node) not in self._links:
                 channel = self._open(node, BATCH_COMMAND, None)
                 try:
@@ -202,7 +202,7 @@ class BaseClient(ProcessBound):
                     return None
             return self._links.get((lane, node))
 
-    def _is_awaited(self, link: Link, node: str) -> bool:
+    def _should_keep(self, link: Link, node: str) -> bool:
         """Returns whether to keep `link` while the client tries `node`.
 
         An unused link through an sshd may be slow to open. It is allowed to keep connecting in

@@ -7,7 +7,7 @@ from typing import Any
 
 # The hints in a node's errors refer to the command line. These substitutions rewrite them for the
 # Python API.
-HINT_WORDS = [
+HINT_REWRITES = [
     (r'["`]paxos list --keys-only["`]', "list(prefix)"),
     (r'["`]paxos watch --initial["`]', "watch(key, initial=True), or view(prefix)"),
     (r'["`]paxos lease grant (\d+)s["`]', r"lease(\1)"),
@@ -143,7 +143,7 @@ def cluster_replaced(oldest: int | None = None) -> Compacted:
 
 
 def python_hint(hint: str) -> str:
-    for pattern, words in HINT_WORDS:
+    for pattern, words in HINT_REWRITES:
         hint = re.sub(pattern, words, hint)
     return hint
 
@@ -161,6 +161,6 @@ def failure(code: str, *details: Any) -> Error:
 
 
 def local_error(action: str, cause: Exception) -> LocalError:
-    error = LocalError(f"cannot {action}: {cause}", "check the limits and files of this process")
+    error = LocalError(f"cannot {action}: {cause}", "check this process's limits and open files")
     error.errno = getattr(cause, "errno", None)
     return error

@@ -58,7 +58,7 @@ def random_lease_id() -> str:
 
 
 def closed_in_wait() -> Closed:
-    return Closed("the client was closed during the wait", "make a new one")
+    return Closed("the client was closed while waiting", "create a new client")
 
 
 class BaseLease(HasLeaseId, ProcessBound):
@@ -80,7 +80,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._mutex = threading.RLock()
         self._changed = threading.Event()
         self._retry_at = 0.0
-        self._asked: str | None = None
+        self._renewal_node: str | None = None
 
     def is_lost(self) -> bool:
         """Returns whether the holder must stop relying on the lease.
@@ -220,7 +220,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
                 if self.is_lost():
-                    raise Lost("the lease was not renewed in time", "take the lock again")
+                    raise Lost("the lease was not renewed in time", "acquire the lock again")
         except GeneratorExit:
             self._end()
             raise
@@ -254,34 +254,34 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     def _start_renewal(self) -> None:
         self._retry_at = time.monotonic() + min(max(self.ttl / 8, 0.4), 2)
-        if self._asked:
-            self._client._leave(self._asked)
+        if self._renewal_node:
+            self._client._fail_over(self._renewal_node)
         try:
-            self._asked = self._client._first_node()
-            start_thread("renewal", self._renew, self._asked)
+            self._renewal_node = self._client._first_node()
+            start_thread("renewal", self._renew, self._renewal_node)
         except Closed:
             self._end()
         except LocalError:
             # Renew on this thread. Python 3.12 cannot start threads after the main thread has
             # exited.
-            if self._asked:
-                self._renew(self._asked)
+            if self._renewal_node:
+                self._renew(self._renewal_node)
 
     def _renew(self, node: str) -> None:
         calls, sent = Calls(self._client, BLOCKING), clocks()
         request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
         try:
             first, node = node, run_blocking(calls.node())
-            if self._asked == first:
-                self._asked = node
+            if self._renewal_node == first:
+                self._renewal_node = node
             run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
         except (NotFound, Denied, Closed):
             self._end()
             return
         except Error as error:
-            if self._asked == node:
+            if self._renewal_node == node:
                 if not isinstance(error, RETRIED):
-                    self._asked = None
+                    self._renewal_node = None
                 self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
                 self._changed.set()
             return
@@ -289,7 +289,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             # Count the TTL from when the renewal was sent, not from when the response arrived.
             if not (self.key and self.is_lost()):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
-            self._asked, self._retry_at = None, 0.0
+            self._renewal_node, self._retry_at = None, 0.0
         self._changed.set()
         self._check_key(calls)
 
@@ -369,7 +369,7 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
                 raise
         if left == 0:
-            raise NoQuorum("no node answered before the wait was over")
+            raise NoQuorum("timed out waiting for a node to respond")
         await calls.waiting.sleep(RETRY_SECONDS)
 
 

@@ -10,7 +10,7 @@ import time
 
 from ._channel import SEND_FLAGS, Channel
 from ._errors import Error, NoQuorum
-from ._values import Fields, parse_answer
+from ._values import Fields, parse_response
 from ._waiting import Waiting, Wakeup, start_thread, wait_until_ready
 
 BATCH_COMMAND = b"paxos batch --raw --window=1024"
@@ -35,7 +35,7 @@ class Link:
         self.started = self._active = time.monotonic()
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
-        self._answers: dict[bytes, bytes] = {}
+        self._responses: dict[bytes, bytes] = {}
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
@@ -59,8 +59,8 @@ class Link:
             while True:
                 wakeup = self._callers[name] = waiting.wakeup()
                 has_ended = self._has_ended
-                if name in self._answers:
-                    return parse_answer(self._answers[name])
+                if name in self._responses:
+                    return parse_response(self._responses[name])
                 if has_ended:
                     raise self.channel.failure(lost if is_sent else NoQuorum, not self.is_open)
                 if self.is_open and not is_sent:
@@ -71,11 +71,11 @@ class Link:
                 if left <= 0:
                     self.is_usable = False
                     kind = lost if is_sent else NoQuorum
-                    raise kind(f"{self.node} did not answer in {limit:.1f} s")
+                    raise kind(f"{self.node} did not respond within {limit:.1f} s")
                 await wakeup.wait(left)
         finally:
             self._callers.pop(name, None)
-            self._answers.pop(name, None)
+            self._responses.pop(name, None)
             if not self.is_usable:
                 self.retire()
 
@@ -151,12 +151,12 @@ class Link:
             self._wake_all()
 
     def _deliver(self, name: bytes, line: bytes) -> None:
-        self._answers[name] = line
+        self._responses[name] = line
         wakeup = self._callers.get(name)
         if wakeup:
             wakeup.set()
         else:
-            self._answers.pop(name, None)
+            self._responses.pop(name, None)
 
     def _wake_all(self) -> None:
         for wakeup in self._callers.copy().values():

@@ -28,7 +28,7 @@ BACKOFF_SECONDS_MAX = 2
 DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
-PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
+TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
 
 
 class BaseRegistration(ProcessBound):
@@ -49,7 +49,7 @@ class BaseRegistration(ProcessBound):
         self._healthy_until = math.inf
         self._takes_over = True
         # The request id of the first write, if its outcome is unknown.
-        self._unanswered: str | None = None
+        self._pending_request_id: str | None = None
         self._has_key = self._has_tried = self._released = False
         self._bind()
 
@@ -65,7 +65,7 @@ class BaseRegistration(ProcessBound):
         Without a health check, also waits for the first write, and raises any permanent error.
         """
         if not interval > 0:
-            raise ValueError("the interval of a check must be above 0")
+            raise ValueError("the check interval must be greater than 0")
         try:
             if check:
                 self._healthy_until = -math.inf
@@ -73,7 +73,7 @@ class BaseRegistration(ProcessBound):
             start_thread("registration", self._keep)
             if not check:
                 await self._waiters.until(waiting, lambda: self._has_tried, None)
-                if (error := self.error) and not isinstance(error, PASSING):
+                if (error := self.error) and not isinstance(error, TRANSIENT_ERRORS):
                     raise error
         except BaseException:
             self._released = True
@@ -88,14 +88,14 @@ class BaseRegistration(ProcessBound):
     def _after_fork(self) -> None:
         self._released, self._waiters = True, Waiters()
 
-    def _is_over(self) -> bool:
+    def _should_stop(self) -> bool:
         return self._released or self._client._closing
 
     def _pause(self, seconds: float) -> None:
-        run_blocking(self._waiters.until(BLOCKING, self._is_over, seconds))
+        run_blocking(self._waiters.until(BLOCKING, self._should_stop, seconds))
 
     def _run_checks(self, check: Callable[[], object], interval: float) -> None:
-        while not self._is_over():
+        while not self._should_stop():
             try:
                 passed = bool(run_callback(check, self._ttl))
             except BaseException as error:
@@ -106,7 +106,7 @@ class BaseRegistration(ProcessBound):
     def _keep(self) -> None:
         calls, backoff = Calls(self._client, BLOCKING), RETRY_SECONDS
         try:
-            while not self._is_over():
+            while not self._should_stop():
                 try:
                     run_blocking(self._step(calls))
                     backoff = RETRY_SECONDS
@@ -145,31 +145,31 @@ class BaseRegistration(ProcessBound):
             lease = BaseLease(self._client)
             await lease._grant(calls, self._ttl)
             self._lease = lease
-        if self._is_over():
-            raise Closed("the registration has ended")
+        if self._should_stop():
+            raise Closed("the registration is no longer active")
         put = Op.put(self._key, self._value, lease=lease)
         try:
             if self._takes_over:
-                answer = await calls.txn([], [put], [], self._unanswered)
+                response = await calls.txn([], [put], [], self._pending_request_id)
             else:
-                answer = await calls.txn([Compare.absent(self._key)], [put],
-                                         [{**Op.get(self._key), "keys_only": True}], None)
+                response = await calls.txn([Compare.absent(self._key)], [put],
+                                           [{**Op.get(self._key), "keys_only": True}], None)
         except UnknownOutcome as error:
-            self._unanswered = error.request_id
+            self._pending_request_id = error.request_id
             raise
         except NotFound:
             lease._end()
             raise
-        self._has_key = answer["succeeded"] or any(
-            item.get("lease") == lease.id for got in answer.get("results", ())
+        self._has_key = response["succeeded"] or any(
+            item.get("lease") == lease.id for got in response.get("results", ())
             for item in got["items"])
         self._takes_over, self.error = False, None
-        return int(answer["revision"])
+        return int(response["revision"])
 
     async def _withdraw(self, calls: Calls) -> None:
         self._stop_watching()
         self._has_key = False
-        if self._unanswered:
+        if self._pending_request_id:
             # Do not overwrite the key again. The first write may have been applied, and a successor
             # may have taken over since.
             self._takes_over = False

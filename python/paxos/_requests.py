@@ -18,7 +18,7 @@ from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, 
 from ._link import BATCH_LINE_MAX, GRACE_SECONDS, Link
 from ._probe import PROBE_POLL_SECONDS
 from ._session import Session, random_id
-from ._values import Fields, Text, enclosed, parse_answer
+from ._values import Fields, Text, enclosed, parse_response
 from ._waiting import FLAG_SECONDS, Flag, Waiting, check_cancel
 
 # The errors after which another node or a later attempt may succeed.
@@ -66,7 +66,7 @@ class Failover:
 
     def leave(self, node: str, error: Error) -> bool:
         """Fails over to the next node. Returns False once ssh has failed locally for all nodes."""
-        self._client._leave(node)
+        self._client._fail_over(node)
         self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
         return self._ssh_errors < len(self._client.nodes)
 
@@ -95,9 +95,9 @@ class Requests:
         if numbered := None if request_id else session.begin():
             number, goes_on = numbered[0], False
             try:
-                answer = await self._write(verb, operands, numbered[1], flags, data)
+                response = await self._write(verb, operands, numbered[1], flags, data)
                 goes_on = True
-                return answer
+                return response
             except SessionExpired:
                 pass
             except (ConditionFailed, NotFound):
@@ -110,7 +110,7 @@ class Requests:
                 raise
             finally:
                 if goes_on:
-                    session.under_way.discard(number)
+                    session.in_flight.discard(number)
                 else:
                     session.is_over = True
         return await self._write(verb, operands, request_id or random_id(), flags, data)
@@ -162,17 +162,17 @@ class Requests:
                 limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
             return await link.ask(self.waiting, line, limit, deadline, lost)
         if lane == RENEWALS:
-            return await self._ask_alone(node, request, limit, lost)
-        gate = self.client._gate
-        if not await gate.enter(self.waiting, max(deadline - time.monotonic(), 0.1)):
-            raise Busy("this client has too many calls in flight", "make fewer at a time")
+            return await self._run_standalone(node, request, limit, lost)
+        permits = self.client._permits
+        if not await permits.acquire(self.waiting, max(deadline - time.monotonic(), 0.1)):
+            raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
             if self.client._is_indirect(node):
                 limit += INDIRECT_SECONDS_MIN
             limit = max(min(limit, deadline - time.monotonic()), 0.1)
-            return await self._ask_alone(node, request, limit, lost)
+            return await self._run_standalone(node, request, limit, lost)
         finally:
-            gate.leave()
+            permits.release()
 
     async def _connected(self, lane: str, link: Link, limit: float) -> Link:
         """Waits for `link` to open or fail, and returns it, unless another link opens first."""
@@ -180,24 +180,24 @@ class Requests:
         while not (first := self.client._first_open(lane)) and link.is_usable:
             if time.monotonic() > deadline:
                 raise NoQuorum(f"there is no connection to {link.node} yet",
-                               "if the way is slow, raise the client's timeout")
+                               "if the network is slow, increase the client's timeout")
             await self.waiting.sleep(0.01)
         return first or link
 
-    async def _ask_alone(self, node: str, request: Request, limit: float,
+    async def _run_standalone(self, node: str, request: Request, limit: float,
                          lost: type[Error]) -> Fields:
         channel = request.open(self.client, node, limit)
         try:
             line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)
             if line is None and not channel.ended:
-                raise lost(f"{node} did not answer in {limit:.1f} s")
+                raise lost(f"{node} did not respond within {limit:.1f} s")
             if line is None:
                 await channel.succeeded(self.waiting)
                 raise channel.failure(lost)
             try:
-                return parse_answer(line)
+                return parse_response(line)
             except ValueError:
-                raise lost(f"{node} broke off its answer") from None
+                raise lost(f"incomplete response from {node}") from None
         finally:
             channel.close()
 
@@ -211,7 +211,7 @@ class Requests:
                 check_cancel(cancel)
                 line = await channel.next_line(self.waiting, time.monotonic() + step)
                 if line is not None:
-                    lines.append(parse_answer(line))
+                    lines.append(parse_response(line))
             if not await channel.succeeded(self.waiting):
                 raise channel.failure(UnknownOutcome if stdin else NoQuorum)
             return lines
@@ -229,7 +229,7 @@ class Requests:
             except RETRIED as error:
                 if isinstance(error, UnknownOutcome):
                     unknown = error
-                self.client._leave(node)
+                self.client._fail_over(node)
                 if tries <= 0 and not self.client._closed:
                     raise unknown or error
             except (LocalError, Closed) as error:

@@ -31,7 +31,7 @@ class Session:
 
     def __init__(self) -> None:
         self.is_over = False
-        self.under_way: set[int] = set()
+        self.in_flight: set[int] = set()
         self._name = f"session-{random_id()}"
         self._next, self._oldest = -WRITES_BEFORE_SESSION, 0
         self._used = time.monotonic()
@@ -45,7 +45,7 @@ class Session:
             return None
         try:
             now, number = time.monotonic(), self._next
-            while self._oldest < number and self._oldest not in self.under_way:
+            while self._oldest < number and self._oldest not in self.in_flight:
                 self._oldest += 1
             if now - self._used > IDLE_SECONDS_MAX:
                 self.is_over = True
@@ -54,7 +54,7 @@ class Session:
             self._next, self._used = number + 1, now
             if number < 0:
                 return None
-            self.under_way.add(number)
+            self.in_flight.add(number)
             return number, f"{self._name}-{number}-{self._oldest}"
         finally:
             self._numbering.release()

@@ -120,14 +120,14 @@ def claim(item: Fields) -> Claim:
                  item.get("foreign", False))
 
 
-def parse_answer(line: bytes) -> Fields:
+def parse_response(line: bytes) -> Fields:
     """Parses a JSON response line. Raises the matching exception if the line reports an error."""
-    answer: Fields = json.loads(line.decode())
-    if "error" in answer:
-        error = answer["error"]
+    response: Fields = json.loads(line.decode())
+    if "error" in response:
+        error = response["error"]
         hint = python_hint(error["hint"])
         raise failure(error["code"], error["message"], hint, error.get("revision"))
-    return answer
+    return response
 
 
 def lease_id(lease: LeaseOrId) -> str:
@@ -147,7 +147,7 @@ def with_base64(value: Any) -> Any:
 def as_bytes(text: Text) -> bytes:
     """Encodes a str as UTF-8, and returns bytes unchanged."""
     if not isinstance(text, (str, bytes, bytearray)):
-        raise TypeError(f"a key, value or name is str or bytes, not {type(text).__name__}")
+        raise TypeError(f"a key, value or name must be str or bytes, not {type(text).__name__}")
     return text.encode() if isinstance(text, str) else text
 
 

@@ -114,14 +114,14 @@ class Waiters:
                 self._wakeups.discard(wakeup)
 
 
-class Gate:
+class FairSemaphore:
     """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
 
-    def __init__(self, places: int) -> None:
-        self._free = [None] * places
+    def __init__(self, permits: int) -> None:
+        self._free = [None] * permits
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
-    async def enter(self, waiting: Waiting, seconds: float) -> bool:
+    async def acquire(self, waiting: Waiting, seconds: float) -> bool:
         """Acquires a permit. Returns False if no permit becomes free within `seconds`."""
         wakeup = waiting.wakeup()
         self._queue[wakeup] = True
@@ -131,11 +131,11 @@ class Gate:
                 await wakeup.wait(seconds)
         except BaseException:
             if not self._queue.pop(wakeup, False):
-                self.leave()
+                self.release()
             raise
         return not self._queue.pop(wakeup, False)
 
-    def leave(self) -> None:
+    def release(self) -> None:
         self._free.append(None)
         self._admit()
 

@@ -14,7 +14,7 @@ from ._errors import Closed, Compacted, Deploying, Error, NoQuorum, cluster_repl
 from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
 from ._requests import RETRIED, Failover, Request, Requests
-from ._values import Entry, Event, Fields, Text, field, parse_answer
+from ._values import Entry, Event, Fields, Text, field, parse_response
 from ._waiting import DeploymentWait, T, Waiting
 
 RECONNECT_SECONDS = 0.2
@@ -135,7 +135,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         if not self._cursor.gives_none:
             return None
         if self.closed:
-            raise Closed("the watch is closed", "make a new one")
+            raise Closed("the watch is closed", "start a new watch")
         raise TimeoutError("the leader has not changed")
 
     async def _next(self, waiting: Waiting, timeout: float | None) -> tuple[T] | None:
@@ -144,7 +144,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         if not reading.acquire(False):
             if self.closed:
                 return None
-            raise ValueError("another thread or task already waits for this watch")
+            raise ValueError("another thread or task is already waiting on this watch")
         try:
             while not self.closed and time.monotonic() < deadline:
                 found = await self._read(waiting, deadline)
@@ -175,7 +175,7 @@ class BaseWatch(ProcessBound, Generic[T]):
                 return None
             line = await channel.next_line(waiting, deadline)
             if line is not None:
-                fields = parse_answer(line)
+                fields = parse_response(line)
                 self._cursor.check_cluster(fields)
                 self._deployment.reset()
                 self._has_started = True

@@ -53,7 +53,7 @@ def test_a_host_that_drops_packets_costs_no_attempt(cluster: Cluster, tmp_path: 
         config.write_text(f"Host n1\nPort {full.getsockname()[1]}\n{cluster.config.read_text()}")
         with socket.create_connection(full.getsockname()), paxos.Client(config, 20) as client:
             client.count("k")
-            assert client.nodes[0] != "n1" and "n1" not in client._left
+            assert client.nodes[0] != "n1" and "n1" not in client._failed
 
 
 def test_close_revokes_a_lease_whose_answer_is_on_its_way(
@@ -76,7 +76,7 @@ def test_a_distant_node_is_preferred_to_one_that_has_failed(
     monkeypatch.setattr(Probe, "age", lambda _: 0.25)
     with paxos.Client(cluster.config) as client:
         failed, silent, distant = client.nodes
-        client._leave(failed)
+        client._fail_over(failed)
         probes = client._probes = {node: Probe(None) for node in client.nodes}
         probes[silent].has_answer = probes[distant].has_answer = False
         assert client._reachable_node() is None

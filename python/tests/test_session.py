@@ -80,8 +80,8 @@ def test_the_child_of_a_fork_leaves_the_session_to_its_parent(client, key):
 def test_no_write_under_way_is_acknowledged():
     session = Session()
     assert [session.begin() for _ in range(WRITES_BEFORE_SESSION + 2)].count(None) == 17
-    session.under_way.discard(0)
+    session.in_flight.discard(0)
     assert all(session.begin()[1].endswith("-1") for _ in range(SPAN_MAX))
     assert session.begin() is None
-    session.under_way.discard(1)
+    session.in_flight.discard(1)
     assert session.begin()[1].endswith(f"-{SPAN_MAX + 1}-2")

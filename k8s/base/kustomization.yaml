@@ -2,8 +2,8 @@
 #
 #   kubectl apply -k k8s/base
 #
-# docs/start/kubernetes.md has the whole way. For other names, ports or numbers of nodes, let
-# `paxos-ctl k8s render` write the manifests from an inventory.
+# See docs/start/kubernetes.md for the full procedure. For different names, ports or numbers of
+# nodes, generate the manifests from an inventory with `paxos-ctl k8s render`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
-# One Service for each pod. Its address stays when the pod is recreated, while DNS caches give the
-# pod's old address for up to 30 seconds. Nodes and sidecars try it first.
+# One Service per pod. A Service keeps its address when the pod is recreated, whereas DNS caches
+# return the pod's old address for up to 30 seconds. Nodes and sidecars try the Service first.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# An account without rights: nodes never call the Kubernetes API.
+# This account has no permissions, because nodes never call the Kubernetes API.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

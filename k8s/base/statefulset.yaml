@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: paxos
 spec:
   serviceName: paxos
-  # As many as the ConfigMap has members. Further pods wait to be added.
+  # Must match the number of members in the ConfigMap. Extra pods wait until they are added.
   replicas: 3
   # A node becomes ready only with a quorum, so no pod may wait for the one before it.
   podManagementPolicy: Parallel
@@ -40,7 +40,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Clusters with fewer nodes than pods still run all pods; overlays/production does not.
+      # Pods may share a Kubernetes node if there are too few. overlays/production forbids this.
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
@@ -62,7 +62,7 @@ spec:
           containerPort: 7022
         - name: http
           containerPort: 7023
-        # Reading a long log takes minutes: up to half an hour, then the container is restarted.
+        # Reading a long log takes minutes. The container is restarted after half an hour.
         startupProbe:
           httpGet:
             path: /startupz
@@ -70,7 +70,7 @@ spec:
           periodSeconds: 2
           timeoutSeconds: 2
           failureThreshold: 900
-        # Fails only when the process hangs: a restart mends neither a disk nor a lost quorum.
+        # Fails only if the process hangs, because a restart cannot fix a disk or a lost quorum.
         livenessProbe:
           httpGet:
             path: /livez
@@ -85,8 +85,8 @@ spec:
           periodSeconds: 3
           timeoutSeconds: 2
           failureThreshold: 3
-        # No limit of processor time: a throttled leader misses its heartbeats. All data is held in
-        # memory, so give it several times the size of your data.
+        # There is no CPU limit, because a throttled leader misses its heartbeats. All data is held
+        # in memory, so set the memory to several times the size of your data.
         resources:
           requests:
             cpu: 250m
@@ -100,7 +100,7 @@ spec:
             drop:
             - ALL
         volumeMounts:
-        # The whole folder: a file mounted by subPath would never change.
+        # Mount the whole directory, because a file mounted with subPath is never updated.
         - name: config
           mountPath: /etc/paxos
           readOnly: true

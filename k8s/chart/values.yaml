@@ -1,15 +1,16 @@
-# With these values the chart gives the same objects as k8s/base. Pods are named after the release:
-# RELEASE-0, RELEASE-1, …
+# With these defaults, the chart renders the same objects as k8s/base. Pods are named after the
+# release: RELEASE-0, RELEASE-1, …
 
-# The name of the Paxos cluster, as paxos_cluster in the inventory.
+# The name of the Paxos cluster (paxos_cluster in the inventory).
 cluster: kubernetes
 
-# Nodes, which all vote.
+# The number of nodes. All of them vote.
 replicas: 3
-# Without the controller, a smaller number of replicas is refused unless this repeats it. Remove the
-# members first.
+# To scale down without the controller, first remove the members, then set this to the new value of
+# `replicas`. Otherwise the chart refuses to scale down.
 shrunkTo: 0
-# Ids by the names of pods. Each has its number plus one, unless a removed member had that id.
+# Node ids by pod name. The default is the pod's ordinal plus one. Set an id here if the default
+# belonged to a member that was removed.
 ids: {}
 
 # A Job forms the cluster and adds and removes members, and a CronJob renews certificates. The CAs
@@ -22,22 +23,22 @@ controller:
     repository: paxos-ctl
     tag: ''
   renewalSchedule: 17 3 * * *
-  # Each gets a certificate in a Secret for its sidecar, NAME-paxos by default:
+  # Each application gets a certificate for its sidecar, in a Secret (default: NAME-paxos):
   #   shop: {rights: 'write:/shop/', secret: paxos-client}
   applications: {}
-  # SSH CAs whose people may log in, as paxos_user_cas in docs/run/keys.md:
+  # SSH CAs whose users may log in; see paxos_user_cas in docs/run/keys.md:
   #   company: {key: ssh-ed25519 AAAA…, principals: {sre: admin, dev: read}}
   userCAs: {}
 
-# A CronJob saves backups to a volume, which `helm uninstall` keeps. Its key is in the Secret
-# RELEASE-backup, which the controller makes.
+# A CronJob saves backups to a volume, which `helm uninstall` keeps. The CronJob logs in with the
+# key in the Secret RELEASE-backup, which the controller creates.
 backup:
   enabled: false
   schedule: 47 2 * * *
   keep: 7
   size: 10Gi
   className: ''
-  # A claim of your own, instead of RELEASE-backups.
+  # An existing PersistentVolumeClaim to use instead of RELEASE-backups.
   existingClaim: ''
 
 # Sidecars that serve etcd's API over TLS, on port 2379 of a Service; see docs/start/kubernetes.md.
@@ -46,35 +47,39 @@ etcd:
   replicas: 3
   # Your Secret with tls.crt and tls.key.
   tlsSecret: ''
-  # With a Secret here, each client needs a certificate of one of its CAs.
+  # If a Secret is set, every client needs a certificate signed by one of the CAs in that Secret.
   clientCA: {secret: '', key: ca.crt}
   clientCRL: {secret: '', key: ca.crl}
-  # By the name of a login, or the common name of a certificate:
+  # Users, by login name or by the common name of their certificate:
   #   shop: {rights: 'write:/shop/'}
   #   reports: {rights: read, password: {secret: etcd-reports, key: password}}
-  # NAME: false removes a user, also with --reuse-values.
+  # `NAME: false` removes a user, even with --reuse-values.
   users: {}
-  # Instead of users: each certificate of clientCA has all rights of the sidecars.
+  # An alternative to `users`: every certificate signed by clientCA gets all of the sidecars'
+  # permissions.
   anyCertificate: false
-  # The rights that the controller gives the sidecars. No user has more.
+  # The permissions that the controller grants the sidecars. No user can exceed them.
   rights: write,compact
-  # A Secret of `paxos-ctl k8s secret` instead, with the rights that you issued.
+  # To issue the sidecars' credentials yourself, set this to a Secret created by `paxos-ctl k8s
+  # secret`. The sidecars then have the permissions that you issued.
   credentialsSecret: ''
-  # true, or a prefix: answer "no leader" until an import is complete.
+  # If true or a key prefix, the sidecars respond with "no leader" until an import is complete.
   awaitImport: false
-  # Of the StatefulSet; RELEASE-etcd if empty.
+  # The name of the sidecars' StatefulSet (NAME below). Defaults to RELEASE-etcd.
   name: ''
-  # The Service for clients; NAME if empty.
+  # The name of the Service for clients. Defaults to NAME.
   service: ''
   serviceType: ClusterIP
   serviceAnnotations: {}
-  # Members are NAME-0.HEADLESS_SERVICE.NAMESPACE.MEMBER_DOMAIN and so on. NAME-headless if empty;
-  # it may be the same as `service`. To change it, delete the sidecars' StatefulSet first.
+  # The name of the headless Service. Defaults to NAME-headless, and may be the same as `service`.
+  # Members are advertised as NAME-0.HEADLESS_SERVICE.NAMESPACE.MEMBER_DOMAIN and so on. To change
+  # this value, delete the sidecars' StatefulSet first.
   headlessService: ''
   memberDomain: svc.cluster.local
-  # The `from` of the NetworkPolicy for port 2379. Every source if empty.
+  # The `from` list of the NetworkPolicy for port 2379. If empty, all sources are allowed.
   allowFrom: []
-  # connections_max and requests_max; for IPv6 also {etcd_listen: '[::]:2379', http: '[::]:7023'}.
+  # Sidecar settings, such as connections_max and requests_max. For IPv6, also set {etcd_listen:
+  # '[::]:2379', http: '[::]:7023'}.
   settings: {}
   resources:
     requests:
@@ -82,21 +87,21 @@ etcd:
       memory: 256Mi
     limits:
       memory: 1Gi
-  # The image, the security contexts and the other values for placement are those of the nodes.
+  # The sidecars use the same image, security contexts and other scheduling values as the nodes.
   affinity: {}
 
 image:
   repository: paxos
-  # The version of the chart's program if empty.
+  # Defaults to the chart's appVersion.
   tag: ''
 imagePullSecrets: []
 
-# More settings for all nodes, or others than the chart's; see docs/reference/settings.md. The ports
-# stay 7022 and 7023. Quotas and rates go here too:
+# Settings for all nodes, which add to or override the chart's; see docs/reference/settings.md. The
+# ports are always 7022 and 7023. Quotas and rate limits go here too:
 # {quotas: {jobs/: 200MiB}, limits: {ci: {writes_per_second: 200}}}
 settings: {}
 
-# All data is held in memory, so give it several times the size of your data.
+# All data is held in memory, so set the memory to several times the size of your data.
 resources:
   requests:
     cpu: 250m
@@ -106,10 +111,10 @@ resources:
 
 storage:
   size: 10Gi
-  # The default class of the Kubernetes cluster if empty.
+  # If empty, the default StorageClass is used.
   className: ''
 
-# DoNotSchedule: each pod needs a Kubernetes node of its own.
+# Set to DoNotSchedule to require a separate Kubernetes node for each pod.
 spread: ScheduleAnyway
 nodeSelector: {}
 tolerations: []
@@ -118,15 +123,15 @@ priorityClassName: ''
 podLabels: {}
 podAnnotations: {}
 
-# Sets no user and no group, so that OpenShift can choose them.
+# If true, the chart sets no user or group, so that OpenShift can assign them.
 anyUid: false
-# Merged into the chart's own, which meet the Pod Security Standard "restricted".
+# Merged into the chart's security contexts, which meet the Pod Security Standard "restricted".
 podSecurityContext: {}
 securityContext: {}
 
 networkPolicy:
   enabled: true
-  # Where Prometheus runs.
+  # The namespace in which Prometheus runs.
   monitoringNamespace: monitoring
 
 # Needs the Prometheus Operator.

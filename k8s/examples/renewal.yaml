@@ -1,8 +1,9 @@
 # Renews the certificates of the pods and of an application every day; docs/run/keys.md says how to
 # set it up.
 #
-# It has a namespace of its own because of the keys of the CAs: anyone who can read Secrets or start
-# pods there can become an administrator of the cluster. The cluster's namespace is for more people.
+# The job runs in its own namespace to protect the CA keys: anyone who can read Secrets or start
+# pods there can become an administrator of the cluster. More people usually have access to the
+# cluster's namespace.
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -14,7 +15,7 @@ metadata:
     app.kubernetes.io/instance: paxos-renewal
 automountServiceAccountToken: false
 ---
-# All that it may do in the namespace of the cluster. Name your pods and your applications' Secrets.
+# The job's permissions in the cluster's namespace. List your pods and your applications' Secrets.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -28,7 +29,7 @@ rules:
   resources: [pods]
   resourceNames: [paxos-0, paxos-1, paxos-2]
   verbs: [get]
-# kubectl asks with "create" or, over a WebSocket, with "get".
+# kubectl needs the verb "create", or "get" if it uses a WebSocket.
 - apiGroups: ['']
   resources: [pods/exec]
   resourceNames: [paxos-0, paxos-1, paxos-2]
@@ -64,7 +65,7 @@ metadata:
     app.kubernetes.io/name: paxos-renewal
     app.kubernetes.io/instance: paxos-renewal
 data:
-  # As inventory/kubernetes.yaml.
+  # The same as inventory/kubernetes.yaml.
   inventory.yaml: |
     all:
       vars:
@@ -122,7 +123,7 @@ metadata:
 spec:
   schedule: 17 3 * * *
   concurrencyPolicy: Forbid
-  # A run that was missed is made up for within half a day.
+  # A missed run may start up to 12 hours late.
   startingDeadlineSeconds: 43200
   jobTemplate:
     spec:
@@ -169,7 +170,7 @@ spec:
               value: /secret/keys.tar
             - name: HOME
               value: /tmp
-            # Two kubectl run for each pod.
+            # The job runs two kubectl processes for each pod.
             resources:
               requests:
                 cpu: 100m

@@ -1,4 +1,4 @@
-# A shell beside the volume of the chart's backups, to fetch one: see
+# A pod that mounts the chart's backup volume, so that you can download a backup. See
 # docs/run/kubernetes-operations.md.
 apiVersion: apps/v1
 kind: Deployment

@@ -1,4 +1,4 @@
-{{/* The applications that get a certificate, with the chart's own, as a JSON object. */}}
+{{/* The applications that get a certificate, including the chart's sidecars, as a JSON object. */}}
 {{- define "paxos.applications" -}}
 {{- $all := dict }}
 {{- range $name, $given := .Values.controller.applications }}

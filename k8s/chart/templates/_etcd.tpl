@@ -31,7 +31,7 @@ app.kubernetes.io/name: paxos-etcd
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* Refuses the values that the schema cannot explain. */}}
+{{/* Rejects invalid values for which the schema cannot give a clear error. */}}
 {{- define "paxos.etcdChecks" -}}
 {{- $etcd := include "paxos.etcd" . | fromJson }}
 {{- $hasCA := ($etcd.clientCA).secret }}
@@ -39,20 +39,20 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- fail "set etcd.tlsSecret to a Secret with tls.crt and tls.key; the chart issues no X.509 certificates" }}
 {{- end }}
 {{- if not (or .Values.etcd.credentialsSecret (.Values.controller).enabled) }}
-{{- fail "the sidecars need credentials; set controller.enabled, or etcd.credentialsSecret to a Secret of `paxos-ctl k8s secret`" }}
+{{- fail "the sidecars need credentials; set controller.enabled, or etcd.credentialsSecret to a Secret created by `paxos-ctl k8s secret`" }}
 {{- end }}
 {{- if eq $etcd.credentialsSecret (printf "%s-keys" .Release.Name) }}
-{{- fail "etcd.credentialsSecret names the Secret with the CAs; name a Secret of `paxos-ctl k8s secret`" }}
+{{- fail "etcd.credentialsSecret must not be the Secret with the CAs; use a Secret created by `paxos-ctl k8s secret`" }}
 {{- end }}
 {{- if and ($etcd.clientCRL).secret (not $hasCA) }}
 {{- fail "etcd.clientCRL needs etcd.clientCA.secret" }}
 {{- end }}
 {{- if and $etcd.anyCertificate (or $etcd.users (not $hasCA)) }}
-{{- fail "etcd.anyCertificate needs etcd.clientCA.secret, and no etcd.users" }}
+{{- fail "etcd.anyCertificate needs etcd.clientCA.secret, and cannot be combined with etcd.users" }}
 {{- end }}
 {{- /* Otherwise removing the last user would give every certificate all rights. */}}
 {{- if not (or $etcd.users $etcd.anyCertificate) }}
-{{- fail "no client could get in; list etcd.users, or set etcd.anyCertificate to give each certificate of etcd.clientCA the sidecars' rights" }}
+{{- fail "no client would be able to log in; list etcd.users, or set etcd.anyCertificate to give every certificate signed by etcd.clientCA the sidecars' permissions" }}
 {{- end }}
 {{- $secrets := list $etcd.tlsSecret $hasCA ($etcd.clientCRL).secret }}
 {{- range $name, $user := $etcd.users }}
@@ -62,7 +62,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $secrets = append $secrets ($user.password).secret }}
 {{- end }}
 {{- if has $etcd.credentialsSecret $secrets }}
-{{- fail (printf "Secret %s is for the sidecars' credentials; keep certificates and passwords in another" $etcd.credentialsSecret) }}
+{{- fail (printf "Secret %s is for the sidecars' credentials; keep certificates and passwords in a different Secret" $etcd.credentialsSecret) }}
 {{- end }}
 {{- range $key := list "name" "service" "headlessService" }}
 {{- if regexMatch (printf "^%s(-[0-9]+)?$" (regexQuoteMeta $.Release.Name)) (get $etcd $key) }}

@@ -17,7 +17,7 @@
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 {{- end }}
 
-{{/* What the specifications of all pods have. `--reuse-values` of an older release lacks new values. */}}
+{{/* Fields shared by all pod specs. `--reuse-values` of an older release lacks new values. */}}
 {{- define "paxos.podCommon" -}}
 enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}
@@ -52,13 +52,13 @@ securityContext:
   {{- mergeOverwrite $context (.Values.securityContext | default dict) | toYaml | nindent 2 }}
 {{- end }}
 
-{{/* Labels of other pods than nodes. The nodes' selectors must not match them. */}}
+{{/* Labels for pods that are not nodes. The nodes' selectors must not match them. */}}
 {{- define "paxos.jobLabels" -}}
 app.kubernetes.io/name: paxos-job
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* A name for a Job that changes with its specification, which cannot be changed. */}}
+{{/* A Job's spec is immutable, so the Job gets a new name whenever its spec changes. */}}
 {{- define "paxos.jobName" -}}
 {{- $root := index . 0 }}
 {{- $sum := list $root.Values $root.Chart.Version $root.Release.Revision | toJson | sha256sum }}

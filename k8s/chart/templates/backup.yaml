@@ -39,9 +39,9 @@ spec:
       storage: {{ $backup.size | default "10Gi" | quote }}
 {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}
 ---
-# The first backup. --wait waits until the claim is bound, which may need a pod that uses it.
-# `helm template` and a rollback bring this Job back, so its file has a name that `keep` does not
-# count, and its own name changes only with its pod.
+# Takes the first backup. `helm --wait` waits until the claim is bound, which may need a pod that
+# uses it. `helm template` and rollbacks recreate this Job, so its backup file is named so that it
+# does not count towards `keep`, and the Job's name changes only when its pod spec does.
 {{- $saveFirst := list "snapshot" "save" "/backups/first-$(POD_NAME).snapshot" }}
 {{- $first := include "paxos.clientPod" (list . (printf "%s-backup" .Release.Name) $saveFirst $claim) }}
 apiVersion: batch/v1

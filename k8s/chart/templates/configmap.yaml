@@ -4,7 +4,7 @@
 {{- fail (printf "the cluster has %d members, and replicas=%d would delete pods that vote; remove the members first (paxos-ctl deploy --remove POD), then add --set shrunkTo=%d" $installed $replicas $replicas) }}
 {{- end }}
 {{- if and (int .Values.shrunkTo) (lt (int .Values.shrunkTo) $replicas) }}
-{{- fail "the cluster grows again; add --set shrunkTo=0" }}
+{{- fail "shrunkTo must be reset before scaling up; add --set shrunkTo=0" }}
 {{- end }}
 {{- $before := lookup "v1" "ConfigMap" .Release.Namespace .Release.Name }}
 {{- $used := dig "metadata" "annotations" "paxos/highest-id" $installed $before | int }}
@@ -22,7 +22,7 @@
 {{- end }}
 {{- end }}
 {{- if $newIds }}
-{{- fail (printf "removed members had the ids of the new pods; add --set %s" (join "," $newIds)) }}
+{{- fail (printf "the new pods would reuse the ids of removed members; add --set %s" (join "," $newIds)) }}
 {{- end }}
 {{- $settings := dict
     "cluster" .Values.cluster

@@ -6,7 +6,8 @@
 {{- $renew = append $renew (printf "--secret=%s=%s" $name $it.secret) }}
 {{- end }}
 {{- $job := include "paxos.jobName" (list . "deploy") }}
-# No hook: with --wait, hooks begin only when the pods are ready, and they need this Job for that.
+# This Job is not a hook: with --wait, hooks run only once the pods are ready, and the pods need
+# this Job to become ready.
 apiVersion: batch/v1
 kind: Job
 metadata:

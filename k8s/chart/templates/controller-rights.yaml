@@ -3,7 +3,7 @@
 {{- $secrets := list (printf "%s-keys" .Release.Name) }}
 {{- range include "paxos.applications" . | fromJson }}
 {{- if has .secret $secrets }}
-{{- fail (printf "Secret %s is in use; give each application a Secret of its own" .secret) }}
+{{- fail (printf "Secret %s is in use; give each application its own Secret" .secret) }}
 {{- end }}
 {{- $secrets = append $secrets .secret }}
 {{- end }}
@@ -26,7 +26,7 @@ rules:
   resources: [pods]
   resourceNames: {{ include "paxos.pods" . }}
   verbs: [get]
-# kubectl asks with "create" or, over a WebSocket, with "get".
+# kubectl needs the verb "create", or "get" if it uses a WebSocket.
 - apiGroups: ['']
   resources: [pods/exec]
   resourceNames: {{ include "paxos.pods" . }}
@@ -35,7 +35,7 @@ rules:
   resources: [pods/log]
   resourceNames: {{ include "paxos.pods" . }}
   verbs: [get]
-# An apply on the server names the Secret that it creates.
+# A server-side apply includes the name of the Secret that it creates.
 - apiGroups: ['']
   resources: [secrets]
   resourceNames: {{ toJson $secrets }}

@@ -14,7 +14,7 @@ metadata:
   labels:
     {{- include "paxos.etcdLabels" . | nindent 4 }}
 data:
-  {{- /* A name may have any character, so its digest names the password's file. */}}
+  {{- /* A user name may contain any character, so the password file is named after its hash. */}}
   users.yaml: |
     {{- range $name, $user := $etcd.users }}
     {{ quote $name }}:
@@ -25,7 +25,7 @@ data:
     {{- end }}
 ---
 {{- end }}
-# A StatefulSet for its names: a member's id follows from its URL. Sidecars keep no data.
+# Sidecars keep no data, but need stable names because a member's id is derived from its URL.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

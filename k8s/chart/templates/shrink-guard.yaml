@@ -1,6 +1,6 @@
 {{- $installed := printf "%s-guard" .Release.Name | quote }}
 {{- $replicas := int .Values.replicas }}
-# For each number of replicas that would delete pods of this revision, why it is refused.
+# Holds an error message for each replica count that would delete pods of this revision.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,16 +9,17 @@ metadata:
     {{- include "paxos.jobLabels" . | nindent 4 }}
 data:
   {{- range $fewer := until $replicas }}
-  replicas_{{ $fewer }}: pods would go; remove members first
+  replicas_{{ $fewer }}: this would delete pods; remove members first
   {{- end }}
 {{- if not (.Values.controller).enabled }}
 {{- $isUnchecked := and (eq (include "paxos.installedMembers" . | int) 0) (ne (int .Values.shrunkTo) $replicas) }}
 {{- $hooks := ternary "pre-rollback,pre-upgrade" "pre-rollback" $isUnchecked }}
 {{- $default := printf "%s-guard-default" .Release.Name | quote }}
 ---
-# Without the controller nobody removes members, so a rollback or a sync of `helm template` must
-# fail if it would delete pods. The image has no shell, and the pod no rights. Its argument is this
-# one, which succeeds, unless the installed ConfigMap replaces it by a refusal.
+# Without the controller, members are not removed automatically, so a rollback or a sync of `helm
+# template` must fail if it would delete pods. The guard pod has no shell and no permissions. It
+# succeeds with the default argument below, and fails if the installed ConfigMap overrides that
+# argument with an error message.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -19,9 +19,10 @@ spec:
     {{- include "paxos.controllerPod" (list . $reconcile) | nindent 4 }}
 ---
 {{- end }}
-# The same where the chart cannot look at the cluster: before a rollback to this revision, and under
-# `helm template`. Argo CD runs these hooks before its first sync too, so they bring an account. It
-# has the rights that the installed revision gives it: none at first, and none without a controller.
+# Removes members when the chart cannot query the cluster: before a rollback to this revision, and
+# under `helm template`. Argo CD also runs these hooks before its first sync, so they create their
+# own ServiceAccount. It has the permissions that the installed revision grants it: none at first,
+# and none without a controller.
 {{- $hooks := ternary "pre-rollback,pre-upgrade" "pre-rollback" (eq $installed 0) }}
 {{- $account := printf "%s-shrink" .Release.Name }}
 apiVersion: v1
@@ -36,8 +37,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 automountServiceAccountToken: false
 ---
-# If pods would go, it first ends the Job that may still be adding their nodes. Without rights it
-# fails then, as the guard does.
+# If pods would be deleted, this Job first stops the Job that may still be adding their nodes. If it
+# lacks the permissions to do so, it fails, like the guard in shrink-guard.yaml.
 {{- $set := printf "kubectl get statefulset %s --output" .Release.Name }}
 {{- $script := list
     (printf "case $(kubectl auth can-i get statefulset/%s || true) in no*)" .Release.Name)

@@ -1,7 +1,7 @@
 - op: replace
   path: /spec/template/spec/topologySpreadConstraints/0/whenUnsatisfiable
   value: DoNotSchedule
-# As many as there are pods. Without it, two Kubernetes nodes would take all three.
+# Set this to the number of pods. Otherwise three pods could share two Kubernetes nodes.
 - op: add
   path: /spec/template/spec/topologySpreadConstraints/0/minDomains
   value: 3

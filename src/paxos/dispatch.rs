@@ -21,7 +21,7 @@ use std::sync::Arc;
 const PROMISE_PARTS_MAX: u32 = 64 * 1024;
 
 /// The maximum number of relays between the node that holds a request and the leader.
-const RELAY_HOPS_MAX: u8 = 1;
+pub(super) const RELAY_HOPS_MAX: u8 = 1;
 
 impl<V: Value> Replica<V> {
     pub(super) fn deliver(&mut self, from: NodeId, message: Message<V>, effects: &mut Effects<V>) {
@@ -583,20 +583,6 @@ impl<V: Value> Replica<V> {
             effects.send(from, Statement::ReadIndex { origin: from, token, index });
         } else if !self.has_left(from) {
             self.on_read_request(Reader { origin: from, token, via: from }, 0, effects);
-        }
-    }
-
-    fn on_read_request(&mut self, reader: Reader, hops: u8, effects: &mut Effects<V>) {
-        let Reader { origin, token, via: _ } = reader;
-        if self.configurations.member(origin).is_none() {
-            effects.emit(Note::Refused(origin, Offence::Stranger));
-        } else if self.is_leading() {
-            self.reads.push(reader);
-        } else if hops < RELAY_HOPS_MAX
-            && let Some((leader, _)) = self.election.leader()
-        {
-            let statement = Statement::ReadIndexRequest { origin, token, hops: hops + 1 };
-            effects.send(leader, statement);
         }
     }
 }

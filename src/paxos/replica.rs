@@ -18,7 +18,7 @@ use super::acceptor::Acceptor;
 use super::ballot::{Ballot, Incarnation, NodeId, Slot};
 use super::catch_up::CatchUp;
 use super::configuration::{Configuration, ConfigurationNumber, Configurations};
-use super::effects::{ConfirmedRead, Effects, Note, Rejection, StepDown, Token};
+use super::effects::{Effects, Note, Rejection, StepDown, Token};
 use super::election::{Election, ElectionStep};
 use super::follower::forward::FORWARD_ENTRIES_MAX;
 use super::lanes::Lanes;
@@ -446,29 +446,6 @@ impl<V: Value> Replica<V> {
         out.broadcast(to, statement);
     }
 
-    fn start_read_round(&mut self, effects: &mut Effects<V>) {
-        let chosen = self.learner.chosen();
-        let is_changing = self.is_changing() && !planted!(ReadsDuringChange);
-        let Some(proposer) = &mut self.proposer else { return };
-        let mut index = proposer.last_proposed();
-        if planted!(ReadAtLearnedEnd) || planted!(ReadBeforeFirstNoop) {
-            index = chosen;
-        }
-        let Some(leading) = proposer.leading_mut() else { return };
-        let early = chosen < leading.first_noop && !planted!(ReadBeforeFirstNoop);
-        if early || is_changing || !self.reads.wants_round() {
-            return;
-        }
-        self.reads.start(leading.round + 1, index);
-        if leading.announced < chosen {
-            // This heartbeat also announces newly chosen slots, so all members with a role need it.
-            self.heartbeat(effects);
-        } else {
-            // Only acceptors can confirm that no other node leads.
-            self.heartbeat_to(self.governing().acceptors().collect(), effects);
-        }
-    }
-
     /// Announces newly chosen slots to all members that have a role, unless an `Accept` or a
     /// heartbeat has already done so.
     pub(super) fn announce_chosen(&mut self, effects: &mut Effects<V>) {
@@ -526,34 +503,6 @@ impl<V: Value> Replica<V> {
             self.follow_configuration(effects);
             self.update_roles(effects);
             self.try_lead(effects);
-        }
-    }
-
-    /// Responds to the waiting reads once enough acceptors have acknowledged their heartbeat round.
-    pub(super) fn confirm_reads(&mut self, effects: &mut Effects<V>) {
-        let Some(awaited) = self.reads.awaited() else { return };
-        if self.is_changing() && !planted!(ReadsDuringChange) {
-            // During a membership change, the new acceptors could have elected another leader.
-            // Acknowledgements from the old acceptors would not reveal that.
-            return;
-        }
-        let governing = self.configurations.governing(self.learner.chosen().next());
-        let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
-        let confirmed = governing
-            .acceptors()
-            .filter(|a| leading.followers.get(a).is_some_and(|f| f.round >= awaited))
-            .count();
-        if confirmed < governing.quorums().confirmation() && !planted!(ReadUnconfirmed) {
-            return;
-        }
-        effects.emit(Note::ReadRound);
-        let (index, readers) = self.reads.confirmed();
-        for Reader { origin, token, via } in readers {
-            if origin == self.id {
-                effects.confirm(ConfirmedRead { token: Token(token), index });
-            } else {
-                effects.send(via, Statement::ReadIndex { origin, token, index });
-            }
         }
     }
 

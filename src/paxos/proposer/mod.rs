@@ -31,6 +31,7 @@ mod found;
 pub mod mark;
 mod pipeline;
 mod queue;
+mod read_index;
 pub(crate) mod reads;
 pub mod stamps;
 

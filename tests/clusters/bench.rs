@@ -28,7 +28,7 @@ fn a_bench_reports_latencies_and_leaves_nothing() {
     let cluster = Cluster::found();
     let words = ["bench", "--duration", "1s", "--clients", "4", "--keys", "50"];
     let asked = cluster.ctl(&words).expect(64).said();
-    assert!(asked.contains("as many requests as it answers to cluster probe for 1 s"), "{asked}");
+    assert!(asked.contains("as many requests as possible to cluster probe for 1s"), "{asked}");
     assert_eq!(keys(&cluster), 0, "nothing is written before it is confirmed");
 
     let report = cluster.ctl(&[&words[..], &["--yes", "-o", "json"]].concat()).expect(0).json();

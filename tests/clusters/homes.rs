@@ -77,7 +77,7 @@ fn a_cluster_that_runs_with_other_keys_is_not_destroyed_by_its_name() {
     let refused = destroy(CLUSTER);
     let said = refused.said();
     assert_eq!(refused.exit(), 77, "{said}");
-    assert!(said.contains("runs") && said.contains("is not this copy's"), "{said}");
+    assert!(said.contains("runs") && said.contains("uses different keys"), "{said}");
     assert!(NODES.iter().all(|node| cluster.pid(node).is_some()));
     destroy(&format!("{CLUSTER}:00000000")).expect(77);
     let hint = said.lines().find_map(|line| line.rsplit_once("--confirm ")).unwrap().1;
@@ -159,7 +159,7 @@ fn a_node_whose_process_cannot_be_seen_is_not_called_stopped() {
         command.args(hidden).arg(plain.get_program()).args(plain.get_args());
         let refused = run(command.env("XDG_STATE_HOME", cluster.path("state")), b"");
         assert_eq!(refused.exit(), 78, "{words:?}: {}", refused.said());
-        assert!(refused.said().contains("but no process on this machine"), "{}", refused.said());
+        assert!(refused.said().contains("but no matching process"), "{}", refused.said());
     }
     assert!(NODES.iter().all(|node| cluster.pid(node).is_some()));
 }

@@ -48,9 +48,9 @@ fn a_key_that_blocks_a_lock_is_named() {
     let cluster = one_node();
     sh(&cluster, "paxos put jobs/x 1").expect(0);
     let refused = sh(&cluster, "paxos lock jobs --wait 0s -- true").expect(3).said();
-    assert!(refused.contains("\"jobs/x\" is no contender"), "{refused}");
+    assert!(refused.contains("\"jobs/x\" is not a holder or waiter"), "{refused}");
     let waiter = Running::sh(&cluster, "paxos lock jobs --wait 1h -- true 2>&1");
-    assert!(waiter.line().contains("\"jobs/x\" is no contender"));
+    assert!(waiter.line().contains("\"jobs/x\" is not a holder or waiter"));
     let observed = sh(&cluster, "paxos elect jobs --observe --limit 1").expect(0);
     assert_eq!(observed.out(), "1\n");
     assert!(String::from_utf8_lossy(&observed.stderr).contains("jobs/x"), "{}", observed.said());

@@ -30,7 +30,7 @@ fn the_command_has_its_streams_its_status_and_a_rising_token() {
     let tried = sh(&cluster, "paxos lock m --wait 0s --json -- echo ran").expect(3);
     assert_eq!(tried.json()["error"]["code"], "not_acquired");
     let mut leaving = Running::sh(&cluster, "paxos lock m --timeout 9s -- echo never 2>&1");
-    assert!(leaving.line().contains("--wait sets one"));
+    assert!(leaving.line().contains("to limit the wait, use --wait"));
     until_count(&cluster, "m/", 2);
     leaving.signal(Signal::TERM);
     assert_eq!(leaving.exit(), Some(143));

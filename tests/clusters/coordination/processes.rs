@@ -149,7 +149,7 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
             holder.signal(Signal::CONT);
             assert_eq!(holder.exit(), Some(75), "{fault}");
             let said = sh(&cluster, "cat said").out();
-            assert!(!said.contains("outlived"), "{fault}: {said}");
+            assert!(!said.contains("survived SIGKILL"), "{fault}: {said}");
         }
     }
 }

@@ -55,7 +55,7 @@ fn an_etcd_with_tls_is_copied_with_revisions_and_leases() {
             cluster
                 .ssh("node1", "paxos import --from-etcd x")
                 .said()
-                .contains("connects to no etcd")
+                .contains("cannot connect to etcd")
         );
         assert_eq!(range(&ours, all_keys()).await.count, 0);
 
@@ -120,7 +120,7 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
     .expect(0);
     let import = format!("paxos import --from-etcd {address} --user root --password-file password");
     let refusal = sh(&format!("{import} --cacert other.pem")).expect(78).said();
-    assert!(refusal.contains("not among the CAs"), "{refusal}");
+    assert!(refusal.contains("not in the CA file"), "{refusal}");
 
     let dry_run = format!("{import} {files} --dry-run --client-certs");
     let refusal = sh(&format!("{dry_run} clients")).expect(78).said();
@@ -129,7 +129,7 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
     for line in [
         "would import 1 keys",
         "\"app\": {rights: \"write:/app/,write:/both/\"}",
-        "etcd checks its users",
+        "etcd's authentication is on",
         "paxos_sidecar_etcd_client_cert_auth: false",
         "password_file: /etc/etcd/passwords/app",
         "left out \"single\"",
@@ -161,7 +161,7 @@ fn a_dry_run_names_obstacles_and_prints_an_inventory_that_plans() {
     assert!(dry_run()["obstacles"][0].to_string().contains("--max-txn-ops 500"));
     sh(&format!("ETCDCTL_API=2 etcdctl --endpoints {url} set old v")).expect(0);
     let found = dry_run();
-    assert!(found["obstacles"][0].to_string().contains("has keys of API v2"), "{found}");
+    assert!(found["obstacles"][0].to_string().contains("has API v2 keys"), "{found}");
     assert!(found["inventory"].to_string().contains("default-api"), "{found}");
 
     let nodes = std::fs::read_to_string(cluster.path("inventory.yaml")).unwrap();

@@ -143,7 +143,9 @@ fn a_further_prefix_gets_higher_revisions_and_the_history_stays() {
         assert!(it.import("app/").expect(3).said().contains("--add"));
         grant(&ours).await;
         for words in ["app/ --add --dry-run", "app/ --add"] {
-            assert!(it.import(words).expect(3).said().contains("is in use here"));
+            assert!(
+                it.import(words).expect(3).said().contains("is already in use in this cluster")
+            );
         }
         ours.call::<Done>(Method::Revoke, &Lease { id: LEASE }).await.unwrap();
         assert_eq!(range(&ours, all_keys()).await.header.unwrap().revision, before + 1);
@@ -174,11 +176,11 @@ fn a_failed_addition_deletes_only_its_own_unchanged_keys() {
         let it = Move::new().await;
         let intrude = || drop(it.sh("paxos put app/001 mine && paxos put app/599 mine").expect(0));
         let said = it.import_around("app/ --add", intrude).await.expect(3).said();
-        assert!(said.contains("2 others are under the prefix"), "{said}");
+        assert!(said.contains("2 other keys are under the prefix"), "{said}");
         it.sh("paxos delete app/001 && paxos delete app/599").expect(0);
         let change = || drop(it.old.ssh("node1", "paxos delete app/002").expect(0));
         let said = it.import_around("app/ --add", change).await.expect(3).said();
-        assert!(said.contains("left no key"), "{said}");
+        assert!(said.contains("left no keys behind"), "{said}");
         assert_eq!(it.import("app/ --add -o json").expect(0).json()["imported"], KEYS - 1);
     });
 }
@@ -351,12 +353,12 @@ fn a_plan_calls_a_plain_port_what_it_is_and_refuses_a_careless_one() {
     let cluster = one_node();
     let nodes = std::fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
     for (variables, expected) in [
-        ("", "name the networks"),
-        ("@trust_network: [0.0.0.0/1, 128.0.0.0/1]", "not all addresses"),
-        ("@port: 2379", "left out beside"),
-        ("@cert: /c, @key: /k", "with an https:// URL"),
+        ("", "list the networks"),
+        ("@trust_network: [0.0.0.0/1, 128.0.0.0/1]", "not covering all addresses"),
+        ("@port: 2379", "unset when paxos_sidecar_etcd_listen is set"),
+        ("@cert: /c, @key: /k", "has an https:// URL"),
         ("@client_cert_auth: maybe", "true or false"),
-        ("@auth: none, paxos_sidecar_users: {}", "need a proof"),
+        ("@auth: none, paxos_sidecar_users: {}", "must authenticate"),
         ("@trust_network: [10.0.0.0/24]", "unencrypted port http://0.0.0.0:2379"),
         ("@trust_network: 10.0.0.0/24, @auth: none", "open to 10.0.0.0/24, without a password"),
     ] {

@@ -29,7 +29,7 @@ fn a_port_needs_a_token_or_the_word_none_and_stays_on_loopback() {
     for (flags, said) in [
         ("--etcd-listen=127.0.0.1:0", "--etcd-auth none"),
         ("--etcd-listen=0.0.0.0:0 --etcd-auth=none", "use a loopback address"),
-        ("--etcd-listen=127.0.0.1:0 --etcd-auth=off", "write token or none"),
+        ("--etcd-listen=127.0.0.1:0 --etcd-auth=off", "use token or none"),
     ] {
         let mut sidecar = std::process::Command::new(env!("CARGO_BIN_EXE_paxos"));
         let refusal = run(sidecar.arg("sidecar").args(flags.split(' ')), b"").expect(78).said();

@@ -95,26 +95,30 @@ fn settings_that_would_let_anybody_in_or_cannot_work_are_refused() {
     const TLS: &str = "cert=server.pem key=server.key";
     let with_ca = &format!("{TLS} client-ca=ca.pem");
     for (files, others, said) in [
-        (TLS, "--etcd-listen=0.0.0.0:0", "need no proof"),
-        (TLS, "--etcd-listen=0.0.0.0:0 --etcd-auth=none --token-file=x", "need no proof"),
+        (TLS, "--etcd-listen=0.0.0.0:0", "are not authenticated"),
+        (TLS, "--etcd-listen=0.0.0.0:0 --etcd-auth=none --token-file=x", "are not authenticated"),
         ("users=x", "--etcd-listen=0.0.0.0:0", "use a loopback address"),
-        ("users=x", "--etcd-auth=none", "leave out --etcd-users"),
-        ("cert=server.pem", "", "give --etcd-key"),
-        (with_ca, "--etcd-advertise=https://a:1 --etcd-members=https://a:1,http://b:1", "all http"),
-        ("", "--etcd-listen=0.0.0.0:0 --etcd-trust-network=10.0.0.0/8", "say --etcd-auth none"),
-        (with_ca, "--etcd-listen=https://127.0.0.1:0,http://127.0.0.1:0", "say --etcd-auth none"),
+        ("users=x", "--etcd-auth=none", "remove either this setting or --etcd-users"),
+        ("cert=server.pem", "", "also set --etcd-key"),
+        (
+            with_ca,
+            "--etcd-advertise=https://a:1 --etcd-members=https://a:1,http://b:1",
+            "use the same scheme",
+        ),
+        ("", "--etcd-listen=0.0.0.0:0 --etcd-trust-network=10.0.0.0/8", "or --etcd-auth none"),
+        (with_ca, "--etcd-listen=https://127.0.0.1:0,http://127.0.0.1:0", "or --etcd-auth none"),
         ("", "--etcd-trust-network=0.0.0.0/1 --etcd-trust-network=128.0.0.0/1", "all addresses"),
         ("", "--etcd-trust-network=::/0", "all addresses"),
         ("", "--etcd-trust-network=::ffff:0:0/97,128.0.0.0/1", "all addresses"),
-        ("", "--etcd-trust-network=10.0.0.7/8", "begins at 10.0.0.0"),
-        ("", "--etcd-trust-network=10.0.0.0/33", "write networks"),
-        (with_ca, "--etcd-trust-network=10.0.0.0/8", "only ports without TLS"),
+        ("", "--etcd-trust-network=10.0.0.7/8", "network address 10.0.0.0"),
+        ("", "--etcd-trust-network=10.0.0.0/33", "comma-separated networks"),
+        (with_ca, "--etcd-trust-network=10.0.0.0/8", "only to ports without TLS"),
         ("", "--etcd-listen=https://127.0.0.1:0", "together with --etcd-cert"),
         ("cert=server.pem key=other.key", "--etcd-auth=none", "is not the key of"),
-        ("cert=server.key key=server.key", "--etcd-auth=none", "has no certificate"),
-        (&format!("{with_ca} client-crl=ca.pem"), "", "is no revocation list"),
+        ("cert=server.key key=server.key", "--etcd-auth=none", "contains no PEM certificate"),
+        (&format!("{with_ca} client-crl=ca.pem"), "", "is not a PEM or DER revocation list"),
         (with_ca, "--etcd-advertise=db1:2379", "https://HOST:PORT"),
-        (with_ca, "--etcd-advertise=https://a:1 --etcd-members=https://b:1", "with the URL of"),
+        (with_ca, "--etcd-advertise=https://a:1 --etcd-members=https://b:1", "including that of"),
     ] {
         let mut sidecar = Command::new(env!("CARGO_BIN_EXE_paxos"));
         sidecar.args(["sidecar", "--socket=off", "--api-socket=off"]);

@@ -78,7 +78,7 @@ fn replacing_a_damaged_program_retries_dropped_logins() {
     fs::write(&program, "").unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     let said = ctl(&cluster, &["deploy", "--yes"]).expect(0).said();
-    assert!(said.contains("a program is missing or damaged"), "{said}");
+    assert!(said.contains("a binary is missing or damaged"), "{said}");
     ctl(&cluster, &["plan"]).expect(0);
     assert_eq!(cluster.ask("node1", "get greeting").out(), "hello\n");
 }

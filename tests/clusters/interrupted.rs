@@ -483,9 +483,9 @@ fn rollback_is_possible_until_the_version_is_raised() {
     let early = ctl_now(&cluster, &keys, &raise).expect(0);
     assert!(early.said().contains("newest that its nodes support"), "{}", early.said());
     let nothing = ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(3);
-    assert!(nothing.said().contains("nothing is known of a program"), "{}", nothing.said());
+    assert!(nothing.said().contains("no previous binary is recorded"), "{}", nothing.said());
     let no_program = ctl_now(&cluster, &keys, &["upgrade", "--binary", "/bin/true", "--yes"]);
-    assert!(no_program.expect(78).said().contains("is not a paxos program"));
+    assert!(no_program.expect(78).said().contains("is not a paxos binary"));
     cluster.ssh("node2", "paxos put k before").expect(0);
     let upgrade = ["upgrade", "--binary", second.to_str().unwrap(), "--yes"];
     ctl_now(&cluster, &keys, &upgrade).expect(0);
@@ -782,7 +782,7 @@ pub fn a_second_interrupt_ends_it_at_once() {
     let (exit, said) = ended(child);
     time_limits::check("the exit", begun.elapsed(), Duration::from_secs(5));
     assert_eq!(exit, Some(130), "{said}");
-    assert!(said.contains("ended at once by SIGINT"), "{said}");
+    assert!(said.contains("aborted by SIGINT"), "{said}");
     assert_eq!((lines(&keys, "done"), lines(&keys, "end")), (0, 0), "as if it were killed");
     cluster.signal("node2", Signal::CONT);
     ctl_now(&cluster, &keys, &["resume", "--yes"]).expect(0);

@@ -310,7 +310,7 @@ fn a_sidecar_that_fails_stops_neither_nodes_nor_other_sidecars() {
     set_sidecars(&cluster, &[&gone, &busy, APP]);
     let said = cluster.deploy().expect(1).said();
     assert!(said.contains("sidecar gone: cannot reach its host"), "{said}");
-    assert!(said.contains("sidecar busy: it exited after its start"), "{said}");
+    assert!(said.contains("sidecar busy: it exited right after starting"), "{said}");
     ask(&cluster, "app", "put /app/k v").expect(0);
     let status = cluster.ctl(&["status", "-o", "json"]).expect(0).json();
     let health: Vec<&Value> = (0..3).map(|at| &status["sidecars"][at]["health"]).collect();
@@ -366,7 +366,7 @@ fn the_inventory_gives_sidecars_tls_users_and_a_list_of_members() {
     };
     let (one, two) = (host("one", ports[0], "server"), host("two", ports[1], "server"));
     set_sidecars(&cluster, &[&one, &two.replace("rights: read", "rights: write")]);
-    assert!(cluster.deploy().said().contains("equal rights and users"));
+    assert!(cluster.deploy().said().contains("the same rights and users"));
     set_sidecars(&cluster, &[&one, &two]);
     assert!(!cluster.deploy().expect(0).said().contains("first-secret"));
     cluster.ctl(&["plan"]).expect(0);

@@ -26,7 +26,7 @@ fn is_stopped_in(cluster: &Cluster, words: &[&str], step: &str) {
     let status = poll_within(RUN_LIMIT, "the controller ends", || child.0.try_wait().unwrap());
     let said = std::io::read_to_string(child.0.stderr.take().unwrap()).unwrap();
     assert_eq!(status.code(), Some(130), "{said}");
-    assert!(said.contains("stopped by SIGTERM while it waited"), "{said}");
+    assert!(said.contains("stopped by SIGTERM while waiting"), "{said}");
     let journal = journal();
     let lines: Vec<&str> = journal.lines().collect();
     let [.., unfinished, end] = lines[..] else { panic!("{journal}") };

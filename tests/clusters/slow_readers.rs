@@ -39,7 +39,7 @@ fn the_oldest_slow_readers_end_with_an_error_and_the_newest_gets_everything() {
         client
     });
     let [list, copy, newest] = clients.map(|client| client.wait_with_output().unwrap());
-    for (ended, what) in [(list, "the list is incomplete"), (copy, "the copy is incomplete")] {
+    for (ended, what) in [(list, "the list is incomplete"), (copy, "the backup is incomplete")] {
         let said = String::from_utf8_lossy(&ended.stderr);
         assert!(ended.status.code() == Some(75) && said.contains(what), "{said}");
     }

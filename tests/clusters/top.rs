@@ -96,7 +96,7 @@ fn enter_shows_a_whole_value_and_who_holds_a_lock() {
     top.press(b"4");
     top.until_shown("1 lock");
     top.press(b"\r");
-    top.until_shown("who says");
+    top.until_shown("note");
     top.until_shown("nightly");
     let printed = cluster.ctl(&["top", "--key", "k $(é)"]).expect(0).out();
     assert!(printed.ends_with("\nsecond line\n"), "{printed}");
@@ -118,7 +118,7 @@ fn a_viewer_whose_key_is_revoked_gets_the_terminal_back_and_the_reason() {
     });
     views.iter().for_each(|view| view.until_shown("leader"));
     cluster.keys(&["revoke", "eve", "--yes"]).expect(0);
-    for (view, reason) in views.into_iter().zip(["revoked", "after a revocation"]) {
+    for (view, reason) in views.into_iter().zip(["revoked", "may have been revoked"]) {
         let (exit, screen, said) = view.end();
         let (_, after) = screen.rsplit_once(LEAVES_SCREEN).expect("the screen is restored");
         assert_eq!(exit, Some(77), "{after}{said}");

@@ -89,10 +89,10 @@ fn only_a_valid_user_certificate_with_a_listed_principal_gets_in() {
     let cluster = with_company();
     let own = format!("node:{CLUSTER}:1,person:{CLUSTER}:eve,right:{CLUSTER}:admin");
     for (name, flags, why) in [
-        ("another", "-s other -I eve -n sre", "no peer or operator CA"),
+        ("another", "-s other -I eve -n sre", "not a trusted peer or operator CA"),
         ("nameless", "-s ca -I eve", "a principal that is listed for co"),
         ("past", "-s ca -I eve -n sre -V -2h:-1h", "expired"),
-        ("host", "-s ca -I eve -n sre -h", "no host CA"),
+        ("host", "-s ca -I eve -n sre -h", "not a trusted host CA"),
         ("ours", &format!("-s ca -I eve -n {own}"), "a principal that is listed for co"),
         ("wild", "-s ca -I eve -n '*'", "a principal that is listed for co"),
         ("far", "-s ca -I eve -n sre -O source-address=192.0.2.1", "may be used from"),

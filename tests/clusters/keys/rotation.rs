@@ -121,7 +121,7 @@ fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
     let nothing = cluster.keys(&["rollback"]).expect(3);
-    assert!(nothing.said().contains("no CA is being replaced"), "{}", nothing.said());
+    assert!(nothing.said().contains("no CA rotation is in progress"), "{}", nothing.said());
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
     let line = fs::read_to_string(keys.join("operator-authority.pub")).expect("it is there");
     for until in ["learned", "switched"] {
@@ -402,7 +402,9 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     set_refused_ca(&cluster, Some("peer-authority.new"));
     let stopped = rotate(&cluster, "peer", &[]).expect(1).json();
     let message = stopped["error"]["message"].as_str().unwrap_or_default();
-    assert!(message.contains("does not let") && message.contains("the old CA stays trusted"));
+    assert!(
+        message.contains("rejects the login of") && message.contains("the old CA stays trusted")
+    );
     assert_eq!(stages(&cluster), [1, 0, 1], "the way back is open");
     cluster.ssh("node2", "paxos put k v").expect(0);
     set_refused_ca(&cluster, None);
@@ -413,7 +415,7 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     let key = cluster.directory("node2").join("keys/node_key");
     let before = fs::read(&key).expect("it is there");
     let stopped = cluster.keys(&["rotate", "--node", "node2"]).expect(1).said();
-    assert!(stopped.contains("its key before is not revoked"), "{stopped}");
+    assert!(stopped.contains("its old key was not revoked"), "{stopped}");
     assert_eq!(fs::read(&key).expect("it is there"), before, "nor gone");
     set_refused_ca(&cluster, None);
     cluster.keys(&["resume"]).expect(0);

@@ -29,7 +29,7 @@ fn a_wrong_address_is_refused_where_the_quorum_needs_the_node() {
     for node in ["node1", "node2"] {
         let words = format!("members address {node} {BEFORE}:{} --timeout 20s", free_port());
         let refused = cluster.ask("node1", &words).expect(3).said();
-        assert!(refused.contains(&format!("does not reach {node}")), "{refused}");
+        assert!(refused.contains(&format!("cannot reach {node}")), "{refused}");
     }
     cluster.ask("node1", "put /k v").expect(0);
 }

@@ -40,7 +40,7 @@ pub fn a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write() {
     let status = poll_until("the dry run says what it would do", || {
         let status = cluster.status(leader)?;
         let decision = status["autopilot"]["decision"].as_str()?;
-        let is_found = decision.contains(&format!("node4 would take the place of {dead}"));
+        let is_found = decision.contains(&format!("node4 would replace {dead}"));
         is_found.then_some(status)
     });
     let all = json!(["proposer", "acceptor", "learner"]);

@@ -31,7 +31,7 @@ fn a_program_without_call_backs_is_refused() {
     upgrade(paxos_ctl()).expect(0);
     for refused in [deployed, cluster.ctl(&["rollback", "--yes"]), upgrade(&older)] {
         let said = refused.expect(78).said();
-        assert!(said.contains("does not know paxos_dials_out"), "{said}");
+        assert!(said.contains("does not support paxos_dials_out"), "{said}");
     }
 
     cluster.edit_inventory(|text| text.replace("dials_out: true", "dials_out: false"));

@@ -50,7 +50,7 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
         (settings, Some(text.replace("\nid: 3\n", "\nid: 9\n")), "id in "),
         (settings, None, "is missing"),
         (certificate, None, "is missing"),
-        ("paxos", None, "its program is missing"),
+        ("paxos", None, "its binary is missing"),
     ] {
         let path = cluster.directory("node3").join(name);
         let right = fs::read(&path).unwrap();
@@ -84,7 +84,7 @@ fn plan_refuses_what_deploy_could_not_finish() {
     // An address for documentation, which is only bound and never dialled.
     let absent = third.replace('}', ", paxos_listen: 192.0.2.1}");
     refused(&absent, &[], 78, "no such address");
-    refused(&third.replace("paxos_id: 3", "paxos_id: 9"), &[], 78, "another paxos_id");
+    refused(&third.replace("paxos_id: 3", "paxos_id: 9"), &[], 78, "paxos_id of node3 differs");
 
     cluster.ctl(&["stop", "node2"]).expect(0);
     let restarts = third.replace('}', ", paxos_http: 'off'}");
@@ -94,7 +94,7 @@ fn plan_refuses_what_deploy_could_not_finish() {
     let status = cluster.ctl(&["status", "-o", "json"]).json();
     let differences = status["differences"].as_array().unwrap();
     assert!(differences.len() == 1 && differences[0]["in_inventory"].is_null(), "{status}");
-    assert!(cluster.ctl(&["status"]).out().contains("not named"));
+    assert!(cluster.ctl(&["status"]).out().contains("not listed"));
 
     let removed = cluster.ctl(&["deploy", "--yes", "--remove", "node3", "--purge"]).expect(0).out();
     assert!(removed.contains("clients need a new ssh_config"), "{removed}");

@@ -34,5 +34,5 @@ fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_aga
         assert!(refused.contains("was removed"), "{refused}");
     }
     let refused = cluster.deploy().expect(78).said();
-    assert!(refused.contains("is never used again"), "{refused}");
+    assert!(refused.contains("cannot be reused"), "{refused}");
 }

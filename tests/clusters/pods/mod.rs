@@ -243,7 +243,12 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
         PODS.iter().all(|pod| pods.pid(pod).is_some()).then_some(())
     });
     let waiting = pods.ctl(&["status"]).expect(69);
-    assert_eq!(waiting.out().matches("it waits for credentials").count(), 3, "{}", waiting.said());
+    assert_eq!(
+        waiting.out().matches("it is waiting for credentials").count(),
+        3,
+        "{}",
+        waiting.said()
+    );
 
     let plan = pods.ctl(&["plan"]).expect(2).out();
     for done_by_others in ["send the program", "settings", ": start", ": restart"] {
@@ -304,7 +309,7 @@ fn a_slow_kubectl_deploys_and_a_pod_survives_its_fs_group() {
     let status =
         || pods.ctl(&["exec", "--limit", "paxos-0", "--", "paxos", "--socket", SOCKET, "status"]);
     poll_until("it says why it waits", || {
-        status().said().contains("waits for credentials").then_some(())
+        status().said().contains("is waiting for credentials").then_some(())
     });
     fs::write(pods.cluster.path("bin/slow"), "2").unwrap();
     let deployed = pods.ctl(&["deploy", "--yes"]).expect(0).said();
@@ -330,9 +335,9 @@ fn a_problem_of_a_pod_is_reported_with_its_remedy() {
     poll_until("the first runs", || pods.pid("paxos-0"));
     let status = pods.ctl(&["status"]).expect(69).out();
     for (pod, part) in [
-        ("paxos-0", "it waits for credentials"),
+        ("paxos-0", "it is waiting for credentials"),
         ("paxos-1", "executable file not found"),
-        ("paxos-2", "it did not answer in time"),
+        ("paxos-2", "timed out waiting for a response"),
         ("paxos-3", "pods \"paxos-3\" not found"),
     ] {
         let line = status.lines().find(|line| line.starts_with(&format!("{pod}: ")));

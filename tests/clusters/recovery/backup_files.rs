@@ -56,11 +56,11 @@ fn a_backup_arrives_whole_and_private_wherever_it_is_sent() {
     for (script, why) in [
         ("paxos-ctl backup /dev/null", "a device"),
         ("paxos-ctl backup - > /dev/null", "a device"),
-        ("paxos-ctl backup - >> out", "not empty"),
-        ("paxos snapshot save >> out", "not empty"),
+        ("paxos-ctl backup - >> out", "a non-empty file"),
+        ("paxos snapshot save >> out", "a non-empty file"),
         ("paxos-ctl backup pipe", "no reader"),
         ("ln -s gone/x dangling; paxos-ctl backup dangling", "a link to a missing file"),
-        ("paxos-ctl backup out --keep 2", "for a folder"),
+        ("paxos-ctl backup out --keep 2", "requires a folder"),
         ("ssh -tt -F ssh_config node1 paxos snapshot save", "terminal"),
         ("ssh -F ssh_config node1 paxos snapshot save out", "without ssh"),
     ] {
@@ -88,7 +88,7 @@ fn backups_of_a_lost_cluster_outlast_those_of_its_empty_successor() {
 
     sh(&cluster, "paxos-ctl destroy --confirm probe; paxos-ctl deploy --yes").expect(0);
     let told = sh(&cluster, "paxos-ctl backup one -o json").expect(0);
-    assert!(told.said().contains("is of another cluster"), "{}", told.said());
+    assert!(told.said().contains("is from another cluster"), "{}", told.said());
     let aside = told.json()["kept"].as_str().unwrap().to_owned();
     assert!(sh(&cluster, &format!("paxos export --from {aside}")).out().contains("secret"));
     sh(&cluster, "paxos-ctl backup all --keep 1; paxos-ctl backup all --keep 1").expect(0);
@@ -182,7 +182,7 @@ fn a_compressed_backup_is_restored_from_a_pipe_with_a_warning_of_its_size() {
     }
     sh(&cluster, "head -c 2000 b.gz | paxos snapshot info /dev/stdin").expect(65);
     assert!(
-        sh(&cluster, "paxos-ctl restore b.gz --dry-run").expect(78).said().contains("in order")
+        sh(&cluster, "paxos-ctl restore b.gz --dry-run").expect(78).said().contains("is valid")
     );
 
     sh(&cluster, "paxos-ctl destroy --confirm probe").expect(0);

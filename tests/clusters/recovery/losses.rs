@@ -106,7 +106,10 @@ fn below_version_4_a_recovery_says_that_revisions_cannot_jump() {
     cluster.lose("node2");
     let look = cluster.ctl(&["recover"]).expect(2).out();
     let done = cluster.run_printed(&look, "recover").expect(0).out();
-    assert!(look.contains("cannot jump") && done.contains("cannot jump"), "{look}{done}");
+    assert!(
+        look.contains("cannot be skipped") && done.contains("cannot be skipped"),
+        "{look}{done}"
+    );
     assert_eq!(put(&cluster, "node1", "new"), before + 1);
 }
 

@@ -43,7 +43,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
     let present = cluster.ctl(&["recover", "--lost", "node2,node3"]).expect(78);
     assert!(present.said().contains("node2 is not lost"), "{}", present.said());
     let typo = cluster.ctl(&["recover", "--lost", "node9"]).expect(3);
-    assert!(typo.said().contains("node9 is no node"), "{}", typo.said());
+    assert!(typo.said().contains("node9 is not a node"), "{}", typo.said());
 
     destroy(&cluster, &["node3"]);
     let early = cluster.ctl(&["recover", "--lost", "node3"]).expect(78);
@@ -74,7 +74,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
     }
     cluster.ssh("node1", "paxos put /after yes").expect(0);
     let plan = cluster.ctl(&["plan"]).expect(78).out();
-    assert!(plan.contains("node2 was given up when the cluster was recovered"), "{plan}");
+    assert!(plan.contains("node2 was declared lost when the cluster was recovered"), "{plan}");
     assert!(cluster.ctl(&["audit"]).expect(0).out().contains("recover"));
     cluster.ctl(&confirmed).expect(78);
     // Simulate another controller, whose keys directory predates the recovery.

@@ -140,7 +140,7 @@ fn wait_until_back(cluster: &Cluster, node: &str) {
             println!("{node}: {why}");
             why.clone_into(&mut reported);
         }
-        let lacks_cpu = status["health"] == "degraded" && why.contains("short of processor time");
+        let lacks_cpu = status["health"] == "degraded" && why.contains("short of CPU time");
         let is_excused = lacks_cpu && !crate::time_limits::are_checked();
         (status["health"] == "healthy" || is_excused).then_some(())
     });

@@ -137,7 +137,7 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
     let status = poll_until("it says why nobody leads", || {
         let status = cluster.status(left)?;
         let why = status["why"].as_str()?;
-        let said = why.contains("2 of 5 acceptors") && why.contains("need 4");
+        let said = why.contains("2 of 5 acceptors") && why.contains("require 4");
         (status["health"] == "no_quorum" && said).then_some(status)
     });
     assert!(status["leader"].is_null(), "{status}");

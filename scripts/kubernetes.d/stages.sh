@@ -171,7 +171,7 @@ stage_fs_group() { under_load fs_group; }
 
 stage_scale() {
     k scale statefulset/paxos --replicas 4
-    until_true "paxos-3 waits" says "waits to be added" k exec paxos-3 -- paxos status
+    until_true "paxos-3 waits" says "waiting to be added" k exec paxos-3 -- paxos status
     [ "$(k get pdb paxos --output 'jsonpath={.status.disruptionsAllowed}')" = 1 ] ||
         fail "a pod that waits blocks evictions"
     operate "Grow and shrink with Helm" 3
@@ -222,7 +222,7 @@ stage_lost_volume() { under_load lost_volume; }
 stage_lost_secret() {
     k delete secret paxos-keys
     helm upgrade paxos k8s/chart -n paxos --reuse-values --no-hooks
-    until_true "the Job refuses" says "forming the cluster again" \
+    until_true "the Job refuses" says "creating the cluster again" \
         k logs --selector app.kubernetes.io/name=paxos-job --tail 20
     ! k get secret paxos-keys 2>/dev/null || fail "new keys were made"
     operate "The Secret with the CAs is lost" 2
@@ -259,7 +259,7 @@ stage_second_cluster() {
     kubectl create namespace second
     sed 's/namespace: paxos/namespace: second/' inventory/kubernetes.yaml >inventory/second.yaml
     kubectl apply --namespace second --kustomize k8s/base
-    refused "for a second cluster" paxos-ctl k8s reconcile inventory/second.yaml --yes
+    refused "to deploy a second cluster" paxos-ctl k8s reconcile inventory/second.yaml --yes
     refused "for a second cluster" paxos-ctl destroy inventory/second.yaml --confirm kubernetes
     paxos-ctl deploy inventory/second.yaml --yes --keys-dir keys/second
     kubectl delete namespace second

@@ -133,7 +133,8 @@ class Plan:
             elif not line.startswith("   "):
                 hosts = re.findall(r"\b[ns]\d+\b", line.partition(":")[0])
                 plan.hosts.update(hosts)
-                plan.steps += 1
+                summary = re.match(r"  (\d+) (?:other )?steps?\b", line)
+                plan.steps += int(summary[1]) if summary else 1
         return plan
 
 

@@ -61,6 +61,11 @@ class ModelTest(unittest.TestCase):
             APP: "read:a/", ("n2", "person app"): "read:a/", ("s1", "user web"): ABSENT,
             ("s1", "clients with the token"): "the sidecar's rights"})
 
+    def test_summarized_steps_are_counted(self) -> None:
+        for lines, steps in [("12 steps on n1, s1", 12), ("n1: start\n  2 other steps on s1", 3)]:
+            plan = Plan.parse(f"to do for cluster ops:\n  {lines}\n")
+            self.assertEqual((plan.steps, plan.hosts), (steps, {"n1", "s1"}))
+
     def test_an_interrupted_plan_allows_both_values_until_it_is_finished(self) -> None:
         self.model.apply_partly(self.plan)
         self.assertEqual(self.model.granted(*APP), Bounds(actions("read:a/"), EVERYTHING))

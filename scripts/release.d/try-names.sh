@@ -6,7 +6,7 @@ readonly RELEASES=(bullseye bookworm trixie)
 readonly HOSTS_LINE='hosts: files mdns4_minimal [NOTFOUND=return] resolve [!UNAVAIL=return] dns'
 readonly LISTED=listed.example LISTED_ADDRESS=127.0.0.7 OWN_NAME=own-name
 # No node listens, so a refused connection shows that the name was resolved.
-readonly RESOLVED='Connection refused' UNRESOLVED='no address for' UNREACHABLE_STATUS=69
+readonly RESOLVED='Connection refused' UNRESOLVED='cannot resolve' UNREACHABLE_STATUS=69
 
 # root_with_modules RELEASE: only unpacked, because no service has to run.
 root_with_modules() {

@@ -81,7 +81,7 @@ accounts_at_their_limit() {
         ((++tries < PATIENCE)) || fail "the watches do not begin: $(cat "$PLACE/operator/watches")"
         sleep 0.1
     done
-    told 75 '16 commands of an account' login alice h1 paxos status
+    told 75 'allows 16 per account' login alice h1 paxos status
     quietly 0 login ops h1 sudo paxos status
     quietly 0 login u0 h1 paxos status
     with_accounts '"*": none'

@@ -241,7 +241,7 @@ loses_hosts() {
     done
     expect 78 ctl plan >"$PLACE/operator/plan.txt"
     for name in "$@"; do
-        grep -q "$name was given up when the cluster was recovered" "$PLACE/operator/plan.txt" ||
+        grep -q "$name was declared lost when the cluster was recovered" "$PLACE/operator/plan.txt" ||
             fail "the plan does not say that $name was given up"
     done
 }

@@ -17,7 +17,7 @@ units() {
     local start first upgraded files
     say "check, and the plan for hosts where nothing is"
     expect 0 ctl check | tee "$PLACE/operator/check.txt"
-    files=$(sed -n 's/^h1 .* \([0-9]*\) may be open *$/\1/p' "$PLACE/operator/check.txt")
+    files=$(sed -n 's/^h1 .* up to \([0-9]*\) open files *$/\1/p' "$PLACE/operator/check.txt")
     expect 2 ctl plan
     say "deploy"
     start=$(now)
@@ -190,11 +190,11 @@ stay_down() {
         looks=("${looks[@]:1}")
     done
     quietly 69 ctl status
-    grep -q 'h1: it does not run' "$PLACE/operator/said" || fail "status does not say h1 is down"
+    grep -q 'h1: it is not running' "$PLACE/operator/said" || fail "status does not say h1 is down"
     grep -q 'nonsense' <<<"$(ctl logs h2)" || fail "the log of h2 does not say why"
     grep -q 'is damaged at byte' <<<"$(ctl logs h3)" || fail "the log of h3 does not say why"
     quietly 65 ctl deploy --yes
-    grep -q 'h3 ended right after its start: .* is damaged' "$PLACE/operator/said" ||
+    grep -q 'h3 exited during startup: .* is damaged' "$PLACE/operator/said" ||
         fail "deploy does not say what is wrong with h3"
     # Over it, so that it stays its account's.
     cat "$PLACE/operator/kept.log" >"$log"

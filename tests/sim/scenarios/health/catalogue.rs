@@ -36,14 +36,17 @@ impl Fault {
         Fault::TenthOfProcessor,
     ];
 
-    pub fn cause(self) -> &'static str {
+    /// Returns whether the status text `why` describes this fault.
+    pub fn is_described_by(self, why: &str) -> bool {
         match self {
-            Fault::LargePacketsLost | Fault::LaneCut => "large packets are lost",
-            Fault::ThinLine => "KB/s",
-            Fault::SlowDisk => "for a sync",
-            Fault::HungDisk => "finish",
-            Fault::FullDisk => "is full",
-            Fault::TenthOfProcessor => "processor time",
+            Fault::LargePacketsLost | Fault::LaneCut => why.contains("large packets are lost"),
+            Fault::ThinLine => why.contains("KB/s"),
+            Fault::SlowDisk => why.contains("ms to sync"),
+            Fault::HungDisk => {
+                why.contains("not finished a write") || why.contains("stalled on a write")
+            }
+            Fault::FullDisk => why.contains("is full"),
+            Fault::TenthOfProcessor => why.contains("CPU time"),
         }
     }
 

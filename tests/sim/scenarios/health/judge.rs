@@ -135,7 +135,7 @@ impl Trial {
         } else {
             format!("node{}", self.victim.0)
         };
-        let is_named = status.why.contains(&machine) && status.why.contains(self.fault.cause());
+        let is_named = status.why.contains(&machine) && self.fault.is_described_by(&status.why);
         if status.health == Health::Healthy || !is_named {
             self.fail("health", &format!("the leader {leader} does not name the fault"));
         }
@@ -151,7 +151,10 @@ impl Trial {
             self.judge_service();
             let (age, leader) = (self.world.now() - began, self.world.newest_leader());
             let leads = leader == Some(self.victim);
-            if leads && has_followed && self.fault.cause() == Fault::LaneCut.cause() {
+            if leads
+                && has_followed
+                && matches!(self.fault, Fault::LargePacketsLost | Fault::LaneCut)
+            {
                 self.fail("elections", "a node whose large values arrive nowhere is elected");
             }
             (has_followed, has_led) = (has_followed | !leads, has_led | leads);

@@ -28,7 +28,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
         world.write_at(leader, large()).expect("the other two are a quorum");
     }
     let refusal = world.read_at(follower).expect_err("it is far behind").to_string();
-    assert!(refusal.contains("s behind the others); ask another node"), "{refusal}");
+    assert!(refusal.contains("s behind the others); use another node"), "{refusal}");
     // Compute the deadline from the most bytes that the follower may receive per value.
     let cost = VALUE_BYTES * RECEIVED_MAX / 100;
     let seconds_max = burst * cost / (BYTES_PER_SECOND - cost) + 1;

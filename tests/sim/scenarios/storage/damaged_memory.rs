@@ -30,7 +30,7 @@ pub const DAMAGED: &[u8] = b"amount-9000-euro";
 const NOTES_VERSION: u16 = 4;
 
 /// The status text that a node shows while a dispute blocks writes.
-pub const NO_MAJORITY: &str = "no majority says which store is right";
+pub const NO_MAJORITY: &str = "there is no majority to decide which is correct";
 
 /// Tracks the memory corruption in one simulation.
 #[derive(Default)]

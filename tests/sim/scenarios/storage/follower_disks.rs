@@ -20,7 +20,7 @@ pub fn the_leader_reports_a_follower_whose_disk_hangs(runner: &Runner) {
         world.write_at(leader, put("key", "value")).expect("the other two are a quorum");
         world.rest(HANGS_FOR / 2);
         let status = world.status_at(leader).expect("it runs");
-        let cause = format!("the disk of node{} does not finish a write", follower.0);
+        let cause = format!("the disk of node{} is stalled on a write", follower.0);
         assert!(status.why.contains(&cause), "{status:?}");
         assert_eq!(
             (status.health, status.reachable, status.is_ailing),

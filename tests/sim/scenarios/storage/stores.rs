@@ -161,13 +161,13 @@ fn a_full_witness_goes_on_with_one_copy(seed: u64, tape: &Tape) {
     let segment = world.shape.segment_bytes;
     world.nodes[&C].disk.set_room(Some((segment + segment / 4) as usize));
     world.checks.copies.was_disk_full = true;
-    world.write_until("an alarm", |world| world.why_of(A).contains("too few stores"));
+    world.write_until("an alarm", |world| world.why_of(A).contains("too few learners"));
     assert_eq!(world.nodes[&A].metrics.snapshots.single_store.get(), 1);
     // Write more than fits on the witness's disk.
     let end = Slot(world.applied(A).expect("it runs").0 * 3 / 2);
     world.write_until("written on", |world| world.applied(C) > Some(end));
     world.restart(B);
-    world.wait_until("without alarm", DONE_WITHIN, |w| !w.why_of(A).contains("too few stores"));
+    world.wait_until("without alarm", DONE_WITHIN, |w| !w.why_of(A).contains("too few learners"));
 }
 
 const LEAVING: NodeId = NodeId(4);
@@ -192,7 +192,7 @@ pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
     let demotion = MemberChange::Demote { name: "node4".to_owned(), to: RoleSet::default() };
     for change in [removal(), demotion] {
         let refusal = world.try_change(B, change).expect_err("[copies] it left");
-        assert!(refusal.ends_with("and 1 do (not: node6)"), "[copies] {refusal}");
+        assert!(refusal.ends_with("but 1 do (missing: node6)"), "[copies] {refusal}");
         world.rest(LOGGED_WITHIN);
         assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
     }
@@ -221,7 +221,7 @@ fn with_a_store_behind_its_log(seed: u64, version: u16, tape: &Tape) -> World {
 fn a_learner_stays_until_others_have_applied_its_data(seed: u64, tape: &Tape) {
     let mut world = with_a_store_behind_its_log(seed, CLUSTER_VERSIONS.1, tape);
     let refusal = world.try_change(B, removal()).expect_err("[copies] it left");
-    assert!(refusal.ends_with("and 1 do (not: node6)"), "[copies] {refusal}");
+    assert!(refusal.ends_with("but 1 do (missing: node6)"), "[copies] {refusal}");
     world.rest(LOGGED_WITHIN);
     assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
     world.wait_until_level(LAGGARD, A);

@@ -110,7 +110,7 @@ async fn put_get_delete_for_people() {
     assert_eq!(ask(&fake, "paxos get k").await, said("two words\n"));
     assert_eq!(ask(&fake, "paxos delete k").await, said("revision 3\n"));
     let missing = "paxos: there is no key \"k\" (not_found)\n\
-                   hint: \"paxos list --keys-only\" shows which there are\n";
+                   hint: \"paxos list --keys-only\" lists the existing keys\n";
     assert_eq!(ask(&fake, "paxos get k").await, failed(3, missing));
     assert_eq!(ask(&fake, "paxos delete k").await, failed(3, missing));
 }
@@ -143,7 +143,7 @@ async fn put_get_delete_for_programs() {
     assert_eq!(
         got.text(),
         "{\"ok\":false,\"error\":{\"code\":\"not_found\",\"message\":\"there is no key \\\"k\\\"\",\
-         \"hint\":\"\\\"paxos list --keys-only\\\" shows which there are\"}}\n"
+         \"hint\":\"\\\"paxos list --keys-only\\\" lists the existing keys\"}}\n"
     );
 }
 
@@ -159,7 +159,7 @@ async fn conditions_are_negative_answers() {
             3,
             "paxos: the condition on \"k\" does not hold: it was last changed at revision 1; \
              nothing was written (condition_failed)\n\
-             hint: read the key again, and retry with what it holds now\n"
+             hint: read the key again, and retry based on its current state\n"
         )
     );
     assert_eq!(ask(&fake, "paxos put k 2 --if-value 1").await, said("revision 2\n"));
@@ -351,7 +351,7 @@ async fn rights_are_checked_before_anything_is_proposed() {
     assert_eq!(
         ask("paxos put /x y", app()).await.err,
         "paxos: alice may not write \"/x\" (denied)\n\
-         hint: use a key with the right write, or write:PREFIX for a prefix of it\n"
+         hint: use a key with the write permission, or with write:PREFIX for a matching prefix\n"
     );
 }
 
@@ -385,14 +385,14 @@ async fn no_command_and_unknown_subsystems_are_usage_errors() {
     );
     let got = ask_as(&fake, admin(), ExecRequest::Subsystem("sftp".into()), b"").await;
     assert_eq!(got.exit, 64);
-    assert!(got.err.starts_with("paxos: there is no subsystem \"sftp\" here (usage)\n"));
+    assert!(got.err.starts_with("paxos: unknown subsystem \"sftp\" (usage)\n"));
     let got = ask(&fake, "paxos sttaus").await;
     assert_eq!(
         got,
         failed(
             64,
-            "paxos: there is no verb \"sttaus\" (usage)\n\
-             hint: did you mean status? \"paxos help\" lists the verbs\n"
+            "paxos: unknown command \"sttaus\" (usage)\n\
+             hint: did you mean status? \"paxos help\" lists the commands\n"
         )
     );
     let got = ask(&fake, "paxos -o json sttaus").await;
@@ -467,7 +467,7 @@ async fn status_in_both_forms() {
     let got = ask(&fake, "paxos status").await;
     assert!(got.text().contains("\nwhy      node3 cannot be reached\nnext     start node3\n"));
     let autopilot =
-        "\nautopilot on: every acceptor answers\n         2m00s ago: node3 lost its vote\n";
+        "\nautopilot on: all acceptors are responding\n         2m00s ago: node3 lost its vote\n";
     assert!(got.text().contains(autopilot), "{}", got.text());
     let members = ask(&fake, "paxos members").await;
     assert!(got.text().ends_with(members.text()) && members.text().starts_with("NAME"));
@@ -508,7 +508,7 @@ async fn leaders() {
         got,
         failed(
             3,
-            "paxos: no member is called \"node9\" (not_found)\n\
+            "paxos: unknown member \"node9\" (not_found)\n\
              hint: the members are node1, node2, node3\n"
         )
     );
@@ -520,7 +520,7 @@ async fn leaders() {
 async fn an_admin_can_change_the_members() {
     let fake = Fake::new();
     let got = ask(&fake, "paxos members remove node3").await;
-    assert_eq!(got, said("configuration 2\nrestart node4: it keeps a store from then on\n"));
+    assert_eq!(got, said("configuration 2\nrestart node4 so that it starts storing data\n"));
     let got = ask(&fake, "paxos members remove node3 -o json").await;
     assert_eq!(got.json(), json!({"ok": true, "configuration": 2, "restart": "node4"}));
     let request = ExecRequest::Exec(b"paxos members remove node3".to_vec());
@@ -537,7 +537,7 @@ async fn a_node_without_a_store_has_nothing_to_copy() {
     let fake = Fake::new();
     let got = ask(&fake, "paxos snapshot save").await;
     assert_eq!((got.exit, got.out.len()), (3, 0), "{}", got.err);
-    assert!(got.err.contains("node1 keeps no store"), "{}", got.err);
+    assert!(got.err.contains("node1 stores no data"), "{}", got.err);
     assert_eq!(ask(&fake, "paxos snapshot info").await.exit, 3);
     assert_eq!(ask(&fake, "paxos snapshot info /etc/hostname").await.exit, 64);
     let request = ExecRequest::Exec(b"paxos snapshot save".to_vec());
@@ -656,7 +656,7 @@ async fn a_line_in_a_code_page_is_refused_in_text_and_else_taken_as_bytes() {
     for input in [&b"put a 1\rput b 2\r"[..], b"# two requests\rput a 1\rput b 2\r"] {
         let got = ask_with(&Fake::new(), "paxos batch", input).await;
         let hint = lines(&got)[0]["error"]["hint"].as_str().unwrap().to_owned();
-        assert!(hint.contains("line ends"), "{hint}");
+        assert!(hint.contains("line endings"), "{hint}");
     }
 }
 
@@ -860,7 +860,7 @@ async fn a_malformed_stream_ends_with_65() {
     {
         let got = ask_as(&fake, person(&["admin"], None), rpc_subsystem(), garbage).await;
         assert_eq!(got.exit, 65, "{got:?}");
-        assert!(got.err.contains("cannot be read any further"), "{got:?}");
+        assert!(got.err.contains("cannot read the request stream"), "{got:?}");
     }
 }
 
@@ -946,7 +946,7 @@ async fn a_slow_reader_is_told_what_it_lost() {
     read_until(&mut far, &line(1)).await;
     // Overflow the event buffer before the client can read it.
     fake.overrun((2..=9).map(recorded).collect(), 8);
-    let told = "paxos: 7 events were lost to this slow reader\n";
+    let told = "paxos: 7 events were lost because the output was read too slowly\n";
     let next = tokio::time::timeout(Duration::from_secs(20), far.next()).await.unwrap();
     assert_eq!(next, Some(OutputEvent::Stderr(told.into())));
     read_until(&mut far, &line(9)).await;
@@ -1006,7 +1006,7 @@ async fn a_slot_is_traced() {
     assert!(text.text().contains("slot 8: chosen under ballot 101, proposed by node1"), "{text:?}");
     let old = ask(&fake, "paxos trace 7").await;
     assert_eq!(old.exit, 3);
-    assert!(old.err.contains("older than what the recorders keep"), "{}", old.err);
+    assert!(old.err.contains("trace a newer slot: each node keeps only"), "{}", old.err);
     let new = ask(&fake, "paxos trace 11").await;
     assert!(new.exit == 3 && new.err.contains("slots up to 10 are chosen"), "{}", new.err);
 }

@@ -392,7 +392,7 @@ impl Backend for Fake {
             no_space: None,
             autopilot: Some(AutopilotStatus {
                 mode: AutopilotMode::On,
-                decision: "every acceptor answers".to_owned(),
+                decision: "all acceptors are responding".to_owned(),
                 last_change: Some((Duration::from_secs(120), "node3 lost its vote".to_owned())),
             }),
             stopping: false,

@@ -203,7 +203,7 @@ fn each_mistake_is_reported_with_its_line() {
     let table: Vec<(&str, String, u64, &str)> = vec![
         ("duplicate id", three("", ["", "      paxos_id: 1\n", ""]), 11, "both have paxos_id 1"),
         ("missing id", three("", ["", "      # no id\n", ""]), 9, "host node2 has no paxos_id"),
-        ("id zero", three("", ["      paxos_id: 0\n", "", ""]), 8, "from 1 on"),
+        ("id zero", three("", ["      paxos_id: 0\n", "", ""]), 8, "1 or higher"),
         ("id no number", three("", ["      paxos_id: one\n", "", ""]), 8, "\"one\""),
         (
             "default proposer id above 99",
@@ -227,14 +227,14 @@ fn each_mistake_is_reported_with_its_line() {
             "quorums that miss each other",
             three("    paxos_quorum_phase1: 2\n    paxos_quorum_phase2: 1\n", none),
             6,
-            "need not intersect",
+            "might not intersect",
         ),
-        ("quorum too large", three("    paxos_quorum_phase2: 4\n", none), 5, "do not fit"),
+        ("quorum too large", three("    paxos_quorum_phase2: 4\n", none), 5, "are invalid for"),
         (
             "quorums that differ",
             three("", ["", "      paxos_quorum_phase1: 3\n", ""]),
             12,
-            "another paxos_quorum_phase1",
+            "a different paxos_quorum_phase1",
         ),
         (
             "unknown variable",
@@ -280,8 +280,13 @@ fn each_mistake_is_reported_with_its_line() {
             9,
             "the same for all",
         ),
-        ("address with port", three("    paxos_address: a:1\n", none), 5, "the port goes into"),
-        ("template", three("    paxos_address: '{{ x }}'\n", none), 5, "templates are not filled"),
+        ("address with port", three("    paxos_address: a:1\n", none), 5, "set the port with"),
+        (
+            "template",
+            three("    paxos_address: '{{ x }}'\n", none),
+            5,
+            "templates are not supported",
+        ),
         ("listen", three("    paxos_listen: [localhost]\n", none), 5, "an IP address"),
         (
             "two clusters",
@@ -290,7 +295,7 @@ fn each_mistake_is_reported_with_its_line() {
             "one inventory per cluster",
         ),
         ("cluster name", three("", none).replace("paxos_cluster: c", "paxos_cluster: C!"), 3, "C!"),
-        ("node name", three("", none).replace("node2", "Node 2"), 9, "cannot name a node"),
+        ("node name", three("", none).replace("node2", "Node 2"), 9, "invalid node name"),
         (
             "no cluster",
             three("", none).replace("    paxos_cluster: c\n", ""),
@@ -321,7 +326,7 @@ fn each_mistake_is_reported_with_its_line() {
             0,
             "no host is a proposer",
         ),
-        ("not YAML", "all: [\n".to_owned(), 1, "not YAML"),
+        ("not YAML", "all: [\n".to_owned(), 1, "invalid YAML"),
         ("empty", String::new(), 0, "no host has paxos_cluster"),
         ("no group", "vars: {a: b}\nhosts: {a: {paxos_id: 1}}\n".to_owned(), 2, "under all:"),
         ("nobody", "all: {hosts: {a: {x: 1}}}\n".to_owned(), 0, "no host has paxos_cluster"),
@@ -399,8 +404,8 @@ fn people_with_plain_keys_are_one_list_for_the_cluster() {
         (list("bob: {rights: read}"), 6, "incomplete"),
         (list(&format!("bob: {{right: read, key: {KEY}}}")), 6, "rights and key, and nothing else"),
         (list(&format!("bob: {{rights: rule, key: {KEY}}}")), 6, "bob"),
-        (list("bob: {rights: read, key: ssh-ed25519 AAAA}"), 6, "no public key"),
-        (list(&format!("\"bo b\": {{rights: read, key: {KEY}}}")), 6, "is no name"),
+        (list("bob: {rights: read, key: ssh-ed25519 AAAA}"), 6, "invalid public key"),
+        (list(&format!("\"bo b\": {{rights: read, key: {KEY}}}")), 6, "invalid name"),
         (
             format!(
                 "    paxos_people:\n      a: {{rights: read, key: {KEY}}}\n      b: {{rights: \
@@ -420,7 +425,7 @@ fn people_with_plain_keys_are_one_list_for_the_cluster() {
     }
     let own = format!("      paxos_people: {{a: {{rights: read, key: {KEY}}}}}\n");
     let error = load(&three("", ["", &own, ""])).expect_err("one host has another list");
-    assert!(error.to_string().contains("another paxos_people"), "{error}");
+    assert!(error.to_string().contains("a different paxos_people"), "{error}");
 }
 
 #[test]
@@ -428,7 +433,7 @@ fn a_duplicate_is_reported_with_its_line() {
     let error = load(&three("", ["", "      paxos_port: 1\n", ""])).expect_err("a port twice");
     let problem = &error.problems[0];
     assert_eq!(problem.line, 12, "{error}");
-    assert!(problem.to_string().contains("\"paxos_port\" stands here a second time"), "{error}");
+    assert!(problem.to_string().contains("duplicate key \"paxos_port\""), "{error}");
 }
 
 #[test]
@@ -440,9 +445,9 @@ fn the_settings_of_a_sidecar_are_judged_before_a_deployment() {
     with("{connections_max: 8000, timeout: 10s}").unwrap();
     for (settings, said) in [
         ("{connection_max: 1}", "did you mean connections_max?"),
-        ("{requests_max: 0}", "write a whole number"),
+        ("{requests_max: 0}", "use a whole number"),
         ("{http: off}", "use paxos_sidecar_http"),
-        ("[timeout]", "write a mapping"),
+        ("[timeout]", "expected a mapping"),
     ] {
         let error = with(settings).unwrap_err().to_string();
         assert!(error.contains(said), "{error}");

@@ -294,12 +294,12 @@ fn an_inventory_that_does_not_fit_is_refused() {
         ("a-0: {paxos_id: 1}\n    b-1: {paxos_id: 2}", "name the hosts a-0 to a-1"),
         ("a-0: {paxos_id: 1}\n    a-01: {paxos_id: 2}", "host a-01 cannot be a pod"),
         ("node: {paxos_id: 1}", "name the hosts node-0 to node-0"),
-        ("a.b-0: {paxos_id: 1}", "\"a.b\" cannot name a StatefulSet"),
-        ("1a-0: {paxos_id: 1}", "begin the hosts' names with a letter"),
+        ("a.b-0: {paxos_id: 1}", "\"a.b\" is not a valid name for a StatefulSet"),
+        ("1a-0: {paxos_id: 1}", "host names must start with a letter"),
         ("a-0: {paxos_id: 1, paxos_address: db}", "paxos_address of host a-0 is \"db\""),
         ("a-0: {paxos_id: 1, ansible_kubectl_container: x}", "must be paxos"),
         ("a-0: {paxos_id: 1, paxos_http: 9000}", "is \"127.0.0.1:9000\", but must be 0.0.0.0:"),
-        ("a-0: {paxos_id: 1, paxos_port: 7023}", "with another port than paxos_port"),
+        ("a-0: {paxos_id: 1, paxos_port: 7023}", "with a port other than paxos_port"),
         (
             "a-0: {paxos_id: 1}\n    a-1: {paxos_id: 2, paxos_port: 1}",
             "paxos_port of host a-1 is \"1\", but must be 7022",
@@ -324,7 +324,7 @@ fn a_secret_has_what_an_application_in_a_pod_needs() {
     let missing = secret_for(issuer.keys(), &nodes, "shop", "paxos-client").unwrap_err();
     assert!(missing.hint.contains("keys issue shop"), "{missing:?}");
     let unnamed = secret_for(issuer.keys(), &nodes, "me@shop", "paxos-client").unwrap_err();
-    assert!(unnamed.message.contains("cannot be named"), "{unnamed:?}");
+    assert!(unnamed.message.contains("is not a valid file name"), "{unnamed:?}");
     let grant = PersonGrant {
         name: "shop".to_owned(),
         rights: "write:/shop/".parse().unwrap(),

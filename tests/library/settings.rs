@@ -79,7 +79,7 @@ fn one_file_serves_all_nodes_and_each_finds_itself() {
         assert_eq!(peers, [1, 2, 3].into_iter().filter(|peer| *peer != id).collect::<Vec<_>>());
     }
     let error = of(&[], "laptop").unwrap_err();
-    assert!(error.contains("no member is called \"laptop\", as this host is"), "{error}");
+    assert!(error.contains("no member is called \"laptop\" (this host's name)"), "{error}");
     assert!(error.contains("the members are paxos-0, paxos-1, paxos-2"), "{error}");
     let other = of(&[("ID", "3")], "paxos-0").unwrap_err();
     assert!(other.contains("id is 3, but members has paxos-0 with id 1"), "{other}");
@@ -114,7 +114,7 @@ fn the_environment_overrules_the_file() {
     let error = parse_in(NEEDED, &environment(&[("LOGLEVEL", "warn")], "h")).unwrap_err();
     assert_eq!(
         error,
-        "the variable PAXOS_CFG__LOGLEVEL: there is no setting \"loglevel\"; did you mean \
+        "the variable PAXOS_CFG__LOGLEVEL: unknown setting \"loglevel\"; did you mean \
          PAXOS_CFG__LOG_LEVEL?"
     );
 }
@@ -122,29 +122,29 @@ fn the_environment_overrules_the_file() {
 #[test]
 fn mistakes_are_named_with_their_line_and_what_is_meant() {
     for (more, part) in [
-        ("lisen: []", "f:6: there is no setting \"lisen\"; did you mean listen?"),
+        ("lisen: []", "f:6: unknown setting \"lisen\"; did you mean listen?"),
         ("dial_timeout: 5s", "did you mean ssh.dial_timeout?"),
         ("Log-Level: info", "did you mean log_level?"),
         ("http: 7023", "http is \"7023\", but must be IP:PORT"),
-        ("log_level: inof", "log_level is \"inof\": \"inof\" is no level"),
+        ("log_level: inof", "log_level is \"inof\": invalid log level \"inof\""),
         ("log_level: “info”", "typographic quotes"),
         ("log_level:", "f:6: log_level has no value"),
         ("connections_max: 2,048", "plain digits"),
         ("connections_max: 010", "plain digits"),
         ("connections_max: 0", "from 1 to 1000000"),
-        ("connections_max: 5\nconnections_max: 6", "f:7: connections_max stands here a second"),
-        ("election_timeout: 5s", "election_timeout is a section; write its parts"),
+        ("connections_max: 5\nconnections_max: 6", "f:7: connections_max is already set on line 6"),
+        ("election_timeout: 5s", "election_timeout is a section; put each of its settings"),
         ("election_timeout: {min: 250}", "without a unit; write 250s or 250ms"),
         ("election_timeout: {min: 1ms}", "from 100ms to 1h"),
         ("election_timeout: {min: 6s}", "f:6: election_timeout.min is 6s, above"),
         ("heartbeat_interval: 200ms", "above a third of election_timeout.min"),
-        ("quorum: {phase1: 2}", "belong together"),
-        ("peers: [{name: n2, id: 2, adress: 'h:1'}]", "write address there"),
+        ("quorum: {phase1: 2}", "must be set together"),
+        ("peers: [{name: n2, id: 2, adress: 'h:1'}]", "use address instead"),
         ("peers: [{name: n2, id: 2}]", "without address on line 6"),
-        ("peers: {n2: 'h:1'}", "peers has a node with \"n2\""),
-        ("ssh:\n\tdial_timeout: 5s", "f:7: this is not YAML: the line is indented with a tab"),
-        ("keys_dir: ${HOME}/keys", "templates are not filled in here"),
-        ("```", "fence of a code block"),
+        ("peers: {n2: 'h:1'}", "peers has a node with the unknown field \"n2\""),
+        ("ssh:\n\tdial_timeout: 5s", "f:7: invalid YAML: the line is indented with a tab"),
+        ("keys_dir: ${HOME}/keys", "templates are not expanded here"),
+        ("```", "Markdown code fence"),
     ] {
         let error = refusal(more);
         assert!(error.contains(part), "{more}: {error}");
@@ -156,12 +156,12 @@ fn mistakes_are_named_with_their_line_and_what_is_meant() {
 #[test]
 fn missing_settings_and_files_of_another_kind_are_reported() {
     for (text, part) in [
-        ("", "f: the file is empty, or was not written to its end"),
+        ("", "f: the file is empty or incomplete"),
         ("# cluster: c\n", "the file is empty"),
-        ("cluster: c\n", "f: listen is missing: a list of HOST:PORT"),
+        ("cluster: c\n", "f: listen is missing: expected a list of HOST:PORT"),
         ("cluster: c\nlisten: 'h:1'\ndata_dir: /d\n", "give it, or list all nodes under members"),
-        ("- a\n", "f:1: the file holds a list, but must hold lines of KEY: VALUE"),
-        ("cluster=c", "with a blank behind the colon"),
+        ("- a\n", "f:1: the file contains a list, but must contain lines of KEY: VALUE"),
+        ("cluster=c", "with a space after the colon"),
         ("apiVersion: v1\nkind: ConfigMap\n", "this is a Kubernetes manifest"),
     ] {
         let error = parse(text).expect_err(text);

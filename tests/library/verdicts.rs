@@ -394,7 +394,7 @@ impl Nodes for Stand {
             assert_eq!(words[0], "paxos");
             let (node, command) = (ask.node.clone(), ask.command.clone());
             if self.fault.is(Fault::Silent, &node) {
-                let stderr = "it did not answer within 5s".to_owned();
+                let stderr = "it did not respond within 5s".to_owned();
                 return NodeCommand { node, command, stderr, ..NodeCommand::default() };
             }
             let (exit, stdout) = self.answer(&node, &words);
@@ -534,7 +534,7 @@ fn a_passive_run_skips_what_moves_the_leader() {
 fn proposer_reachable_fails_for_one_that_hides_its_logs() {
     let expected: &[(Check, &[&str])] = &[
         (Check::ProposerReachable, &["p3", "paxos logs", "may not (denied)"]),
-        (Check::Election, &["p3", "recorder"]),
+        (Check::Election, &["p3", "cannot read its recorded events"]),
     ];
     demand_red(Fault::Secretive("p3"), expected);
 }
@@ -542,9 +542,9 @@ fn proposer_reachable_fails_for_one_that_hides_its_logs() {
 #[test]
 fn a_silent_proposer_is_named_by_all_that_ask_it() {
     let expected: &[(Check, &[&str])] = &[
-        (Check::ProposerReachable, &["p3", "status", "did not answer"]),
-        (Check::ClientRequest, &["p3", "put", "no answer"]),
-        (Check::NoLeader, &["p3", "is not answered"]),
+        (Check::ProposerReachable, &["p3", "status", "did not respond"]),
+        (Check::ClientRequest, &["p3", "put", "no response"]),
+        (Check::NoLeader, &["p3", "got no response"]),
         (Check::Election, &["p3"]),
     ];
     demand_red(Fault::Silent("p3"), expected);
@@ -560,8 +560,8 @@ fn client_request_fails_for_one_that_refuses_or_forgets() {
 fn no_leader_fails_when_requests_do_not_wait() {
     let check = Check::NoLeader;
     demand_red(Fault::SaysNotTheLeader("p3"), &[(check, &["p3", "Not the leader"])]);
-    demand_red(Fault::FailsMeanwhile("l1"), &[(check, &["l1", "is refused", "no_quorum"])]);
-    demand_red(Fault::DropsMeanwhile("c1"), &[(check, &["c1", "is not answered"])]);
+    demand_red(Fault::FailsMeanwhile("l1"), &[(check, &["l1", "was refused", "no_quorum"])]);
+    demand_red(Fault::DropsMeanwhile("c1"), &[(check, &["c1", "got no response"])]);
     demand_red(
         Fault::Unreachable("c1"),
         &[(check, &["c1", "no request could be sent", "refused"])],
@@ -578,7 +578,7 @@ fn no_leader_is_inconclusive_if_no_request_was_in_flight() {
 
 #[test]
 fn the_leader_is_not_asked_to_resign_if_no_other_could_be_elected() {
-    let why: &[&str] = &["p1 was not asked to resign", "reaches 1 of 3", "promises of 2"];
+    let why: &[&str] = &["p1 was not asked to resign", "reaches 1 of 3", "promises from 2"];
     let expected = [(Check::NoLeader, why), (Check::Election, why)];
     let commands = demand_red_of(apart(), Fault::FewReached, &expected);
     assert!(!commands.iter().any(|command| command.contains("resign")));
@@ -587,14 +587,14 @@ fn the_leader_is_not_asked_to_resign_if_no_other_could_be_elected() {
 #[test]
 fn an_election_without_a_new_leader_is_no_transfer() {
     let again: &[(Check, &[&str])] = &[
-        (Check::NoLeader, &["p1 was asked to resign, and still leads"]),
+        (Check::NoLeader, &["p1 was asked to resign, but is still the leader"]),
         (Check::Election, &["p1 resigned and won again"]),
     ];
     demand_red(Fault::WinsAgain, again);
-    let none: &[&str] = &["p1, p2, p3: none of them knows a leader"];
+    let none: &[&str] = &["p1, p2, p3: none of them reports a leader"];
     let nobody: &[(Check, &[&str])] = &[
         (Check::NoLeader, &["p1 resigned, and there has been no leader since"]),
-        (Check::Election, &["reports nobody as the leader"]),
+        (Check::Election, &["reports no node as the leader"]),
         (Check::ProposerAcceptor, none),
         (Check::LeaderKnows, none),
         (Check::AcceptorReceives, none),
@@ -606,15 +606,15 @@ fn an_election_without_a_new_leader_is_no_transfer() {
 #[test]
 fn proposer_reachable_fails_for_a_cluster_that_is_not_the_inventory_s() {
     let check = Check::ProposerReachable;
-    let quorum: &[&str] = &["p1: its quorum of phase 1 is 3 acceptors; the inventory says 2"];
+    let quorum: &[&str] = &["p1: its phase 1 quorum is 3 acceptors; the inventory says 2"];
     demand_red(Fault::OtherQuorums, &[(check, quorum)]);
     let roles: &[&str] = &["p1: l1 is proposer, acceptor, learner; the inventory says learner"];
     demand_red(Fault::OtherRoles("l1"), &[(check, roles)]);
-    demand_red(Fault::NoMember("c1"), &[(check, &["p1: c1 of the inventory is no member"])]);
     demand_red(
-        Fault::Stowaway,
-        &[(check, &["p1: x4 is a member; the inventory does not name it"])],
+        Fault::NoMember("c1"),
+        &[(check, &["p1: c1 is in the inventory, but is not a member"])],
     );
+    demand_red(Fault::Stowaway, &[(check, &["p1: x4 is a member, but is not in the inventory"])]);
 }
 
 #[test]
@@ -622,9 +622,9 @@ fn the_vote_of_a_leader_is_checked_and_not_assumed() {
     let two = || roster(&[("p1", "pal"), ("p2", "pal")]);
     demand_green(&run(two(), Fault::None, false).0);
     let expected: &[(Check, &[&str])] = &[
-        (Check::Election, &["p2", "promises of p1; 2 are needed"]),
+        (Check::Election, &["p2", "promises from p1; 2 are needed"]),
         (Check::ProposerAcceptor, &["p2 leads and votes, and recorded no Promise of its own"]),
-        (Check::AcceptorReceives, &["p2", "did not accept once"]),
+        (Check::AcceptorReceives, &["p2", "accepted nothing"]),
         (Check::AcceptorLearner, &["was accepted by p1; 2 are needed"]),
     ];
     demand_red_of(two(), Fault::NoOwnVotes, expected);
@@ -634,7 +634,7 @@ fn the_vote_of_a_leader_is_checked_and_not_assumed() {
 fn an_acceptor_that_is_told_and_never_asked_is_named() {
     let expected: &[(Check, &[&str])] = &[
         (Check::ProposerAcceptor, &["p2 sent Accept to a3", "not seen"]),
-        (Check::AcceptorReceives, &["a3", "no Prepare and no Accept"]),
+        (Check::AcceptorReceives, &["a3", "no Prepare or Accept"]),
     ];
     demand_red(Fault::HearsOnlyChosen("a3"), expected);
 }
@@ -651,8 +651,8 @@ fn acceptor_learner_fails_where_no_quorum_accepted() {
 #[test]
 fn after_an_election_both_phases_are_seen_or_something_is_wrong() {
     let expected: &[(Check, &[&str])] = &[
-        (Check::Election, &["p1, p2, p3: none recorded that it leads"]),
-        (Check::ProposerAcceptor, &["p2: leads since the election just held"]),
+        (Check::Election, &["p1, p2, p3: none recorded becoming the leader"]),
+        (Check::ProposerAcceptor, &["p2: won the latest election"]),
     ];
     demand_red(Fault::WinsUnseen, expected);
     let (verdicts, _) = run(apart(), Fault::WinsUnseen, true);
@@ -691,8 +691,8 @@ fn keys_left_by_an_earlier_run_are_deleted() {
 #[test]
 fn a_leader_that_does_not_resign_fails_both_checks() {
     let expected: &[(Check, &[&str])] = &[
-        (Check::NoLeader, &["p1", "still leads"]),
-        (Check::Election, &["p1, p2, p3: none recorded that it leads"]),
+        (Check::NoLeader, &["p1", "is still the leader"]),
+        (Check::Election, &["p1, p2, p3: none recorded becoming the leader"]),
     ];
     demand_red(Fault::Clings, expected);
 }
@@ -700,7 +700,7 @@ fn a_leader_that_does_not_resign_fails_both_checks() {
 #[test]
 fn election_fails_without_votes_without_agreement_and_with_two_winners() {
     let check = Check::Election;
-    let missing: &[&str] = &["p2", "promises of a1", "2 are needed"];
+    let missing: &[&str] = &["p2", "promises from a1", "2 are needed"];
     let phases: &[&str] = &["a3 sent Promise to p2"];
     let expected = [(check, missing), (Check::ProposerAcceptor, phases)];
     demand_red(Fault::LeadsWithoutVotes, &expected);
@@ -725,7 +725,7 @@ fn leader_knows_fails_for_a_leader_in_doubt_and_for_a_rival() {
 fn an_acceptor_that_does_not_hear_or_is_not_heard_is_named() {
     let deaf: &[(Check, &[&str])] = &[
         (Check::ProposerAcceptor, &["p2 sent Accept to a3", "not seen"]),
-        (Check::AcceptorReceives, &["a3", "no Prepare and no Accept"]),
+        (Check::AcceptorReceives, &["a3", "no Prepare or Accept"]),
     ];
     demand_red(Fault::Deaf("a3"), deaf);
     demand_red(

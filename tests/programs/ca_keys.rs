@@ -142,7 +142,7 @@ fn the_root_key_may_live_in_an_agent() {
     agent.add(&[], &root);
     fs::remove_file(&root).unwrap();
     let said = scene.ctl(&["revoke", "alice"], &[], 78);
-    assert!(said.contains("is in none of") && said.contains("ssh-add"), "{said}");
+    assert!(said.contains("was not found in") && said.contains("ssh-add"), "{said}");
     assert_eq!(scene.epoch(), 1);
     let said = scene.ctl(&["revoke", "alice"], &with, 0);
     assert!(said.contains("n1: not installed yet"), "{said}");
@@ -233,10 +233,13 @@ fn a_ca_may_have_a_passphrase() {
         }
     };
     let said = forced(&scene.askpass("wrong"))(&scene, &issue, 78);
-    assert!(said.contains("given 3 times"), "{said}");
+    assert!(said.contains("3 incorrect passphrase attempts"), "{said}");
     let asked = scene.asked();
     assert_eq!(asked.len(), 3, "{asked:?}");
-    assert!(asked[0].contains("operator-authority") && asked[1].contains("not it"), "{asked:?}");
+    assert!(
+        asked[0].contains("operator-authority") && asked[1].contains("Wrong passphrase"),
+        "{asked:?}"
+    );
     assert!(!scene.path("issued").exists(), "no certificate was issued");
     let ctl = forced(&scene.askpass(PASSPHRASE));
     ctl(&scene, &issue, 0);
@@ -413,18 +416,18 @@ fn invalid_cas_are_not_imported() {
     init("ed25519");
     make("ed25519");
     fs::copy(scene.path("root"), scene.path("host-authority")).unwrap();
-    init("it is the root key as well");
+    init("it is also the root key");
     fs::remove_file(scene.path("host-authority")).unwrap();
     fs::remove_file(scene.path("host-authority.pub")).unwrap();
     let public = scene.text("root.pub");
     make("ed25519");
     fs::write(scene.path("root.pub"), public).unwrap();
-    init("it is not the public half of");
+    init("it is not the public key of");
     for name in ["root", "root.pub"] {
         fs::remove_file(scene.path(name)).unwrap();
     }
     std::os::unix::fs::symlink("/nowhere/root", scene.path("root")).unwrap();
-    init("a link to what is not there");
+    init("a broken symbolic link");
 }
 
 #[test]
@@ -524,5 +527,8 @@ fn an_overlong_passphrase_is_refused_and_discarded() {
     }
     let (code, screen, said) = shown.end();
     assert_eq!(code, Some(78), "{screen}{said}");
-    assert!(said.contains("given 3 times") && !screen.contains("aaa"), "{said}{screen:?}");
+    assert!(
+        said.contains("3 incorrect passphrase attempts") && !screen.contains("aaa"),
+        "{said}{screen:?}"
+    );
 }

@@ -146,7 +146,7 @@ fn mistakes_cost_no_connection() {
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(json["ok"], false);
     assert_eq!(json["error"]["code"], "usage");
-    assert_eq!(json["error"]["hint"], "did you mean get? \"paxos help\" lists the verbs");
+    assert_eq!(json["error"]["hint"], "did you mean get? \"paxos help\" lists the commands");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_bad_ssh_config_is_bad_settings() {
     std::fs::write(&config, "Host node2\n").unwrap();
     let (exit, message) = run();
     assert_eq!(exit, 78);
-    assert!(message.contains("has no Host node1; it has node2 (bad_settings)"), "{message}");
+    assert!(message.contains("has no Host node1; it lists node2 (bad_settings)"), "{message}");
     std::fs::write(&config, "Host node1\nHostKeyAlias node1.local.paxos\n").unwrap();
     assert!(run().1.contains("Host node1 in "));
 }

@@ -97,6 +97,6 @@ async fn a_message_that_is_too_long_ends_the_connection_before_it_is_there() {
     channel.send(long.freeze().slice(..1000)).await.unwrap();
     let ended = within("the end", channel.next()).await;
     let ChannelEvent::Closed(reason) = ended else { panic!("{ended:?}") };
-    assert!(reason.contains("16384 are allowed"), "{reason}");
+    assert!(reason.contains("limit is 16384"), "{reason}");
     assert_eq!(node.counters.peer_protocol_errors.value(), 1);
 }

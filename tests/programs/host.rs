@@ -128,16 +128,16 @@ fn a_node_and_its_supervisor_follow_logrotate() {
             File::options().append(true).create(true).open(node.log()).unwrap();
         }
         node.signal(Signal::HUP);
-        has("settings read again");
+        has("settings reloaded");
     }
     let stderr = fs::read_link(format!("/proc/{}/fd/2", node.pid())).unwrap();
     assert!(stderr.ends_with("paxos.log"), "a panic would go to {}", stderr.display());
     // With `copytruncate`.
     fs::write(node.log(), "").unwrap();
     node.signal(Signal::HUP);
-    assert!(!has("settings read again").contains('\0'));
+    assert!(!has("settings reloaded").contains('\0'));
     node.signal(Signal::KILL);
-    has("it is started again");
+    has("restarting it in");
     node.wait_ready();
 }
 

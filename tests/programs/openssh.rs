@@ -150,7 +150,7 @@ async fn a_client_over_the_connection_limit_is_told_so() {
         let (_, error, exit) = stock.run(&["both", "out", "err", "0"], b"").await;
         let error = String::from_utf8_lossy(&error);
         assert_eq!(exit, Some(255));
-        assert!(error.contains("this node has 1 connections, as many as it allows"), "{error}");
+        assert!(error.contains("this node has reached its limit of 1 connections"), "{error}");
         let error = stock.node.dial_as(&alice).await.err().unwrap();
         assert!(matches!(&error, DialError::TurnedAway { .. }), "{error}");
         assert!(error.to_string().contains("use another node"), "{error}");
@@ -173,7 +173,7 @@ async fn a_user_with_all_connections_gives_one_up_for_another_user() {
         Ok(third) => within("its end", third.closed()).await,
         Err(error) => error.to_string(),
     };
-    assert!(reason.contains("this node has 2 connections, as many as it allows"), "{reason}");
+    assert!(reason.contains("this node has reached its limit of 2 connections"), "{reason}");
     let bobs = stock.node.dial_as(&bob).await.unwrap();
     within("its end", newest.closed()).await;
     assert!(bobs.exec("wait").await.is_ok() && oldest.exec("wait").await.is_ok());

@@ -263,7 +263,7 @@ fn unknown_clients_and_untrusted_hosts_are_refused() {
     std::fs::copy(known_hosts, stranger.directory.path().join("known_hosts")).unwrap();
     let refused = stranger.run(&["status"], b"");
     assert_eq!(code(&refused), 77);
-    assert!(text(&refused.stderr).contains("no node let this key in"), "{refused:?}");
+    assert!(text(&refused.stderr).contains("no node accepts this key"), "{refused:?}");
 }
 
 #[test]

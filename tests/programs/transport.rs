@@ -486,7 +486,7 @@ async fn a_link_whose_peer_takes_nothing_is_cut() {
     stuck.freeze();
     let started = Instant::now();
     let is_cut = |(peer, down): &(NodeId, LinkDown)| {
-        *peer == NodeId(3) && down.error.contains("took nothing of what was sent for 300ms")
+        *peer == NodeId(3) && down.error.contains("has not read any data for 300ms")
     };
     while !one.events.downs().iter().any(is_cut) {
         one.peers.send(NodeId(3), Lane::Consensus, Bytes::from(vec![1; 10_000]));
@@ -545,9 +545,9 @@ async fn a_malformed_frame_closes_only_its_link() {
         ("undersized", after(&[0, 0, 0, 1, 1, 2]), "too few"),
         ("version", after(&[0, 0, 0, 2, 9, 2]), "format version 9"),
         ("kind", after(&[0, 0, 0, 2, 1, 77]), "unknown kind 77"),
-        ("second hello", after(&good), "no place"),
-        ("no hello", vec![0, 0, 0, 3, 1, 2, 0], "no place"),
-        ("broken hello", vec![0, 0, 0, 3, 1, 1, 0], "hello does not decode"),
+        ("second hello", after(&good), "unexpected Hello frame"),
+        ("no hello", vec![0, 0, 0, 3, 1, 2, 0], "unexpected Message frame"),
+        ("broken hello", vec![0, 0, 0, 3, 1, 1, 0], "cannot decode a hello message"),
         ("another id", hello(2, (1, 1), ""), "claims to be n2"),
         ("another cluster", hello(1, (1, 1), "feed"), "belongs to the cluster feed"),
         ("another protocol", hello(1, (97, 99), ""), "protocol versions 97 to 99"),

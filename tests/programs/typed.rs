@@ -85,7 +85,7 @@ fn a_first_inventory_needs_no_repository() {
     let next = "ansible-inventory -i hosts.ini --list --yaml > hosts.yaml";
     assert!(code(&refused) == 78 && said(&refused).contains(next), "{}", said(&refused));
     let none = said(&ctl(home.path(), "plan host"));
-    assert!(none.contains("\"host\" is no file here"), "{none}");
+    assert!(none.contains("\"host\" is not a file"), "{none}");
 }
 
 /// Follows the README's quick start without a clone of the repository.
@@ -116,7 +116,9 @@ fn a_first_cluster_serves_what_any_editor_saved() {
     assert_eq!(code(&ctl(home.path(), "stop my.yaml node2")), 0);
     let started = ctl(home.path(), "start my.yaml");
     assert!(said(&started).contains("started node2"), "{}", said(&started));
-    assert!(said(&ctl(home.path(), "start my.yaml node1")).contains("all of them run already"));
+    assert!(
+        said(&ctl(home.path(), "start my.yaml node1")).contains("all of them are already running")
+    );
     drop(ends);
     assert!(!home.path().join("keys/mine").exists(), "with what keeps keys from git");
 }
@@ -127,7 +129,7 @@ fn help_is_where_people_look_for_it() {
     for (line, shown) in [
         ("help deploy", "--limit"),
         ("help keys issue", "--public-key"),
-        ("help start", "Starts stopped nodes"),
+        ("help start", "Starts all stopped nodes"),
         ("keys rotate --help", "[INVENTORY]"),
         ("keys renew --help", "[INVENTORY|NODE]"),
     ] {
@@ -256,8 +258,8 @@ fn hints_work_as_typed() {
         ("get none -o json", "\"hint\":\"\\\"", "\\\""),
         ("put k v --lease 7b", "`", "`"),
         ("undo 1 --prefix none", "hint: ", " lists"),
-        ("peers", "hint: write ", "\n"),
-        ("delete --prefix ''", "write: ", "\n"),
+        ("peers", "hint: use ", "\n"),
+        ("delete --prefix ''", "run: ", "\n"),
     ] {
         let command = hinted(&format!("paxos -F 'my config' {words}"), before, after);
         assert!(command.starts_with("paxos -F 'my config' "), "{words}: {command}");
@@ -269,7 +271,7 @@ fn hints_work_as_typed() {
     assert_eq!(run("paxos -F 'my config' get k --raw"), value);
 
     run("paxos-ctl stop my.yaml node3 --yes");
-    run(&hinted("paxos-ctl status my.yaml", "start what is stopped: ", "\n"));
+    run(&hinted("paxos-ctl status my.yaml", "start the stopped nodes: ", "\n"));
 }
 
 /// `cargo install --git URL` needs exactly one package with binaries, and it searches every

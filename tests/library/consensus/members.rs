@@ -559,7 +559,7 @@ fn a_node_that_lost_its_log_votes_again_as_a_new_voter() {
     cluster.stop(lost);
     cluster.put(other);
     let replace = MemberChange::Replace { name: name(lost) };
-    cluster.refuse(other, replace.clone(), Code::ConditionFailed, "does not answer the leader");
+    cluster.refuse(other, replace.clone(), Code::ConditionFailed, "not responding to the leader");
     // The node first returns with a new voter generation, and then without one, in which case it
     // generates one on request.
     for (voter, number) in [(Some(77), 2), (None, 3)] {

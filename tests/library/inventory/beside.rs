@@ -79,7 +79,7 @@ fn encrypted_files_and_those_of_no_host_or_group_are_skipped() {
     let text = ONE.replace("{paxos_id: 1}", "");
     let error = inventory(&text, &files).unwrap_err().to_string();
     assert!(error.contains("has no paxos_id"), "{error}");
-    let passed_over = "web/vault.yml: ansible-vault encrypted this file, so it was passed over";
+    let passed_over = "web/vault.yml: skipped this file because it is encrypted with ansible-vault";
     assert!(error.contains(passed_over), "{error}");
 }
 
@@ -91,7 +91,7 @@ fn a_link_to_a_folder_above_ends() {
     std::os::unix::fs::symlink(&inside, inside.join("again")).unwrap();
     std::fs::write(folder.path().join("hosts.yml"), ONE).unwrap();
     let error = Topology::load(&folder.path().join("hosts.yml")).unwrap_err().to_string();
-    assert!(error.contains("more than 16 levels of folders"), "{error}");
+    assert!(error.contains("more than 16 levels of nested directories"), "{error}");
 }
 
 #[test]
@@ -136,7 +136,7 @@ db: &once {vars: {paxos_port: 1}}
 ";
     // A group may appear several times, but not twice in the same YAML mapping.
     let error = load(text).unwrap_err().to_string();
-    assert!(error.contains("i.yaml:18: \"db\" stands here a second time"), "{error}");
+    assert!(error.contains("i.yaml:18: duplicate key \"db\""), "{error}");
     let text = text.replace("db: &once", "unused: &once").replace("lone: ~\n", "");
     let ids = "paxos_ids: {hosts: {db0: {paxos_id: 1}}}\n";
     assert!(load(&format!("{text}{ids}")).unwrap_err().to_string().contains("unknown group"));
@@ -175,7 +175,10 @@ all: {vars: {paxos_cluster: c}, children: {db: {hosts: {x: }}}}
 core: {hosts: {db: {paxos_id: 1}}}
 ";
     let error = load(text).unwrap_err().to_string();
-    assert!(error.contains("host db has no paxos_id; Ansible gives its variables to"), "{error}");
+    assert!(
+        error.contains("host db has no paxos_id; Ansible assigns the host's variables to"),
+        "{error}"
+    );
     let text = "db: {vars: {paxos_cluster: c}, hosts: {db: {paxos_id: 1}}}\n";
     assert_eq!(load(text).unwrap().nodes.len(), 1, "in its group it has them");
 }

@@ -35,8 +35,8 @@ fn a_value_that_only_ansible_can_fill_in_is_refused_where_it_is_used() {
         "paxos_zone",
     ] {
         for (value, part) in [
-            ("'{{ x }}'", "templates are not filled in"),
-            ("'{% if x %}1{% endif %}'", "templates are not filled in"),
+            ("'{{ x }}'", "templates are not supported"),
+            ("'{% if x %}1{% endif %}'", "templates are not supported"),
             (VAULT, "is encrypted with ansible-vault"),
         ] {
             let error = node(&[&format!("{name}: {value}")]).expect_err(name);

@@ -86,13 +86,13 @@ fn an_unreadable_inventory_is_refused_with_cause_and_line() {
             11,
             "save the file as UTF-8",
         ),
-        ("a fence", format!("```yaml\n{CLEAN}```\n").into(), 1, "fence of a code block"),
+        ("a fence", format!("```yaml\n{CLEAN}```\n").into(), 1, "Markdown code fence"),
         ("a tab", change("    node1:", "\tnode1:"), 8, "indented with a tab"),
         (
             "a special blank after a key",
             change("paxos_id: 1", "paxos_id:\u{a0}1"),
             9,
-            "special blank (U+00A0)",
+            "special whitespace character (U+00A0)",
         ),
         ("a special blank as indentation", change("    node1", "  \u{a0}\u{a0}node1"), 8, "U+00A0"),
         (
@@ -109,7 +109,12 @@ fn an_unreadable_inventory_is_refused_with_cause_and_line() {
             5,
             "ansible_user\\u{200b}; did you mean ansible_user?",
         ),
-        ("a section in capitals", change("hosts:", "Hosts:"), 7, "\"Hosts\"; a group holds hosts"),
+        (
+            "a section in capitals",
+            change("hosts:", "Hosts:"),
+            7,
+            "\"Hosts\" in group all; use only hosts",
+        ),
         ("a period after a value", change("true", "true."), 6, "must be true or false"),
         ("full-width letters", change("true", "ｔｒｕｅ"), 6, "must be true or false"),
         ("a host in capitals", change("node1", "Node1"), 8, "lower-case letters"),
@@ -137,7 +142,7 @@ fn limits_are_refused_by_name() {
         chain.push_str(&format!("g{n}: {{children: {{g{}: }}}}\n", n + 1));
     }
     let error = load("i.yaml", chain.as_bytes()).unwrap_err();
-    assert!(error.contains("more than 64 levels of groups"), "{error}");
+    assert!(error.contains("more than 64 levels of nested groups"), "{error}");
 }
 
 /// The folder's name does not matter.

@@ -30,14 +30,14 @@ fn settings_are_for_all_nodes_or_for_one() {
 fn each_mistake_is_reported_once_with_its_line() {
     let table = [
         ("election_timout: {min: 1s}", 6, "did you mean election_timeout."),
-        ("log_levle: debug", 6, "there is no setting \"log_levle\"; did you mean log_level?"),
+        ("log_levle: debug", 6, "unknown setting \"log_levle\"; did you mean log_level?"),
         ("log_level: debug\n      connections_max: many", 7, "connections_max is \"many\""),
         ("election_timeout: {min: 6s}", 6, "above election_timeout.max"),
         ("http: off", 6, "http cannot be set here; use paxos_http"),
         ("quorum.phase1: 2", 6, "use paxos_quorum_phase1 and"),
         ("members: []", 6, "use paxos_address of each host"),
         ("autopilot: {zones: [n1=a]}", 5, "autopilot.zones cannot be set here; use paxos_zone"),
-        ("log_level: '{{ level }}'", 6, "templates are not filled in"),
+        ("log_level: '{{ level }}'", 6, "templates are not supported"),
         ("log_level: !vault \"$ANSIBLE_VAULT;1.1;AES256\\n3132\"", 6, "is encrypted"),
         ("- log_level: debug", 5, "paxos_settings is a list, but must be a mapping"),
     ];

@@ -193,7 +193,7 @@ fn a_full_store_takes_deletions_and_then_new_data_again() {
     node.limit(row(100) * 3 / 2);
     assert_eq!(node.refusal("b"), None, "there is room for one");
     let why = node.refusal("c").expect("there is room for half of one");
-    for part in ["the store of n1 takes 0.0 MiB", "store_bytes_max", "nothing was written"] {
+    for part in ["the store of n1 uses 0.0 MiB", "store_bytes_max", "nothing was written"] {
         assert!(why.contains(part), "{why}");
     }
     assert!(node.put("a", 100).is_ok() && node.put("a", 10).is_ok(), "this is no more data");
@@ -223,7 +223,7 @@ fn a_store_that_was_larger_than_the_default_at_its_start_may_grow() {
     assert_eq!(node.refusal("b"), None);
     let status = node.status();
     assert_eq!(status.store.map(|store| store.bytes_max), Some(memory + memory / 8));
-    assert!(status.why.contains("the store of n1 takes"), "{}", status.why);
+    assert!(status.why.contains("the store of n1 uses"), "{}", status.why);
     assert!(matches!(node.put("c", 10_000), Err(RequestError::NoSpace { .. })));
     node.set_limit(memory / 2, false);
     assert!(node.refusal("d").is_some(), "what an operator sets holds");

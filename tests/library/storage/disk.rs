@@ -538,7 +538,7 @@ fn a_file_that_is_no_segment_is_refused() {
     let directory = directory();
     std::fs::write(directory.path().join("00000000000000000001.log"), vec![b'x'; 9000]).unwrap();
     let found = error(directory.path()).to_string();
-    assert!(found.contains("does not begin as a log segment does"), "{found}");
+    assert!(found.contains("the file is not a log segment"), "{found}");
 }
 
 #[test]

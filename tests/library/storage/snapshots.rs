@@ -253,7 +253,7 @@ fn a_node_without_a_store_receives_the_beginning_and_no_more() {
     assert!(matches!(second.receive(small.clone()), SnapshotEvent::Loaded(_)));
     let mut learner = Stepped::new(true);
     match learner.receive(small) {
-        SnapshotEvent::Refused { why, .. } => assert!(why.contains("without a store"), "{why}"),
+        SnapshotEvent::Refused { why, .. } => assert!(why.contains("stores no data"), "{why}"),
         other => panic!("a store was made of nothing: {other:?}"),
     }
     assert_eq!(learner.names(), Vec::<String>::new());

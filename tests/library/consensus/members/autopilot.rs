@@ -75,7 +75,7 @@ fn a_dead_acceptor_is_replaced_and_comes_back_as_a_learner() {
     }
     assert_eq!((cluster.leader(), cluster.configuration()), (leader, before));
     let decision = cluster.decision(leader).unwrap().decision;
-    let expected = format!("n4 would take the place of {}", name(dead));
+    let expected = format!("n4 would replace {}", name(dead));
     assert!(decision.starts_with(&expected), "{decision}");
     assert_eq!(cluster.recorded(leader), 1);
 
@@ -100,7 +100,7 @@ fn a_dead_acceptor_is_replaced_and_comes_back_as_a_learner() {
     assert_eq!((cluster.roles(dead), cluster.configuration()), (Some(LEARNER), before + 2));
     let leader = cluster.leader();
     let status = cluster.decision(leader).unwrap();
-    assert_eq!(status.decision, "every acceptor answers");
+    assert_eq!(status.decision, "all acceptors are responding");
 }
 
 /// A learner with a full disk could not vote either, so promoting it would cost the quorum.
@@ -114,7 +114,7 @@ fn a_learner_takes_over_only_when_its_disk_has_room() {
     cluster.stop(dead);
     cluster.pass(3 * DEAD_AFTER);
     let decision = cluster.decision(leader).unwrap().decision;
-    assert!(decision.contains("not yet: the disk of n4 is full"), "{decision}");
+    assert!(decision.contains("delayed: the disk of n4 is full"), "{decision}");
     assert_eq!(cluster.configuration(), before);
     cluster.event(4, Event::DiskFull(false));
     cluster.wait_for("the learner votes, and the dead node does not", |cluster| {

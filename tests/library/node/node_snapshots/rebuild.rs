@@ -151,7 +151,7 @@ fn nothing_is_written_while_no_majority_says_which_store_is_right() {
         node.is_told(LEADER, 5);
         node.pass(11 * SECOND);
         let refused = format!("{:?}", told(&node.write("a")));
-        assert!(refused.contains("no majority says which is right"), "{refused}");
+        assert!(refused.contains("no majority to decide which is correct"), "{refused}");
         assert_eq!(node.forwarded(), []);
         end(&mut node);
         node.pass(TICK);

@@ -43,6 +43,6 @@ fn the_oldest_list_ends_when_views_keep_too_much() {
         overwrite(&mut node, &mut chosen);
     }
     let why = refusal(&mut node, 0, 2).expect("the oldest goes on");
-    assert!(why.contains("took too much memory"), "{why}");
+    assert!(why.contains("kept too much old data in memory"), "{why}");
     assert_eq!([1, 2].map(|token| refusal(&mut node, token, 2)), [None, None]);
 }

@@ -254,7 +254,7 @@ pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     world.write_until_snapshot(A);
     world.damage_memory_of(A);
     world.make_leader(A);
-    world.write_until("in dispute", |world| world.why_of(A).contains("differ"));
+    world.write_until("in dispute", |world| world.why_of(A).contains("differs from"));
     world.rest(LOGGED_WITHIN);
     // Stop the correct learner (B), so that only the corrupted learner (A) could send a snapshot.
     // Restart A, so that it forgets which snapshot it last agreed on with B.
@@ -290,7 +290,7 @@ pub fn logs_keep_their_entries_in_a_dispute(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL, Mix::LEARNER], tape);
     world.write_until_snapshot(A);
     world.damage_memory_of(A);
-    let differs = |world: &World| world.why_of(A).contains("differ");
+    let differs = |world: &World| world.why_of(A).contains("differs from");
     world.write_until("in dispute", differs);
     let has_newer = |world: &mut World| {
         let applied = world.applied(A);
@@ -317,7 +317,7 @@ pub fn a_laggard_gets_the_snapshot_before_a_dispute(seed: u64, tape: &Tape) {
     world.write_until_snapshot(A);
     world.write_until_snapshot(B);
     world.damage_memory_of(A);
-    world.write_until("in dispute", |world| world.why_of(B).contains("differ"));
+    world.write_until("in dispute", |world| world.why_of(B).contains("differs from"));
     world.restart(C);
     world.wait_until_level(C, B);
     assert!(world.has_balance(C, SOUND), "[digests] the damage was copied");

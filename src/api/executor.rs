@@ -160,8 +160,8 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
                     "retry the command; it does nothing if the change has already been applied"
                 }
                 _ => {
-                    "the request may have been applied: check before you retry, or retry with the \
-                     same --request-id"
+                    "the request may have been applied, or may still be; to retry safely, use the \
+                     same --request-id, on any node"
                 }
             },
         ),

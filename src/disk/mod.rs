@@ -64,8 +64,8 @@ pub fn watched() -> Watched {
     Watched {
         name: LOG_WRITER_LOOP.to_owned(),
         limit: WRITER_STEP_MAX,
-        next: "check the disk of the data directory (dmesg, iostat); the node continues by itself \
-               once the disk works",
+        next: "check the disk of the data directory (dmesg, iostat); the node resumes \
+            automatically once the disk works",
     }
 }
 

@@ -242,7 +242,7 @@ fn shown(plan: &UndoPlan, undo: &Undo, tally: &Tally, must_save: bool) -> Comman
     line.extend((tally.parts > 1).then(|| format!(", in {} transactions", tally.parts)));
     line.extend(tally.revision.map(|revision| format!(", revision {revision}")));
     let others = [
-        (tally.done, "already up to date"),
+        (tally.done, "as wanted already"),
         (tally.leased, "with a lease left alone"),
         (tally.changed, "changed since, and skipped"),
     ];

@@ -96,7 +96,7 @@ pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
         (Ok(terminal), _) => on_terminal(terminal, &message),
         (Err(_), Some(program)) if display && !requires("never") => via_askpass(&program, &message),
         (Err(error), _) => {
-            let why = format!("cannot prompt for it on a terminal ({error})");
+            let why = format!("paxos-ctl cannot prompt for it on a terminal ({error})");
             Err(Unasked::Nobody(why))
         }
     }
@@ -178,7 +178,9 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
         Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
             Err(Unasked::Interrupted)
         }
-        Err(error) => Err(Unasked::Nobody(format!("cannot read it from the terminal: {error}"))),
+        Err(error) => {
+            Err(Unasked::Nobody(format!("paxos-ctl cannot read it from the terminal: {error}")))
+        }
     }
 }
 

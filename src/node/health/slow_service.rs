@@ -35,7 +35,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let more = slow.count();
         parts.extend((more > 0).then(|| format!("requests are slow at {more} more nodes")));
         let unknown = || {
-            let next = "test the links with `paxos-ctl check`, and look at `paxos-ctl logs`";
+            let next = "test the links with `paxos-ctl check`, and read `paxos-ctl logs`";
             ("the cause is unknown".to_owned(), next.to_owned())
         };
         let cause = self.likely_cause().or_else(|| status.why.is_empty().then(unknown));

@@ -205,7 +205,8 @@ fn last_store(
         let lacking: Vec<String> = lacking.into_iter().map(|id| node.name(id)).collect();
         let message = format!(
             "{name} cannot discard its store yet: the logs are truncated up to slot {dropped}, so \
-             {needed} of the other learners must hold that data, but {} do (missing: {})",
+             {needed} of the other learners must hold that data, but it is on only {} (missing: \
+             {})",
             holding.len(),
             lacking.join(", ")
         );

@@ -381,7 +381,7 @@ fn disk_problem(disk: DiskHealth) -> Option<NodeProblem> {
         ),
         DiskHealth::Stalled => (
             "the disk of this node has not finished a write for an election timeout",
-            "check the disk; the node continues by itself once the disk works",
+            "check the disk; the node resumes automatically once the disk works",
         ),
     };
     Some((why.to_owned(), next.to_owned()))

@@ -187,7 +187,7 @@ impl Renewals {
         let has_timeout = !late.is_empty();
         for PendingRenewal { reply, .. } in late {
             reply(Err(RequestError::NoQuorum(format!(
-                "timed out waiting for a quorum to confirm the renewal ({})",
+                "timed out waiting for a quorum to confirm the renewal ({}); retry the renewal",
                 why()
             ))));
         }

@@ -58,13 +58,13 @@ pub(super) async fn check_leases(
     Err(Failure::new(
         Code::ConditionFailed,
         format!(
-            "nothing was written: etcd's lease id {id} is already in use in this cluster \
-             (conflicting ids: {})",
+            "nothing was written: etcd's lease id {id} is already in use in this cluster (number \
+             of conflicting ids: {})",
             in_use.len()
         ),
         paxos_hint!(
-            "wait for one of the two leases to expire. If \"{}\" shows no holder and no key, the \
-             lease is left over from an earlier import: {}",
+            "revoke one of the two leases, or let it expire. If \"{}\" shows no holder and no \
+             key, the lease is left over from an earlier import: {}",
             "lease show {id}",
             "lease revoke {id}"
         ),

@@ -24,7 +24,6 @@ use super::outbox::Outbox;
 use super::presence::{Exchange, find_replacement};
 use super::routes::{at_source, until_at_source};
 use super::writer::{UNUSED, Writer};
-use crate::advice::rounded;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::transport::Lane;
@@ -287,7 +286,7 @@ impl LinkTask {
         address: Option<SocketAddr>,
     ) -> Option<OpenLink> {
         let (peer, lane) = (self.peer, self.lane);
-        info!(peer = %self.name(), ?lane, held = %rounded(held), error = why, "link down");
+        info!(peer = %self.name(), ?lane, ?held, error = why, "link down");
         let down = LinkDown { refused: false, error: why };
         self.context.events.link_down(peer, lane, down);
         for pause in PROBES {

@@ -111,8 +111,7 @@ impl SshHandler {
     fn warn_if_overdue(&self, trust: &Trust, id: NodeId, now: SystemTime) {
         if let Some(since) = trust.overdue(id, now) {
             self.context.counters.overdue_members.increment();
-            let since = crate::advice::rounded(since);
-            warn!(source = %self.source, node = id.0, %since, "accepted an expired certificate");
+            warn!(source = %self.source, node = id.0, ?since, "accepted an expired certificate");
         }
     }
 

@@ -61,7 +61,7 @@ fn history_names_who_changed_a_key_and_undo_brings_it_back() {
         assert_eq!((&undone["restored"], &undone["skipped"]), (&json!(1), &json!(1)));
         assert_eq!(ask(&format!("list {node}/")).out(), format!("{node}/a\t1\n{node}/b\tnewer\n"));
         let again = ask(&format!("undo {gone} --prefix {node}/a --yes")).expect(0).out();
-        assert_eq!(again, "nothing to do; 1 key already up to date\n");
+        assert_eq!(again, "nothing to do; 1 key as wanted already\n");
         ask(&format!("undo {} --yes", undone["revision"])).expect(0);
         ask(&format!("get {node}/a")).expect(3);
     }

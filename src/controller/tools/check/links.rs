@@ -239,8 +239,8 @@ fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
         Outcome::Broken(why) => (
             format!("{from} reaches {address}, but the connection fails: {why}"),
             ctl_hint!(
-                "see whether {name} is overloaded or hangs ({}), and check the MTU and any proxy \
-                 or firewall between {from} and {name}",
+                "check whether {name} is overloaded or hangs ({}), and check the MTU and any \
+                 proxy or firewall between {from} and {name}",
                 "status"
             ),
         ),

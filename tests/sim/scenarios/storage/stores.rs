@@ -192,7 +192,7 @@ pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
     let demotion = MemberChange::Demote { name: "node4".to_owned(), to: RoleSet::default() };
     for change in [removal(), demotion] {
         let refusal = world.try_change(B, change).expect_err("[copies] it left");
-        assert!(refusal.ends_with("but 1 do (missing: node6)"), "[copies] {refusal}");
+        assert!(refusal.ends_with("but it is on only 1 (missing: node6)"), "[copies] {refusal}");
         world.rest(LOGGED_WITHIN);
         assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
     }
@@ -221,7 +221,7 @@ fn with_a_store_behind_its_log(seed: u64, version: u16, tape: &Tape) -> World {
 fn a_learner_stays_until_others_have_applied_its_data(seed: u64, tape: &Tape) {
     let mut world = with_a_store_behind_its_log(seed, CLUSTER_VERSIONS.1, tape);
     let refusal = world.try_change(B, removal()).expect_err("[copies] it left");
-    assert!(refusal.ends_with("but 1 do (missing: node6)"), "[copies] {refusal}");
+    assert!(refusal.ends_with("but it is on only 1 (missing: node6)"), "[copies] {refusal}");
     world.rest(LOGGED_WITHIN);
     assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
     world.wait_until_level(LAGGARD, A);

@@ -11,7 +11,9 @@ pub fn file_length(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && file.path.starts_with("src/")) {
         let tests = (0..file.tokens.len()).find(|i| {
-            file.tokens[*i].test && file.is(*i, "mod") && file.is(i.saturating_sub(1), "]")
+            // A test module follows its attribute, or a visibility such as `pub(crate)`.
+            let is_declared = ["]", ")"].iter().any(|end| file.is(i.saturating_sub(1), end));
+            file.tokens[*i].test && file.is(*i, "mod") && is_declared
         });
         let whole = file.text.lines().count();
         let lines = match tests {

@@ -153,7 +153,7 @@ mod tests {
         let good = r#"{"key":"a","value":"1"}"#;
         for (bad, expected) in [
             (good, "duplicate key"),
-            (r#"{"key":"b","val"#, "no valid JSON"),
+            (r#"{"key":"b","val"#, "invalid JSON"),
             (r#"{"key":"b"}"#, "\"value\" is missing"),
             (r#"{"key":"","value":""}"#, "the key is empty"),
             (r#"{"ok":false,"error":{}}"#, "ended with an error"),

@@ -120,7 +120,7 @@ mod tests {
     fn every_wrong_timeout_is_refused_with_the_limit_of_http() {
         for query in ["timeout=61s", "timeout=99h", "timeout=soon"] {
             let hint = timeout_alone(query, SECOND).unwrap_err().hint;
-            assert!(hint.ends_with("at most 60s"), "{query}: {hint}");
+            assert!(hint.contains("at most 60s,"), "{query}: {hint}");
         }
     }
 

@@ -194,7 +194,8 @@ impl Outcome {
 impl From<outcome::Outcome> for Outcome {
     fn from(outcome: outcome::Outcome) -> Outcome {
         let OutcomeCode { kind, number } = OutcomeCode::of(outcome, HISTORY_VERSION);
-        Outcome::from_numbers(kind, number).expect("cluster version 4 has only released kinds")
+        Outcome::from_numbers(kind, number)
+            .expect("every command of cluster version 4 exists in the released type")
     }
 }
 

@@ -175,7 +175,7 @@ mod tests {
         let refused = |text| Query::read(text, &known).unwrap_err();
         assert!(refused("prefx=a").hint.contains("prefix"));
         assert!(refused("limit=1&limit=2").message.contains("twice"));
-        assert!(Query::read("a=1", &[]).unwrap_err().hint.contains("leave"));
+        assert!(Query::read("a=1", &[]).unwrap_err().hint.contains("remove the query"));
     }
 
     proptest! {

@@ -666,6 +666,6 @@ Host node2
         }
         let node = |text| parse(text).unwrap().node("a", None).err().unwrap().to_string();
         assert!(node("Host a\n").starts_with("Host a in F has no HostKeyAlias"));
-        assert!(node("Host b\nHost c\n").starts_with("F has no Host a; it has b, c"));
+        assert!(node("Host b\nHost c\n").starts_with("F has no Host a; it lists b, c"));
     }
 }

@@ -464,7 +464,7 @@ all:
             ("all:\n  hosts:\n    n[2:1]:\n", 3, "invalid host range"),
             ("all:\n  children: {a: {children: {b: {children: {a: }}}}}\n", 2, "descendant"),
             ("- a\n", 1, "must be a mapping"),
-            ("all:\n  hosts: {a: b: c}\n", 2, "not YAML"),
+            ("all:\n  hosts: {a: b: c}\n", 2, "invalid YAML"),
             ("all:\n  hosts: {a: , a: }\n", 2, "duplicate key \"a\""),
         ];
         for (text, line, part) in table {

@@ -253,7 +253,7 @@ mod tests {
         let lost = [(Action::StartNew, "n3"), (Action::Replace, "n3"), (Action::Restart, "n1")];
         assert_eq!(refusal(&["n3"], &lost), None);
         let address = Action::Move("é:1".to_owned());
-        assert!(refusal(&[], &[(address, "n1")]).unwrap().contains("is no address"));
+        assert!(refusal(&[], &[(address, "n1")]).unwrap().contains("invalid address"));
     }
 
     /// Simulates one step in a cluster whose leader is n1. `down` is the number of nodes that are

@@ -366,7 +366,7 @@ mod tests {
         assert_eq!((degraded.health, degraded.stalled), (Health::Degraded, disk()));
         assert_eq!(
             degraded.why,
-            "the loop log-writer has been blocked for 7.2 s, making the log durable"
+            "the loop log-writer has been blocked for 7.2 s, syncing the log to disk"
         );
         assert_eq!(degraded.next, "look at it");
 

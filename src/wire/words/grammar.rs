@@ -169,7 +169,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
             option(
                 "--to",
                 "ROLE",
-                "comma-separated roles (learner, acceptor, proposer), all, or client (no role)",
+                "a list of roles (learner, acceptor, proposer), all, or client (no role)",
             ),
             option("--phase1", "N", "with quorums: acceptors needed to elect a leader"),
             option("--phase2", "N", "with quorums: acceptors needed for a write"),

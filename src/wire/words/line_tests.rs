@@ -121,8 +121,8 @@ fn changes_of_the_members() {
     }
     for (line, message) in [
         ("add node4 --address h:1", "--id is missing"),
-        ("add node4 --id 4 --address h", "address"),
-        ("add Node4 --id 4 --address h:1", "cannot be called"),
+        ("add node4 --id 4 --address h", "invalid address"),
+        ("add Node4 --id 4 --address h:1", "invalid node name"),
         ("promote node4 --to client", "invalid role"),
         ("promote node4", "--to is missing"),
         ("remove node4 --to all", "--to cannot be used"),

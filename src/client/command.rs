@@ -20,7 +20,8 @@ pub(crate) struct Command {
     /// Keeps the connection open while the command runs, even if the client fails over to another
     /// node.
     pub(crate) connection: Arc<Connection>,
-    /// The sequence number of the connection, used to detect whether it is still the current one.
+    /// The sequence number of `connection`. It is used to detect that the client has since switched
+    /// to another connection.
     generation: u64,
 }
 

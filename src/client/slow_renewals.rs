@@ -32,8 +32,8 @@ impl SlowRenewals {
         (SlowRenewals { attempts: JoinSet::new(), renewed }, receiver)
     }
 
-    /// Returns whether it is worth waiting for a background attempt after the latest attempt ended
-    /// with `failure`.
+    /// Returns whether it is worth waiting for the earlier attempts, which run in the background.
+    /// `failure` is the error of the latest attempt.
     pub(super) fn may_succeed_after(&self, failure: &Failure) -> bool {
         !self.attempts.is_empty() && matches!(failure.code, Code::NoQuorum | Code::Busy)
     }

@@ -1,10 +1,12 @@
 //! Checkpoints, which summarize the metadata of deleted log segments.
 //!
-//! Old log segments are deleted once a snapshot covers their entries. They also contain metadata:
-//! the genesis (the cluster's initial state), the promise and the configurations. A [`Checkpoint`]
-//! at the start of each later segment repeats this metadata, so that replay can start there.
-//! [`Summary`] tracks the records as they are written, and provides the checkpoint for the end of
-//! the log.
+//! Old log segments are deleted once a snapshot covers their entries. But those segments also
+//! contain metadata: the genesis (the cluster's initial state), the promise and the configurations.
+//! A [`Checkpoint`] at the start of each later segment repeats this metadata, so that replay can
+//! start there.
+//!
+//! [`Summary`] tracks the records as they are written, so that it can provide an up-to-date
+//! checkpoint whenever a new segment begins.
 
 use super::ballot::{Ballot, Slot, VoterGeneration};
 use super::configuration::{Configuration, Genesis};
@@ -65,8 +67,9 @@ pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen:
     configurations.drain(..past.saturating_sub(1));
 }
 
-/// The tracked value of a slot above `Checkpoint::chosen`. The value is either a configuration (a
-/// membership change), or any value that was learned as chosen out of order.
+/// What `Summary` remembers about a slot above `Checkpoint::chosen`. Such a slot is tracked only if
+/// it holds a configuration (a membership change), or if it is known to be chosen while an earlier
+/// slot is not.
 #[derive(Debug, Clone)]
 struct PendingSlot {
     /// The configuration in the slot, or `None` if the slot's chosen value is something else.
@@ -92,9 +95,9 @@ impl Summary {
         self.checkpoint.as_ref()
     }
 
-    /// Returns whether the checkpoint includes every configuration in the records so far. A
-    /// configuration enters the checkpoint only when its slot and all earlier slots are chosen. The
-    /// result is false while a configuration is still waiting for that.
+    /// Returns whether the checkpoint is up to date with all configurations in the records so far.
+    /// A configuration is added to the checkpoint only when its slot and all earlier slots are
+    /// chosen. Until then, the result is false.
     pub fn is_complete(&self) -> bool {
         self.open.values().all(|open| open.configuration.is_none())
     }

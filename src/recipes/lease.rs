@@ -21,14 +21,14 @@ use tokio::sync::watch;
 /// The number of renewals per TTL, chosen so that the lease survives one failed renewal.
 const RENEWALS_PER_TTL: u32 = 3;
 
-/// The time of each renewal is rounded down to a multiple of a fixed step. Renewals from one
-/// machine then coincide, and can share a log entry and a disk sync. The step is the renewal
-/// interval divided by `EARLY_PART`, but at most `EARLY_MAX`.
+/// The time of each renewal is rounded down to a multiple of a fixed step. The renewals of
+/// different leases on one machine then coincide, and can share a log entry and a disk sync. The
+/// step is the renewal interval divided by `EARLY_PART`, but at most `EARLY_MAX`.
 const EARLY_PART: u32 = 8;
 const EARLY_MAX: Duration = Duration::from_millis(500);
 
-/// The maximum time that a holder reserves for stopping its work before the lease expires. The
-/// holder reserves a fifth of the TTL if that is shorter.
+/// A holder starts to shut down its work a fifth of the TTL before the lease could expire. This
+/// constant is the upper limit of that margin.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
@@ -136,13 +136,13 @@ impl HeldLease {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::sleep_until(|| self.next_renewal()).await;
-            // When renewing on behalf of a remote client, `wait_for_holder` waits for a sign that
-            // the client is still alive. The TTL is counted from `sent`, so read the clock before
-            // that wait. Otherwise a slow response from the client would make this process trust
-            // the lease for longer.
+            // If this process renews on behalf of a remote client, `wait_for_holder` pings that
+            // client. The TTL is counted from `sent`, so read the clock before the ping. A delayed
+            // response to the ping then cannot postpone the local expiry time.
             let sent = Moment::now();
             cluster.wait_for_holder().await;
-            // A slow renewal is still useful, so let it run until the holder would have to stop.
+            // A slow renewal is still useful, so let it run until `stop_at`, unless the client's
+            // request timeout expires first.
             let timeout = cluster.timeout().min(every.max(self.stop_at().left()));
             match cluster.send(Request::RenewLease(self.id), timeout).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
@@ -154,8 +154,8 @@ impl HeldLease {
         }
     }
 
-    /// Keeps renewing the lease until a renewal is rejected or the local deadline passes. Returns
-    /// the reason for the loss.
+    /// Keeps renewing the lease until a renewal is rejected or the time `stop_at` is reached.
+    /// Returns the reason why the lease is lost.
     pub(crate) async fn keep(&self, cluster: &impl KvClient) -> Failure {
         let why = tokio::select! {
             biased;

@@ -33,9 +33,8 @@ use std::time::Duration;
 /// shorter time than other watches.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// An unrelated key that was written under the lock's prefix blocks the lock, just as a contender's
-/// key does. A waiting contender warns the user about such a key. The warning is omitted if the
-/// contender's time limit (`--wait`) is at most this long.
+/// A contender whose time limit (`--wait`) is longer than this prints a warning if a stray key
+/// blocks the lock. A stray key is one that is under the lock's prefix but belongs to no contender.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The number of attempts to remove a disconnected client's key from the queue. If all attempts
@@ -84,11 +83,12 @@ pub(super) async fn changed(
     }
 }
 
-/// Returns the keys found by a queue read: the contender's own key and the keys just ahead of it.
-///
-/// The contender cannot acquire the lock until one of these keys changes, so it rereads the queue
-/// only then. Rereading after every change would be expensive, because each read scans the whole
+/// Extracts the contender's own key and the keys just ahead of it from the result of reading the
 /// queue.
+///
+/// The contender rereads the queue only when one of these keys changes, because no other change can
+/// give it the lock. Each read scans the whole queue, so rereading after every change would be
+/// expensive.
 fn keys_read(result: &TxnResult) -> &[Item] {
     match result.results.as_deref() {
         Some([.., OpResult::Get(found)]) => &found.items,
@@ -171,8 +171,8 @@ impl QueueEntry {
         };
         self.origin = Origin::of(cluster);
         let mut before = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
-        // If the time limit is short, do not warn about an unrelated key that blocks the lock. The
-        // wait will soon time out, and the resulting error reports that key.
+        // If the time limit is short, do not warn about a stray key that blocks the lock. The wait
+        // will soon time out, and the resulting error reports that key.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
         let mut explains_wait = plan.explains_wait;
         let mut may_warn = !plan.wait.is_some_and(is_silent);
@@ -325,9 +325,8 @@ async fn retry_after(
         return Err(failure);
     }
     let is_late = until.is_some_and(|until| until.left().is_zero());
-    // A client that can use only one node cannot fail over by itself. Return an error in that case,
-    // so that the user can try another node. Keep retrying after a rate limit, however, because a
-    // rate limit does not indicate a faulty node.
+    // A client that is tied to one node cannot fail over, so return an error that lets the user try
+    // another node. The exception is a rate limit error, which does not indicate a faulty node.
     let should_fail_over = cluster.is_one_node() && !failure.is_rate_limited();
     if is_late && failure.code == Code::Busy && !should_fail_over {
         return Err(failure);
@@ -405,9 +404,8 @@ impl HeldLock {
                 lease.fresh().await;
                 Ok(holds)
             };
-            // Renew the lease while waiting. Unlike a holder, a waiting contender need not give up
-            // when a renewal is late, because it is not relying on the lock yet. So this code calls
-            // `renew`, and not `keep`, which enforces a deadline.
+            // Renew the lease while waiting. Use `renew` instead of `keep`, because `keep` gives up
+            // when a renewal is late. That is only necessary once the contender holds the lock.
             let waited = tokio::select! {
                 biased;
                 () = &mut stop => None,
@@ -472,9 +470,11 @@ impl Observer {
         Observer { name, changes: None, last: None }
     }
 
-    /// Waits for a change in the election. If there is a new leader, or the leader has changed the
-    /// value of its key, returns the leader's key. Otherwise returns `None`. The key's create
-    /// revision is the fencing token. The first call returns without waiting. Cancel safe.
+    /// Waits for a change in the election, except on the first call, which reads the current state
+    /// immediately. Cancel safe.
+    ///
+    /// Returns the leader's key if the leader is new or has changed the key's value, and `None`
+    /// otherwise. The key's create revision is the fencing token.
     pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<Option<Item>, Failure> {
         self.next_or_vacancy(cluster).await.map(Option::flatten)
     }

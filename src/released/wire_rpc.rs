@@ -198,8 +198,8 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 
 /// Decodes the body of a request frame. The key and value are slices of `body` and are not copied.
 ///
-/// Size limits are not checked here, but by [`Call::into_verb`]. The caller then knows the
-/// request's id, and can send an error response for an oversized request.
+/// A request that exceeds the size limits is still decoded, because the caller needs its id to send
+/// an error response. [`Call::into_verb`] checks the limits.
 ///
 /// # Errors
 /// Fails if the body is malformed or has an unknown version.

@@ -23,7 +23,7 @@ use bytes::Bytes;
 /// The revision of a key that does not exist.
 const ABSENT: u64 = 0;
 
-/// A revision that no key has.
+/// A revision that never occurs, used to build a condition that always fails.
 const NEVER: u64 = u64::MAX;
 
 /// A set of revisions, given by either the revisions that it includes or those that it excludes.

@@ -135,8 +135,8 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     Ok(HttpCall::new(request, limit(&query, parts.timeout)?))
 }
 
-/// Parses a query string that may only contain `timeout=DURATION`, and returns that duration.
-/// Returns the `timeout` argument if the query string does not set one.
+/// Parses a query string whose only allowed parameter is `timeout=DURATION`, and returns that
+/// duration. This function's `timeout` argument is the default.
 ///
 /// # Errors
 /// `usage` if the query string is invalid.

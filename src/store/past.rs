@@ -1,9 +1,10 @@
 //! Reads key ranges as they were at an earlier point in the history.
 //!
 //! The storage engine holds only the newest *row* (the value and its metadata) of each key. But
-//! every change in the history records the row that it replaced. For example, if a key was written
-//! at revisions 3 and 8, a read at revision 5 finds the key's row in the change of revision 8. A
-//! read therefore scans all changes after the requested point, but needs no per-key index.
+//! every change in the history records the row that it replaced. For example, suppose that a key
+//! was written at revisions 3 and 8. A read at revision 5 needs the row written at revision 3,
+//! which the change at revision 8 has recorded. A read therefore scans all changes after the
+//! requested point, but needs no per-key index.
 
 use super::cost::{Meter, work_of_row};
 use super::engine::{ReadEngine, Row, Space};
@@ -18,10 +19,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// These two constants determine how often a [`Selection`] drops the items that do not fit in the
-/// response. Such a trim requires a sort, so it is done rarely. If the last trim kept `n` items,
-/// the next trim runs when there are `2 * n + SPARE_ITEMS` items, or when the keys added since then
-/// total `SPARE_KEY_BYTES`.
+/// These two constants determine how often a [`Selection`] is *trimmed*, which drops the items that
+/// do not fit in the response. Trimming requires a sort, so it is done rarely. If the last trim
+/// kept `n` items, the next trim runs at `2 * n + SPARE_ITEMS` items. It runs sooner if the size of
+/// the newly added keys reaches `SPARE_KEY_BYTES`.
 const SPARE_ITEMS: usize = 64;
 const SPARE_KEY_BYTES: usize = 4 << 20;
 
@@ -66,8 +67,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         written <= self.revision || (written == self.revision + 1 && self.changed.contains(key))
     }
 
-    /// Executes `read`, and subtracts the result's size from the byte budget `budget`. The result
-    /// may exceed the budget by one key.
+    /// Executes `read`, and subtracts the result's size in bytes from `budget`. The result may
+    /// exceed the budget by one item.
     pub(super) fn read(&self, read: &RangeRead, budget: &mut usize) -> Items {
         let count = self.count(read);
         if read.detail == Detail::Count {
@@ -180,8 +181,8 @@ struct Selection<'a> {
     items: Vec<Item>,
     /// The size of `items` in a response.
     bytes: usize,
-    /// The number of items that the last call to `trim` kept. `new_key_bytes` is the total size of
-    /// the keys added since that call.
+    /// The number of items that the last call to `trim` kept. The next field, `new_key_bytes`, is
+    /// the total size of the keys added since that call.
     kept: usize,
     new_key_bytes: usize,
     /// Whether any matching keys were dropped because they do not fit in the response.

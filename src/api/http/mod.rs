@@ -54,8 +54,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// closed.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
-/// How long an idle connection is protected from eviction, before its first request and between
-/// requests.
+/// How long an idle connection is protected from being evicted (closed to admit a new client). One
+/// period applies before the connection's first request, and the other between its requests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grace {
     pub(crate) before_first: Duration,
@@ -67,8 +67,8 @@ impl Grace {
     ///
     /// If a connection is evicted just as its client sends a write, the write fails, and HTTP
     /// clients are not supposed to retry it automatically (RFC 9112, 9.3.1). The periods are
-    /// therefore long. An overloaded client can take seconds between connecting and sending its
-    /// request.
+    /// therefore long enough for an overloaded client, which can take seconds to send its request
+    /// after connecting.
     pub(crate) const FOR_WRITES: Grace =
         Grace { before_first: Duration::from_secs(3), between: Duration::from_secs(1) };
 
@@ -79,11 +79,10 @@ impl Grace {
         Grace { before_first: Duration::from_millis(500), between: Duration::from_millis(500) };
 }
 
-/// The accounts (byte counters with limits) that track the memory of a listener's request bodies
-/// and response bodies.
+/// The byte counters that limit the memory used by a listener's request bodies and response bodies.
 ///
-/// Each client has its own account within `responses`. The server passes that account to the
-/// `Service` in the `extensions()` of each request.
+/// For each connection, the server creates a child account of `responses`. The `Service` finds that
+/// child account in the `extensions()` of each request.
 #[derive(Debug, Clone)]
 pub(crate) struct Accounts {
     pub(crate) requests: Arc<Account>,
@@ -93,8 +92,9 @@ pub(crate) struct Accounts {
 /// The limits of one listener.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// The maximum number of connections. At the limit, a new connection evicts the longest-idle
-    /// connection, or waits if none is idle.
+    /// The maximum number of connections. At the limit, a new connection evicts the connection that
+    /// has been idle the longest. If every connection is busy or still in its grace period, the new
+    /// connection waits.
     pub connections_max: usize,
     /// The maximum size of a request body. A larger body is rejected with status 413.
     pub body_bytes_max: usize,

@@ -34,8 +34,10 @@ pub(super) fn hostless_settings(config: &Path) -> Option<Settings> {
 }
 
 /// Serves the health probes until the settings list this host as a member, then re-executes the
-/// binary. Returns on SIGTERM. The signal needs an explicit handler, because the node is PID 1 in
-/// its container, and PID 1 ignores SIGTERM by default.
+/// binary.
+///
+/// Returns early if the process receives SIGTERM. The signal needs an explicit handler, because the
+/// node is PID 1 in its container, and PID 1 ignores SIGTERM by default.
 pub(super) async fn wait_for_membership(config: &Path, hostless: &Settings) -> Result<(), Failure> {
     let mut terminate = super::listen_for(SignalKind::terminate())?;
     let node = Environment::of_process().host.unwrap_or_default();

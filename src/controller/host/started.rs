@@ -41,9 +41,9 @@ impl Sums {
     fn now(paths: &NodePaths) -> io::Result<Sums> {
         let mut keys = names::KEY_FILES.map(in_keys).to_vec();
         let logins = names::LOGIN_FILES.map(in_keys);
-        // Include the optional login files (the lists of Unix accounts and user CAs) only if either
-        // has content. Older controllers never include them, so this keeps the checksums that they
-        // recorded valid.
+        // The login files (the lists of Unix accounts and user CAs) are optional, and older
+        // controllers left them out of the checksum. Leave them out too if both are empty or
+        // missing, so that a checksum recorded by an older controller still matches.
         if sum(paths, &logins)? != sum_of([Vec::new(), Vec::new()]) {
             keys.extend(logins);
         }

@@ -19,8 +19,8 @@ pub(crate) const ARCHIVE: &str = "certificates";
 
 impl ClusterKeys {
     /// Returns the archived and the current certificates, indexed by key ID. Damaged certificates
-    /// and unreadable certificate files are skipped. Revoking a key calls this function, and must
-    /// not fail because of such a file.
+    /// and unreadable certificate files are skipped, so that they cannot prevent the caller from
+    /// revoking a key.
     pub(super) fn certificates(&self) -> Result<BTreeMap<String, Certificate>, KeysError> {
         let mut folders = self.node_directories()?;
         folders.push(self.directory.join("people"));

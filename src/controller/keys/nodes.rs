@@ -174,10 +174,11 @@ impl Issuer {
         Ok(is_due)
     }
 
-    /// Signs new host and peer certificates. Fails if the key is revoked.
+    /// Signs new host and peer certificates for the key `public_line`. Fails if that key is
+    /// revoked.
     ///
-    /// If `only` is set, just the certificate from that CA is replaced. However, if the key does
-    /// not already have both certificates, both are signed.
+    /// If `only` names a CA, just that CA's certificate is replaced. `only` is ignored unless both
+    /// certificates already exist for this key.
     pub(crate) fn certify_node(
         &self,
         only: Option<CaRole>,

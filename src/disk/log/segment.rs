@@ -16,11 +16,11 @@
 //!
 //! To distinguish the two, a new segment is filled with a *pattern*, in which each aligned 8-byte
 //! word is a function of its offset and the segment's random seed. The unwritten parts of a torn
-//! block still contain the pattern, whereas corruption does not recreate it. A client cannot
-//! imitate the pattern in a value without knowing the seed.
+//! block still contain the pattern. A corrupted block does not, because it was once written in
+//! full. A client cannot imitate the pattern in a value without knowing the seed.
 //!
-//! A block's trailer is the bitwise complement of the pattern that it overwrites. Each of its bytes
-//! thus shows whether it was written, so even a tear within the last word is detected.
+//! A block's trailer is the bitwise complement of the pattern that it overwrites. Every byte of the
+//! trailer thus differs from the pattern, so recovery can detect even a partly written trailer.
 //!
 //! The cost is that each segment is written twice: first with the pattern, and then with blocks. In
 //! return, the file's size and extents never change, so a sync needs no file system journal commit.
@@ -28,12 +28,12 @@
 //! # Versions
 //!
 //! * **Version 1** is the format above.
-//! * In **version 2**, the first block has a single frame with a *checkpoint*, which contains all
-//!   state from earlier segments except the values of log entries. A checkpoint is not a record and
-//!   has no log position. Older releases cannot read this version. It is therefore written only
-//!   once log truncation is enabled, by which time a downgrade to those releases is impossible.
-//! * **Version 3** is a [sparse](super::sparse) segment, which avoids the double write for large
-//!   values.
+//! * In **version 2**, the first block has a single frame, which holds a *checkpoint* instead of a
+//!   record. The checkpoint contains all state from earlier segments except the values of log
+//!   entries. It has no log position. Older releases cannot read version 2, so a node writes it
+//!   only after log truncation has been enabled, which already rules out a downgrade.
+//! * **Version 3** is a [sparse](super::sparse) segment, which is not filled with the pattern in
+//!   advance. This avoids the double write for large values.
 //! * **Version 4** is a sparse segment with a checkpoint.
 //!
 //! Decoding never panics, whatever the input. Lengths are validated before they are used.
@@ -112,7 +112,7 @@ pub(crate) struct SegmentHeader {
     /// The highest slot that has a value in any earlier segment, or `None` if this segment has no
     /// checkpoint. Once a snapshot covers that slot, the earlier segments are obsolete.
     pub highest_before: Option<Slot>,
-    /// See [`super::sparse`].
+    /// Whether the segment was created without filling it with the pattern. See [`super::sparse`].
     pub is_sparse: bool,
 }
 

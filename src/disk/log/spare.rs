@@ -1,9 +1,11 @@
 //! Creates new segment files for the log.
 //!
-//! A *spare* segment is created under a temporary name, and filled with the pseudo-random pattern
-//! that recovery uses to detect torn writes (see `segment`). When the log needs it, the spare gets
-//! a header and is renamed. It may also get a *checkpoint*, which summarizes the earlier segments
-//! so that they can be deleted.
+//! A *spare* segment is preallocated under a temporary name. It is normally filled with the
+//! pseudo-random pattern that recovery uses to detect torn writes (see `segment`). A segment that
+//! is preallocated but not filled is called *sparse*.
+//!
+//! When the log needs a new segment, the spare gets a header and is renamed. It may also get a
+//! *checkpoint*, which summarizes the earlier segments so that they can be deleted.
 
 use super::LogSettings;
 use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};
@@ -20,8 +22,8 @@ use std::path::{Path, PathBuf};
 /// The file name of the spare segment. A file left by an earlier process is overwritten.
 const SPARE_NAME: &str = "spare";
 
-/// A new segment is filled and synced in chunks of this size. A concurrent sync of the log may have
-/// to wait for these writes, but then waits for one chunk instead of a whole segment.
+/// A new segment is filled and synced in chunks of this size. A concurrent sync of the log then has
+/// to wait for at most one chunk to be written, instead of a whole segment.
 const FILL_BYTES: usize = 1024 * 1024;
 
 /// The size of each write within a chunk. Large writes can make Linux cache the file in large
@@ -93,9 +95,9 @@ impl Spare {
         let file = storage.create(path)?;
         file.allocate(bytes)?;
         let seed = storage.seed();
-        // A sparse segment does not need the pattern in advance, so it is ready if `allocate` has
-        // reserved its space. If the file system cannot preallocate, fill the file anyway. A full
-        // disk is then detected now, and not during a later append.
+        // A sparse segment needs no filling, unless `allocate` had no effect because the file
+        // system cannot preallocate. In that case, create a regular, filled segment instead, so
+        // that a full disk is detected now and not during a later append.
         if is_sparse && file.length()? == bytes {
             return Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse });
         }

@@ -38,9 +38,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Evidence { node, network, lag, own: condition.get(), service }
     }
 
-    /// Returns whether the previously published `status` is still current. This is meant for an
-    /// idle node, which receives nothing but heartbeats, so it compares only the fields that can
-    /// change on such a node.
+    /// Returns whether the previously published `status` is still current. Call this only while the
+    /// node is idle, meaning that it receives nothing but heartbeats. Fields that cannot change on
+    /// an idle node are not compared.
     pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
         status.applied == self.applied()
             && status.unready == self.readiness.unready()
@@ -92,10 +92,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         else {
             return;
         };
-        // If the peer newly reports that its large messages do not reach the leader, the fault may
-        // be at the peer or at the leader. To decide whether to step down, the leader needs to know
-        // if this node's link is affected too. Test that link now by sending a large message,
-        // because the next regular test of an idle link could be seconds away.
+        // The peer may have just started to report that its large messages do not reach the leader.
+        // If other nodes have the same problem, the leader is at fault and should step down. So
+        // test this node's link now by sending the leader a large message. The next periodic test
+        // could be seconds away.
         let before = self.network.peers.condition(from, now);
         if let Some(leader) = replica.status().leader.filter(|id| *id != self.node.id())
             && condition.stalled_lanes.contains(&leader)

@@ -78,8 +78,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Handles a query from a peer that has no store. If the peer asks whether there is enough
-    /// space for a write, that check is made here.
+    /// Handles a query from a peer that has no store. Such a peer may ask whether there is enough
+    /// space for a write (see `enter_gate`). This node then checks the space on the peer's behalf.
     pub(super) fn on_peer_query(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.check_for_peer(&job, &self.node, &self.network.peers) {

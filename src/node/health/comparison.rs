@@ -17,20 +17,21 @@ use std::time::Duration;
 /// If the network delays the leader's heartbeats by at least this much, slow requests are
 /// attributed to the leader's links.
 ///
-/// This must exceed `LONG_ROUND` in `link_test`. There, a peer measures its bandwidth with
-/// transfers of growing size, and stops when a transfer takes `LONG_ROUND`. If the peer's links are
-/// as slow as the leader's, even the smallest transfer takes that long. The peer then reports a low
-/// bandwidth, and is not mistaken for a faster leader.
+/// This must exceed `LONG_ROUND` in `link_test`, so that a peer whose links are as slow as the
+/// leader's does not appear faster. A peer measures its bandwidth with transfers of growing size,
+/// until one takes `LONG_ROUND`. On links with a delay of `DELAY_MIN`, the test thus stops at the
+/// smallest transfer, and reports a low bandwidth.
 const DELAY_MIN: Duration = Duration::from_millis(500);
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// Estimates the bandwidth from this leader to a quorum, in bytes per tick. Returns `None`
     /// unless requests are slow and the leader's links contribute to the delay. `receiving_rate` is
-    /// in bytes per second.
+    /// the traffic that this node receives from all peers, in bytes per second.
     ///
-    /// The estimate is derived from the heartbeat delay, which also grows when the links are merely
-    /// busy. It is therefore raised to at least the current throughput. Otherwise a busy leader
-    /// would always seem slower than its idle peers.
+    /// The longer the heartbeats are delayed, the lower the estimate. But heartbeats are also
+    /// delayed on a fast link that is busy, so a busy leader would always seem slower than its idle
+    /// peers. To prevent that, the result is never less than the throughput that the leader
+    /// currently achieves.
     pub(crate) fn own_rate(&self, receiving_rate: u64) -> Option<u64> {
         let Evidence { node, network, lag, service, .. } = self;
         let (replica, now) = (node.replica().filter(|it| it.is_leading())?, node.now());

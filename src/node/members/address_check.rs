@@ -1,13 +1,13 @@
 //! Checks that the cluster would stay available with the addresses in a proposed configuration.
 //!
-//! A node counts as absent until the leader has reached it at the proposed address. An existing
-//! connection to its old address is not enough, because a peer that restarts will know only the new
-//! address.
+//! An ordinary node counts as absent until the leader has reached it at the proposed address. An
+//! existing connection to its old address is not enough, because a peer that restarts will know
+//! only the new address.
 //!
-//! A *dial-out* node, such as a node behind NAT, opens its connections itself, so it needs no
-//! reachable address to connect to ordinary nodes. But two dial-out nodes may both reach the leader
-//! and still be unable to reach each other. They count as connected only if one has dialled the
-//! other at its proposed address.
+//! A *dial-out* node, such as a node behind NAT, is exempt from this rule, because it opens its
+//! connections itself. However, two dial-out nodes may both reach the leader and still be unable to
+//! reach each other. They count as connected to each other only if one has dialled the other at the
+//! proposed address.
 //!
 //! A change is also refused if it would leave the leader as the only node that can reach a quorum.
 
@@ -27,7 +27,8 @@ use crate::wire::peer::member_call::ChangeProgress;
 struct LiveMember<'a> {
     id: NodeId,
     member: &'a Member,
-    /// Whether the leader could dial the node. Connections opened by the node do not count.
+    /// Whether the leader has succeeded in connecting to the node. Connections that the node opened
+    /// to the leader do not count.
     reach: Reach,
     /// For a dial-out node, the peers that it has dialled, with their addresses. `None` for an
     /// ordinary node. See [`Peers::dialled_by`].
@@ -105,9 +106,9 @@ pub(super) fn unreached(
     // Skip any requirement that would not be met even if all addresses worked. Other checks report
     // those cases.
     let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
-    // The remaining nodes must stay connected if the leader fails. Check this only for a change
-    // that can break a connection: one that changes an address or removes a live acceptor. Any
-    // other change may be an attempt to repair connectivity, and must not be blocked.
+    // `unlinked_without` checks that the other nodes would stay connected if the leader failed.
+    // Apply that check only if the change modifies an address or removes a live acceptor. Other
+    // changes cannot break a connection, and the operator may need them to repair connectivity.
     let leaves = |id| network.responds(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
     let failure = absent(&seen, &needs)

@@ -30,8 +30,8 @@ impl Campaigns {
         *self = Campaigns { follows, is_successor: false, refused: None, next };
     }
 
-    /// Records that `node` refused a connection. If `node` is the leader, a call to `lost` follows,
-    /// and the next campaign gets the cause `LeaderDown` instead of `LeaderSilent`.
+    /// Records that `node` refused a connection. If `lost` is then called for the same node, the
+    /// next campaign gets the cause `LeaderDown` instead of `LeaderSilent`.
     pub(crate) fn refused(&mut self, node: NodeId) {
         self.refused = Some(node);
     }

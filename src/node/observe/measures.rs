@@ -24,9 +24,9 @@ use std::time::Duration;
 /// event loop produces only a few.
 const NOTES_MAX: usize = 1024;
 
-/// When this node refuses a peer's message, it logs the refusal at most once in this interval, for
-/// each peer and reason. Without the limit, some peers would cause several log lines per second.
-/// Examples are a removed node that is still running, and a node that is waiting to become a voter.
+/// The minimum interval between log lines about refused messages with the same sender and reason.
+/// Some peers are refused several times per second, such as a removed node that is still running,
+/// or a node that is waiting to become a voter.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Counts what the driver does.
@@ -51,7 +51,7 @@ pub(crate) struct DriverObserver {
     leader: Option<NodeId>,
     /// The highest ballot that this node's acceptor promised.
     promised: Ballot,
-    /// Requests refused in phase 1 and in phase 2.
+    /// The numbers of `Prepare` (phase 1) and `Accept` (phase 2) requests that this node refused.
     refusals: [Counter; 2],
     /// The index into `refusals` for the request being handled: 0 for `Prepare`, 1 for `Accept`.
     request: usize,
@@ -221,8 +221,8 @@ impl DriverObserver {
         let leads = self.leads.is_some();
         self.metrics.elections_started.inc();
         self.metrics.phases.campaigns(self.campaigns.begin(leads)).inc();
-        // A leader starts a new campaign when a higher ballot has preempted its own ballot. So
-        // count a campaign by the current leader as a preemption.
+        // A node that is already the leader campaigns only after a higher ballot has preempted its
+        // own, so count a preemption.
         if leads {
             self.metrics.preemptions.inc();
         }

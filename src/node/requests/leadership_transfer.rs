@@ -20,13 +20,15 @@ use std::time::Duration;
 /// in a loop.
 const TRANSFERS_WAITING_MAX: usize = 64;
 
-/// The wait before the first retry, as a multiple of the election timeout. It doubles with each
-/// retry. Frequent retries would block clients, because the leader pauses writes during each
-/// attempt. If the successor does not start an election, that pause lasts a whole election timeout.
+/// The delay before the first retry, as a multiple of the election timeout. The delay doubles with
+/// each retry.
+///
+/// Frequent retries would block clients, because the leader pauses writes during each attempt. The
+/// pause lasts a whole election timeout if the successor does not start an election.
 const RETRY_ELECTIONS: u32 = 2;
 
-/// The maximum number of retries. With the doubling wait, they span enough time for a broken link
-/// to reconnect. Further retries could move leadership after the client has given up.
+/// The maximum number of retries. Their delays add up to enough time for a broken link to
+/// reconnect. Further retries could move leadership after the client has given up.
 const RETRIES_MAX: u32 = 3;
 
 struct PendingTransfer {

@@ -1,10 +1,10 @@
-//! Lets a node without a store serve clients. It picks a learner as its *upstream*, which runs its
-//! reads and reports the outcomes of its writes.
+//! Lets a node without a store serve clients. The node picks a learner as its *upstream*. The
+//! upstream runs the clients' reads (*lookups*) and reports the outcomes of their writes.
 //!
 //! This node still owns the requests: it numbers them, retries them and enforces their deadlines.
 //! It can therefore fail over to any other learner without losing or repeating a write. It does so
-//! when the upstream is silent or *stuck*. A stuck upstream responds but delivers no results, for
-//! example because it is cut off from the other nodes.
+//! when the upstream is silent or *stuck*. A stuck upstream responds to polls but delivers no
+//! results, for example because it is cut off from the other nodes.
 //!
 //! The cost is one extra hop per read, and a paginated listing fails if its upstream goes away.
 
@@ -40,9 +40,9 @@ use std::time::Duration;
 /// upstream sends outcomes unasked, so polls only recover lost messages and test its liveness.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The lower bound of the *silence timeout*: if the upstream responds to no poll for that long,
-/// this node fails over. The bound allows for three polls. The timer does not restart with each
-/// request, so a failover happens even if all requests have shorter timeouts.
+/// This node fails over if the upstream responds to no poll within the *silence timeout*. This is
+/// the lower bound of that timeout, and allows for three polls. Silence accumulates across
+/// requests, so it is detected even if each request times out sooner.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(175);
 
 /// The upper bound of the silence timeout. The timeout doubles with each consecutive failover,
@@ -63,22 +63,22 @@ const STUCK_ELECTIONS: u32 = 2;
 /// The stuck timeout is at least this many times the silence timeout.
 const STUCK_FACTOR: u32 = 4;
 
-/// The stuck timeout doubles each time that the next upstream is stuck too, up to this many times.
-/// If all learners are stuck, frequent failovers would only abort the listings in progress.
+/// The stuck timeout doubles with each consecutive stuck upstream, up to this many times. If all
+/// learners are stuck, frequent failovers would not help, and would abort the listings in progress.
 const STUCK_DOUBLINGS_MAX: u32 = 3;
 
 /// The interval at which an unanswered lookup is resent.
 const LOOKUP_RETRY: Duration = Duration::from_millis(500);
 
 /// During a listing, the upstream keeps a *view* (a frozen state of its store), which expires after
-/// 30 idle seconds. This node renews it at this interval, so two keep-alives may be lost.
+/// 30 idle seconds. Keep-alives are sent at this interval, so the view survives the loss of two.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a client may pause between pages, for example while a person reads. After that the
 /// listing is dropped, because its view pins old data in the upstream's memory.
 const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// The maximum number of forwarded watches per user. Each is resent twice a second.
+/// The maximum number of forwarded watches per user. Each is normally resent every `LOOKUP_RETRY`.
 const POLLS_MAX: usize = 16 * 1024;
 
 /// A watch with long keys counts as several watches towards `POLLS_MAX`: one more for every
@@ -144,7 +144,7 @@ impl Forwarded {
         self.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY * permits.isqrt())
     }
 
-    /// Returns whether the request may be slow because it, or a read ahead of it, scans many keys.
+    /// Returns whether the request may scan many keys, or be queued behind a read that does.
     fn may_take_long(&self) -> bool {
         matches!(&self.wanted, Wanted::Query { query, .. }
             if !matches!(query.request, Request::RenewLease(_) | Request::Watch(_)))
@@ -214,8 +214,8 @@ impl Upstream {
         self.lookups.len()
     }
 
-    /// Returns whether to postpone a failover because it would abort a listing in progress. It is
-    /// postponed if no client's lookup is waiting, and no health probe has waited for long.
+    /// Returns whether to postpone a failover because it would abort a listing in progress. This
+    /// requires that all pending lookups are health probes, sent less than `STUCK_AFTER` ago.
     fn protects_listing(&self, now: Duration) -> bool {
         let is_recent = |it: &Forwarded| it.sent.is_none_or(|sent| now < sent + STUCK_AFTER);
         !self.listings.is_empty()
@@ -254,8 +254,8 @@ impl Upstream {
             || self.lookups.values().any(|it| waits(it))
     }
 
-    /// If a client's read is slow, returns an empty read to send to the upstream. A response to the
-    /// empty read shows that the upstream is not stuck, and that the client's read is expensive.
+    /// If a client's read is slow, returns a trivial read to send to the upstream. If the upstream
+    /// responds to that, it is not stuck, and the client's read is merely expensive.
     fn probe(&mut self, now: Duration) -> Option<StoreCall> {
         let is_slow = |waiting: &Forwarded| {
             waiting.may_take_long() && waiting.sent.is_some_and(|at| now >= at + PROBE_INTERVAL)
@@ -303,13 +303,13 @@ impl Upstream {
         self.lookups.insert(token, waiting);
     }
 
-    /// Ends a listing that the client no longer needs.
+    /// Ends a listing that the client has abandoned.
     pub(crate) fn release(&mut self, token: u64, network: &mut Network<impl Peers>) {
         self.lookups.remove(&token);
         self.release_view(token, network);
     }
 
-    /// Tells the upstream that the view which it keeps for this token is no longer needed.
+    /// Tells the upstream to drop the view that it keeps for this token.
     fn release_view(&mut self, token: u64, network: &mut Network<impl Peers>) {
         self.listings.remove(&token);
         if let Some(upstream) = self.id {
@@ -325,7 +325,7 @@ impl Upstream {
         proposals: &ProposalQueue,
         network: &mut Network<impl Peers>,
     ) {
-        // If this node has since obtained a store, its earlier lookups still use the upstream.
+        // A node that has just obtained a store still finishes its pending lookups at the upstream.
         let has_store = node.applied.store().is_some();
         if (has_store && self.lookups.is_empty() && self.listings.is_empty())
             || node.replica().is_none()
@@ -511,8 +511,8 @@ impl Upstream {
                     self.timeout = (took * SILENCE_FACTOR).min(SILENCE_TIMEOUT_MAX);
                 }
                 if node.applied.store().is_some() {
-                    // Ignore the peer, which may be ahead. If it reported the session as expired,
-                    // this node would resubmit writes that are chosen but not yet applied here.
+                    // Rely on the local store instead. The peer may be ahead and report the session
+                    // as expired, which would make this node resubmit already chosen writes.
                     return;
                 }
                 let is_opened = proposals.session_opened(session, nonce, node);
@@ -526,8 +526,8 @@ impl Upstream {
             }
             StoreAnswer::Found { token, page, found } => {
                 let token = token.wrapping_sub(self.base);
-                // Ignore any page but the expected page. Also ignore a previous upstream's page if
-                // more pages follow, because the current upstream cannot continue that listing.
+                // Ignore a page that no client is waiting for. From a previous upstream, accept
+                // only a final page, because the current upstream could not continue that listing.
                 if !self.awaits(token, page) || !(found.ended || is_upstream) {
                     return;
                 }

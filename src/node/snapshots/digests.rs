@@ -1,13 +1,14 @@
 //! Compares the snapshot digests of all stores, to detect a corrupted store.
 //!
-//! All stores take snapshots at the same slots, and each node reports the digest of its rows.
-//! Different digests for the same slot mean that a store was corrupted by faulty memory, a faulty
-//! disk or a bug. This raises an alert, and a node that disagrees with a majority of the stores
-//! rebuilds its store. Paxos voting is unaffected, because it does not depend on the store.
+//! All stores take snapshots at the same slots, and each node reports the digest of its snapshot's
+//! data. Different digests for the same slot mean that a store was corrupted by faulty memory, a
+//! faulty disk or a bug. This raises an alert, and a node that disagrees with a majority of the
+//! stores rebuilds its store. Paxos voting is unaffected, because it does not depend on the store.
 //!
 //! A store that was installed from a peer's snapshot is a *copy*, and that peer is its *source*. A
 //! copy inherits any corruption of its source, so agreement between the two proves nothing. A copy
-//! therefore counts towards a majority only after it is *confirmed*, by matching a third store.
+//! therefore does not count towards a majority. Once it matches a store other than its source, the
+//! copy is *confirmed*, and is treated as an ordinary store from then on.
 
 use crate::disk::snapshots::store_notes::StoreNotes;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -33,7 +34,8 @@ pub(crate) struct HeldSnapshots {
     own: VecDeque<(Slot, u64)>,
     /// The newest snapshot reported by each other learner.
     peers: BTreeMap<NodeId, HeldSnapshot>,
-    /// The peers whose store differs from this node's, and the last slot at which it did.
+    /// The peers whose store differs from this node's, each with the latest slot at which the
+    /// digests differed.
     differing: BTreeMap<NodeId, Slot>,
     /// The peers in `differing` whose store was not a copy when the difference was found. If such a
     /// peer later reports that its store is a copy, it must have replaced the differing store.
@@ -43,14 +45,14 @@ pub(crate) struct HeldSnapshots {
     copy: Option<(Slot, NodeId)>,
     /// The previous value of `copy`, to be restored if a downloaded snapshot is not installed.
     copy_before: Option<Option<(Slot, NodeId)>>,
-    /// The last slot at which a majority was seen to agree.
+    /// The latest slot at which a majority of the stores had the same digest.
     settled_at: Slot,
-    /// The last slot at which a majority was seen to agree with this node.
+    /// The latest slot at which a majority of the stores had the same digest as this node.
     confirmed_at: Slot,
 }
 
 impl HeldSnapshots {
-    /// Restores the state from the persisted `saved`.
+    /// Creates the state at startup. `saved` is what `saved_state` returned before the restart.
     pub(crate) fn new(me: NodeId, saved: StoreNotes) -> HeldSnapshots {
         let StoreNotes { copy, differing, originals } = saved;
         HeldSnapshots {
@@ -106,7 +108,7 @@ impl HeldSnapshots {
         self.differing.values().any(|slot| *slot > self.confirmed_at)
     }
 
-    /// Returns the slot of this node's newest snapshot that a majority has confirmed.
+    /// Returns the latest slot at which a majority of the stores agreed with this node, if any.
     pub(super) fn confirmed(&self) -> Option<Slot> {
         Some(self.confirmed_at).filter(|slot| *slot > Slot(0) && !planted!(AgreedSnapshotWithheld))
     }
@@ -120,9 +122,9 @@ impl HeldSnapshots {
         others.filter(move |id| self.confirmed_at < slot && !has_reported(id))
     }
 
-    /// Returns whether this node's store is a copy whose digest could create a false majority. For
-    /// example, suppose that there are three stores and the source is corrupted. If the copy were
-    /// counted, it and its source would outvote the only correct store.
+    /// Returns whether this node's store is a copy that could create a false majority if peers
+    /// mistook it for an ordinary store. For example, suppose that there are three stores and the
+    /// source is corrupted. The copy and its source would then outvote the only correct store.
     pub(super) fn may_echo_source(&self) -> bool {
         let Some((copied, source)) = self.copy.filter(|_| self.stores.len() > 2) else {
             return false;
@@ -181,8 +183,8 @@ impl HeldSnapshots {
         self.rivals(held).any(|rival| self.has_majority(rival))
     }
 
-    /// Returns whether a peer has a different digest for this slot, and no majority confirms the
-    /// given digest.
+    /// Returns whether a peer has a different digest for this slot, and the given digest has no
+    /// majority.
     pub(super) fn is_contested(&self, held: (Slot, u64)) -> bool {
         self.rivals(held).next().is_some() && !self.has_majority(held)
     }
@@ -233,11 +235,11 @@ impl HeldSnapshots {
         }
     }
 
-    /// Returns whether this node's copy is confirmed, meaning that it matches a third store besides
+    /// Returns whether this node's copy is confirmed, meaning that it matches a store other than
     /// its source.
     ///
-    /// If the third store or the source is itself a copy, all three may descend from the same
-    /// corrupted store. In that case, the copy is confirmed only if all stores match.
+    /// There is one exception. If the matching store or the source is itself a copy, the match may
+    /// come from a common corrupted ancestor. This node's copy must then match all other stores.
     fn is_confirmed(&self, (copied, source): (Slot, NodeId)) -> bool {
         let agrees = |id: &NodeId| {
             let peer = self.peers.get(id);
@@ -271,9 +273,9 @@ impl HeldSnapshots {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
-        // If the peer's store was not a copy when it differed, but is a copy now, then the peer has
-        // replaced the differing store. This node must have missed the report that the old store
-        // was dropped. Forget the difference, because it concerned the old store.
+        // Detect a peer that has replaced its differing store, in case this node missed the report
+        // of that. The sign is that the peer's store is a copy now, but was not when it differed.
+        // The recorded difference then concerns the old store, so forget it.
         let is_later = self.differing.get(&peer).is_some_and(|slot| *slot < held.slot);
         if is_later && held.is_copy && !held.is_disputed && self.originals.contains(&peer) {
             self.differing.remove(&peer);
@@ -305,8 +307,8 @@ impl HeldSnapshots {
         }
     }
 
-    /// Returns the peers whose store differs from this node's, each with the last slot at which it
-    /// did.
+    /// Returns the peers whose store differs from this node's, each with the latest slot at which
+    /// the digests differed.
     pub(crate) fn differing(&self) -> &BTreeMap<NodeId, Slot> {
         &self.differing
     }

@@ -1,7 +1,9 @@
 //! Tracks a *dispute*: the stores of some nodes differ, and no majority shows which is correct.
+//! Nodes detect this by reporting the digests of their snapshots to each other.
 //!
-//! During a dispute, snapshots taken since the divergence are neither sent nor installed. Writes
-//! are refused, because their outcome would depend on which store executed them.
+//! During a dispute, snapshots taken since the divergence are neither sent nor installed. After a
+//! grace period, writes are refused too, because their outcome would depend on which store executed
+//! them.
 //!
 //! A dispute ends when a majority agrees, or when an operator removes the learner role from the
 //! nodes with corrupted stores.
@@ -18,11 +20,11 @@ use std::time::Duration;
 /// usually reports its digest within seconds, which produces a majority and ends the dispute.
 const GRACE: Duration = REPORT_INTERVAL;
 
-/// How long a digest that a peer has reported can keep a dispute open. Peers repeat their reports
-/// every `REPORT_INTERVAL`, so two reports in a row may be lost without effect.
+/// A peer's digest expires if the peer has not reported it again for this long. An expired digest
+/// cannot keep a dispute open. The value tolerates the loss of two consecutive reports.
 ///
-/// Digests expire only below cluster version 4, where silence is the only sign that a peer has
-/// discarded its store. From version 4 on, such a peer explicitly withdraws its digest.
+/// Digests expire only below cluster version 4, where a peer that discards its store just stops
+/// reporting. From version 4 on, such a peer explicitly withdraws its digest.
 const DIGEST_TTL: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// The state of a dispute between stores.

@@ -32,8 +32,8 @@ use std::time::Duration;
 /// one spare.
 const CHUNKS_IN_FLIGHT: u64 = 4;
 
-/// A download starts only after no slot has been applied for this long. During this delay, the node
-/// may find another peer whose log still has the missing entries.
+/// A node that is missing log entries starts a download only after it has applied no slot for this
+/// long. In the meantime, it may find a peer whose log still has those entries.
 const START_DELAY: Duration = Duration::from_secs(1);
 
 /// The minimum time that a source may be silent before the download switches to another peer.
@@ -236,11 +236,11 @@ impl SnapshotTransfer {
     }
 
     /// Returns the snapshot's slot and the sender of its final chunk, if that chunk has arrived
-    /// since the last call. Header-only snapshots are not reported.
+    /// since the last call. Returns `None` for a header-only snapshot.
     ///
-    /// Nodes compare their stores to detect corruption, and must know which store is a copy of
-    /// which. The chunks may come from several peers, but the final chunk holds the digest of all
-    /// rows. The new store therefore counts as a copy of the store of that chunk's sender.
+    /// Nodes compare their stores to detect corruption, and for that they must know from which peer
+    /// a store was copied. If the chunks came from several peers, the sender of the final chunk is
+    /// taken as that peer, because the final chunk holds the digest of all rows.
     pub(super) fn take_source(&mut self) -> Option<(Slot, NodeId)> {
         self.source.take()
     }
@@ -285,8 +285,7 @@ impl SnapshotTransfer {
                 (false, true) => SILENT_PENALTY + incoming.timeout,
                 (false, false) => incoming.timeout,
             };
-            // Double the timeout only if it expired. A disconnect does not show that it is too
-            // short.
+            // Double the timeout only if it expired, and not if the source disconnected.
             if waited > incoming.timeout {
                 incoming.timeout = (incoming.timeout * 2).min(CHUNK_TIMEOUT_MAX);
             }
@@ -295,13 +294,12 @@ impl SnapshotTransfer {
     }
 
     fn begin(&mut self, hint: NodeId, node: &Node<impl World>, network: &mut Network<impl Peers>) {
-        // `sources` may be empty if all members known to this node are gone. The download then uses
-        // `hint`, the peer that reported that the missing entries were truncated.
+        // `hint` is the peer that told this node that the missing entries were truncated. It is the
+        // fallback if `sources` is empty, as when all members known to this node are gone.
         let sources = self.sources(node, network);
-        // Prefer a peer with a store even if this node needs only the header. This node's log will
-        // start right after the snapshot's slot, and such a peer has the rows for that slot. If
-        // this node later becomes a learner, it can build its store from those rows and its own
-        // log.
+        // Prefer a peer with a store even if this node needs only the header. If this node later
+        // becomes a learner, it can then download the rows of the same snapshot from that peer, and
+        // apply the later entries from its own log.
         let stores = || sources.iter().copied().filter(|id| has_store(*id, node, network));
         let store = stores().find(|id| *id == hint).or_else(|| stores().next());
         let first = sources.iter().position(|id| *id == store.unwrap_or(hint)).unwrap_or(0);
@@ -479,8 +477,9 @@ impl SnapshotTransfer {
         let (mut sources, others): (Vec<NodeId>, Vec<NodeId>) = peers.partition(|id| {
             has_store(*id, node, network) || (!needs_rows(node) && newest.takes_part(*id))
         });
-        // Also try non-learners: a former learner keeps its last snapshot, which may be newer than
-        // any that the current learners have.
+        // If there is no other source, or after every second failure, also try non-learners. A
+        // former learner keeps its last snapshot, which may be newer than any that the current
+        // learners have.
         if needs_rows(node) && (sources.is_empty() || self.failed % 2 == 1) {
             sources.extend(others.into_iter().filter(|id| network.peers.link(*id) == Some(true)));
         }

@@ -110,8 +110,8 @@ impl Caller {
         self.0.is_gone.load(Ordering::Relaxed)
     }
 
-    /// Each connection has a few permits that are reserved for its lease renewals. Returns the
-    /// counter of those permits that are in use.
+    /// Returns the counter of reserved permits that this connection is using. Each connection has a
+    /// few permits reserved for its lease renewals.
     pub(crate) fn renewals(&self) -> &AtomicUsize {
         &self.0.renewals
     }

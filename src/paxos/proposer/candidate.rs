@@ -247,9 +247,9 @@ impl<V: Value> Proposer<V> {
         if !is_quorum(governing, responds) || planted!(SlowPromiseGivenUp) {
             return Some(CampaignTimeout::NoResponse);
         }
-        // An acceptor in `syncing` may have sent its promise by now, and the message may have
-        // been lost. Remove the acceptor from the set, so that it must confirm again that it is
-        // still writing. Keep only the acceptors whose promises are arriving right now.
+        // An acceptor in `syncing` may have finished writing and sent a promise that was lost. So
+        // clear the set, which makes each acceptor report again if it is still writing. As an
+        // exception, an acceptor stays in the set if the bytes of its promise are still arriving.
         let missing = preparing.missing(configurations);
         preparing.syncing.retain(|id| missing.contains(id) && is_arriving(*id));
         if !preparing.syncing.is_empty() {
@@ -270,8 +270,8 @@ impl<V: Value> Proposer<V> {
     /// Called when this node has learned all slots up to `chosen`.
     ///
     /// Before it can lead, a candidate must fetch all slots that the promises report as chosen.
-    /// Learning such a slot is progress, and resets the campaign's timers. Learning a later slot is
-    /// not progress: it only shows that an older leader is still active.
+    /// Learning one of those slots resets the campaign's timers. Learning a slot beyond them does
+    /// not, because it only shows that an older leader is still getting values chosen.
     pub(crate) fn progress(&mut self, chosen: Slot) {
         if let Phase::Preparing(preparing) = &mut self.phase
             && chosen < preparing.first_unchosen.0

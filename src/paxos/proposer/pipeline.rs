@@ -3,7 +3,8 @@
 //! Messages can be lost when a connection breaks, so a batch is resent to each acceptor that has
 //! not voted for it. On a slow link, a retransmission takes bandwidth from useful data. Each
 //! acceptor therefore has its own timeout, which is based on its recent response times and doubles
-//! with each retry. A batch is not resent while earlier messages to that acceptor are still queued.
+//! with each retry. The timer normally pauses while earlier messages to that acceptor are still
+//! queued.
 
 use super::flight::Capacity;
 use super::{Leading, Phase, Proposer};
@@ -17,8 +18,8 @@ use crate::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The retransmission timeout stops doubling at this multiple of `Timing::request`. For a slow
-/// acceptor, the initial timeout may already exceed that limit. It then stays at its initial value.
+/// The retransmission timeout stops doubling at this multiple of `Timing::request`. If a slow
+/// acceptor's timeout starts above this limit, the timeout stays constant.
 const RESEND_REQUESTS_MAX: u32 = 16;
 
 /// The retransmission timeout, as a multiple of the acceptor's recent response time.
@@ -28,14 +29,14 @@ const RESEND_FACTOR: u32 = 2;
 const RESEND_HEARTBEATS_MIN: u32 = 2;
 
 /// If an acceptor votes faster than its estimated response time, the estimate shrinks by up to
-/// `1 / VOTING_DECAY` of its value.
+/// `1 / VOTE_TICKS_DECAY` of its value.
 const VOTE_TICKS_DECAY: u32 = 8;
 
-/// How often the leader samples the slot up to which its log is chosen, in election timeouts (one
-/// second on a fast network).
+/// The interval, in election timeouts, at which the leader samples the slot up to which its log is
+/// chosen. On a fast network, the interval is one second.
 ///
-/// The leader keeps the last two samples, so the older sample is at least one interval old. A node
-/// that has not reached that slot counts as far behind.
+/// The leader keeps the last two samples. A node that has not reached the older sample's slot lags
+/// by at least one interval, and counts as far behind.
 const SAMPLE_ELECTIONS: u32 = 4;
 
 /// The last two samples of the slot up to which the leader's log is chosen.
@@ -80,11 +81,11 @@ struct PendingVote {
     /// Whether the batch was sent more than once. If so, it is unknown which transmission a vote
     /// responds to.
     is_repeated: bool,
-    /// Whether a copy of the batch may be in transit. This is false if the batch was not sent
-    /// because the acceptor was far behind, or if the acceptor has reconnected since.
+    /// Whether a copy of the batch may be in transit. This is false if the leader skipped the
+    /// acceptor for being far behind, or if the acceptor has reconnected since the batch was sent.
     ///
-    /// The retransmission timer normally pauses while messages to the acceptor are queued. It keeps
-    /// running if this field is false and the acceptor is needed for a quorum.
+    /// If no copy is in transit and the acceptor is needed for a quorum, the retransmission timer
+    /// runs even while other messages to the acceptor are queued.
     in_transit: bool,
     /// Ticks until the batch is resent.
     left: u32,

@@ -47,8 +47,8 @@ pub(super) struct EtcdMetrics {
 
 #[derive(Default)]
 struct Seen {
-    /// The most recently seen leader and its ballot, which corresponds to a Raft term. `leaders`
-    /// counts how often this pair has changed.
+    /// The most recently seen leader and its ballot (the equivalent of a Raft term). The next
+    /// field, `leaders`, counts the changes of this pair.
     leadership: Option<[Value; 2]>,
     leaders: u64,
     /// The size of the store and its limit, in bytes.

@@ -41,8 +41,9 @@ pub enum Outcome {
     /// Not executed: the command is a duplicate. The original outcome cannot be returned, because
     /// the store deleted it when the sender acknowledged receiving it.
     SequenceAcknowledged,
-    /// Not executed: the sequence number is too far ahead of the session's acknowledgements. The
-    /// sender must acknowledge earlier outcomes, and retry with the same sequence number.
+    /// Not executed: the sequence number is too far ahead of the last outcome that the sender has
+    /// acknowledged. The sender must acknowledge more outcomes, and then retry with the same
+    /// sequence number.
     WindowFull,
     /// Not executed: the request ID was already used for a different operation.
     RequestIdReused,

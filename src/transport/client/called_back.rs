@@ -21,8 +21,8 @@ pub(in crate::transport) async fn log_in_on(
     let secured = handshake(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);
     let mut connection = secured.await?;
     unfinished.disarm();
-    // `address` is meant to hold the address on which the peer listens. On a call-back, the socket
-    // only shows the address from which the peer connected.
+    // Clear `address`, which is meant to be the peer's listening address. On a call-back, the
+    // socket only shows the source address from which the peer connected.
     connection.address = None;
     Ok(connection)
 }

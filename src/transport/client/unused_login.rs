@@ -27,11 +27,12 @@ const LOGIN_MAX: Duration = Duration::from_secs(20);
 /// bastion's limit on concurrent logins.
 const RECENT_MAX: usize = 2;
 
-/// How long a login counts towards `RECENT_MAX`. An older login may be stuck because of a network
-/// outage, and must not block new dials once the network is back.
+/// An unused login counts towards `RECENT_MAX` only for this long after it started. An older login
+/// may be stuck because of a network outage, and must not block new connection attempts once the
+/// network is back.
 const RECENT_FOR: Duration = Duration::from_secs(5);
 
-/// The polling interval of a dial that waits because of [`RECENT_MAX`].
+/// The polling interval of a connection attempt that waits because of [`RECENT_MAX`].
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A script that kills process `$1` when that process prints a line, or after `$2` seconds. The

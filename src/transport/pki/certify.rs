@@ -84,9 +84,9 @@ impl PersonGrant {
         })
     }
 
-    /// Returns whether this grant is certain to allow everything that `other` allows. Lists of
-    /// source addresses are only compared for equality, so the result is false even if this grant's
-    /// list is a superset of the other list.
+    /// Returns whether this grant is certain to allow everything that `other` allows. The check is
+    /// conservative: two different lists of source addresses give false, even if this grant's list
+    /// is a superset of the other.
     pub(crate) fn covers(&self, other: &PersonGrant) -> bool {
         self.rights.covers(&other.rights)
             && (self.source_addresses.is_none() || self.source_addresses == other.source_addresses)
@@ -158,9 +158,8 @@ pub fn new_key(comment: &str) -> Result<PrivateKey, IssueError> {
     Ok(key)
 }
 
-/// Encrypts `key` with `passphrase`. The argument `like` is an existing encrypted key, whose number
-/// of KDF rounds is reused. This preserves a number that the user may have chosen with
-/// `ssh-keygen -a`.
+/// Encrypts `key` with `passphrase`, using the same number of KDF rounds as the encrypted key
+/// `like`. The user may have chosen that number with `ssh-keygen -a`.
 ///
 /// # Errors
 /// Fails only if the SSH library fails, which would be a bug.
@@ -252,10 +251,11 @@ pub fn person_certificate(
     person_certificate_after(None, ca, subject, grant, cluster, serial, validity)
 }
 
-/// Like [`person_certificate`], but for a name that may have been revoked before. Revoking a name
-/// invalidates every certificate with that name, unless the certificate lists the ID of the
-/// revocation. `revocation_stamps` holds the IDs of the earlier revocations, and is written into
-/// the new certificate so that the certificate is valid.
+/// Like [`person_certificate`], but for a name that may have been revoked before.
+///
+/// Revoking a name invalidates all certificates issued to that name so far. A certificate proves
+/// that it was issued later by listing the revocation's ID. `revocation_stamps` holds the IDs to
+/// list in the new certificate.
 pub(crate) fn person_certificate_after(
     revocation_stamps: Option<String>,
     ca: &impl Signing,
@@ -407,9 +407,9 @@ pub(crate) fn write_if_space(path: &Path, bytes: &[u8], mode: u32) -> io::Result
     }
 }
 
-/// Writes a small file, such as a pid file, for which a missing file is better than outdated
-/// contents. If the disk is full, deletes the old file and retries. If the disk is still full,
-/// returns `Ok` and leaves no file.
+/// Writes a small file that must not be left with outdated contents, such as a pid file. If the
+/// disk is full, deletes the old file and retries. If the disk is still full, returns `Ok` and
+/// leaves no file.
 pub(crate) fn write_or_remove(path: &Path, text: &str) -> io::Result<()> {
     let write = || write_if_space(path, text.as_bytes(), 0o600);
     if !write()? && fs::remove_file(path).is_ok() {

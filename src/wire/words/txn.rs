@@ -235,8 +235,8 @@ mod tests {
     fn text_with_more_values_or_words_than_any_request_is_refused_before_they_are_built() {
         let values = format!("{{\"if\":[{}0]}}", "0,".repeat(TXN_TEXT_BYTES_MAX / 4));
         assert_eq!(parse_text(values.as_bytes()).unwrap_err().code, Code::TooLarge);
-        // The line ends in an unclosed quote. Getting "too many words" instead of an error about
-        // that quote proves that the parser stopped early.
+        // The line ends in an unclosed quote. Getting "too many arguments" instead of an error
+        // about that quote proves that the parser stopped early.
         let words = format!("then {}'", "a ".repeat(100_000));
         assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many arguments"));
         let line =

@@ -86,7 +86,7 @@ fn unit_open_files(of_systemd: Option<OpenFileLimits>) -> u64 {
     most.min(unit::FILES_MAX.into())
 }
 
-/// The soft (`soft`) and hard (`hard`) limits on open files. `None` means unlimited.
+/// The soft and hard limits on open files. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct OpenFileLimits {
     soft: Option<u64>,

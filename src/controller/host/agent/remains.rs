@@ -25,8 +25,8 @@ pub const SURVEY: &str = "survey-log";
 /// The hidden subcommand that reads the cluster version from a node's disk.
 pub(crate) const SURVEY_VERSION: &str = "survey-version";
 
-/// The time limit for reading a log. A node also reads its log at startup, so this equals the
-/// startup time that a node is allowed in a Kubernetes pod.
+/// The time limit for reading a log. A node reads the same log at startup, so this limit is the
+/// same as the startup timeout of a node in Kubernetes.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// How long to wait for the child process to exit after killing it. A hung disk can delay the exit.
@@ -35,8 +35,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval while waiting for the child process to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Runs the node's binary with the subcommand `subcommand` (`SURVEY` or `SURVEY_VERSION`) and
-/// decodes its output.
+/// Runs the node's binary with `subcommand` (`SURVEY` or `SURVEY_VERSION`) and decodes its output.
 pub(crate) fn survey<T: DeserializeOwned>(
     paths: &NodePaths,
     subcommand: &str,

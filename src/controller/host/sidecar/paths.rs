@@ -19,9 +19,9 @@ pub(crate) const ACCOUNT: &str = "paxos-sidecar";
 pub(crate) const SETTINGS: &str = "sidecar.yaml";
 /// The file that records the sidecar's Unix group, as a [`GroupRecord`](super::call::GroupRecord).
 ///
-/// The name deliberately looks like that of a temporary file. When an older release removes a
-/// sidecar, it deletes temporary files that match `.sidecar.yaml.*`. It thus deletes this file too,
-/// without knowing about it.
+/// Older releases do not know about this file, but should still delete it when they remove a
+/// sidecar. Its name therefore matches `.sidecar.yaml.*`, the pattern of the temporary files that
+/// they delete.
 pub(crate) const GROUP_RECORD: &str = ".sidecar.yaml.group";
 pub(crate) const SSH_CONFIG: &str = "ssh_config";
 pub(crate) const KNOWN_HOSTS: &str = "known_hosts";
@@ -38,8 +38,7 @@ pub(crate) const LOG: &str = crate::telemetry::log_file::SIDECAR_LOG;
 pub(crate) const PID: &str = "sidecar.pid";
 
 /// The sidecar's files, in the order in which they are deleted when the sidecar is removed. The
-/// `paxos` binary does the deleting. It deletes itself last, so that an interrupted removal can be
-/// retried.
+/// `paxos` binary comes last, because it is needed to retry an interrupted removal.
 pub(crate) const ALL: [&str; 13] = [
     SOCKET,
     HTTP_SOCKET,

@@ -35,8 +35,8 @@ pub(crate) struct Report {
     pub(crate) refuses_keys: bool,
     /// The serial number of the certificate in use. Older sidecars do not report it.
     pub(crate) serial: Option<u64>,
-    /// The checksum of each TLS file that the sidecar has loaded. The key is the name that the file
-    /// has in the sidecar's directory. Empty for older sidecars.
+    /// The checksum of each TLS file that the sidecar has loaded, by file name. Empty for older
+    /// sidecars.
     pub(crate) tls_checksums: BTreeMap<String, i64>,
 }
 
@@ -80,8 +80,8 @@ impl Report {
     }
 }
 
-/// Fetches `path` and returns the raw HTTP response, including its headers. The caller looks only
-/// for lines with certain prefixes, which no header has.
+/// Fetches `path` and returns the raw HTTP response. The headers need not be removed, because the
+/// caller searches for line prefixes that occur only in the body.
 fn page(paths: &SidecarPaths, path: &str) -> io::Result<String> {
     // Do not follow symbolic links. The sidecar's account can write to this directory, and could
     // use a link to redirect this request to another socket.

@@ -5,12 +5,12 @@ use crate::controller::host::examine::Examined;
 use crate::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
-/// The clock skew above which the check warns. With more skew, logs from several nodes that are
-/// merged by timestamp can show an effect before its cause.
+/// The clock skew above which the check warns. The logs of several nodes are merged by timestamp,
+/// so a larger skew can make an effect appear before its cause.
 pub const CLOCK_WARN: Duration = Duration::from_millis(500);
 
-/// The clock skew above which the check fails. A certificate's validity starts this long before it
-/// is issued. A host whose clock is further behind rejects a new certificate as not yet valid.
+/// The clock skew above which the check fails. Certificates are backdated by this amount. If a
+/// host's clock is behind by more than that, the host rejects a new certificate as not yet valid.
 pub const CLOCK_FAIL: Duration = BACKDATE;
 
 /// The name under which the report lists the controller's own clock.
@@ -74,8 +74,8 @@ pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
         rows.push(row_for(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
     }
     if offsets.len() > 1 {
-        // The controller's clock has no measurement of its own, so use the smallest error bound
-        // among the hosts.
+        // All offsets are measured relative to the controller's clock, so that clock has no error
+        // bound of its own. Use the smallest error bound among the hosts.
         let uncertain = offsets.iter().map(|(_, offset)| offset.uncertain).min().unwrap_or(0);
         let remedy =
             "correct the clock of this machine: it sets the validity dates of certificates";

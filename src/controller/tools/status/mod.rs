@@ -106,8 +106,8 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     Ok(Status { overview, differences, notes })
 }
 
-/// Suggests raising the cluster version (which determines the enabled features) if the binaries of
-/// all nodes support a higher cluster version.
+/// Suggests raising the cluster version if all nodes support a higher one. The cluster version
+/// determines which features are enabled.
 fn raise_advice(seen: &Observed) -> Option<String> {
     let all = || seen.responses.values().flatten();
     let version = all().filter_map(|status| status.cluster_version).max()?;
@@ -121,8 +121,9 @@ fn raise_advice(seen: &Observed) -> Option<String> {
     })
 }
 
-/// Returns whether a member's address in the inventory differs from its last known address. Returns
-/// false if a problem would prevent a deployment from changing the address.
+/// Returns whether a deployment would move a member to a new address. That is the case if the
+/// member's address in the inventory differs from its last known address, and nothing blocks the
+/// deployment.
 fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
     let moves = |member: &KnownMember| {
         cluster.topology.node(&member.name).is_some_and(|node| node.address() != member.address)

@@ -23,15 +23,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// The maximum number of concurrent backups. A backup reads the store as it was when the backup
-/// started, so data that is overwritten in the meantime must stay in memory. `disk::old_views`
-/// limits that memory.
+/// The maximum number of concurrent backups. Each backup costs memory: it reads the store as it was
+/// when the backup started, so the old values of overwritten keys must be kept until it ends.
+/// `disk::engine::old_views` limits that memory.
 pub(super) const BACKUPS_MAX: usize = 2;
 
-/// The maximum number of concurrent large imports per tenant (a user of the cluster).
-///
-/// The pool of import permits holds one permit more than this limit, so that one tenant cannot
-/// block all others. A node therefore runs at most two large imports, for two different tenants.
+/// The maximum number of concurrent large imports per tenant (a user of the cluster). A second
+/// tenant may import at the same time, so a node runs at most two large imports in total.
 const IMPORTS_MAX: usize = 1;
 
 /// How long the API keeps waiting for the node's response after a request's deadline has passed.

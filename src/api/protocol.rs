@@ -28,7 +28,7 @@ pub(super) struct EventPage {
     pub(super) events: Vec<(u64, Recorded)>,
     /// The number of events that the ring buffer overwrote before they were read.
     pub(super) lost: u64,
-    /// The number that the next event to be recorded will get.
+    /// The sequence number after that of the node's newest event.
     end: u64,
     /// The number of the next event to read.
     next: u64,

@@ -51,10 +51,9 @@ const WRITE_BYTES: usize = 64 << 10;
 /// The approximate size of a request, excluding its key and values.
 const REQUEST_BYTES: usize = 192;
 
-/// How much longer than a call's timeout the client waits, to allow for the network round trip. A
-/// working node always sends a response, possibly an error, before the timeout expires. If none
-/// arrives within this extra time, the node is considered unreachable. It is safe to be wrong about
-/// that, because the call's outcome is reported as unknown.
+/// Extra time that the client waits beyond a call's timeout, to allow for the network round trip. A
+/// working node always responds by the timeout, if only with an error. If no response arrives
+/// within the extra time either, the call fails, and its outcome is reported as unknown.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The sending side of a transport for RPC frames.
@@ -126,9 +125,9 @@ struct RpcState {
     waiting: BTreeMap<u64, PendingCall>,
     /// Requests that did not fit into the writer's queue. `refill` queues them later.
     ///
-    /// The callers cannot simply await free space, because tokio reserves each freed queue entry
-    /// for the next waiting caller. If the application were not polling that caller's future, the
-    /// entry would remain reserved, and no other call could use it.
+    /// Awaiting `Sender::send` instead could block other calls. tokio reserves free queue capacity
+    /// for the caller that has waited longest, even if the application has stopped polling that
+    /// caller's future.
     overflow: BTreeMap<u64, RequestFrame>,
     /// The next time at which to check for timed-out calls.
     alarm: Option<Instant>,
@@ -278,9 +277,9 @@ impl RpcClient {
         };
         let mut channel = opened?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
-        // Use a weak reference to avoid a cycle. The connection's task owns the closure below, and
-        // runs until all its channels are dropped. `shared` holds a handle to this channel, so a
-        // strong reference would keep the task running forever.
+        // The closure below must hold `shared` weakly, to avoid a reference cycle: the connection's
+        // task owns the closure, `shared` holds a handle to this channel, and that handle keeps the
+        // connection's task running.
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
         let receiver = channel.receive(move |bytes| {
             if let Some(shared) = shared.upgrade()
@@ -404,8 +403,8 @@ impl RpcClient {
     }
 }
 
-/// If version 1 of the RPC protocol does not support `request`, returns the feature's name for the
-/// error message.
+/// If `request` uses a feature that version 1 of the RPC protocol lacks, returns the name of that
+/// feature for the error message.
 fn too_new(request: &Request) -> Option<&'static str> {
     match request {
         Request::History(_) => Some("history and undo"),

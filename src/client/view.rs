@@ -54,9 +54,9 @@ impl View {
         self.revision().is_some()
     }
 
-    /// Returns whether the view is disconnected. This is the case once it has waited eight seconds
-    /// without a response from any node that knows the current leader. A disconnected view keeps
-    /// its last contents.
+    /// Returns whether the view is disconnected, which means that `changed` has waited eight
+    /// seconds without a response. Only responses from nodes that know the current leader count. A
+    /// disconnected view keeps its last contents.
     pub fn is_cut_off(&self) -> bool {
         self.is_cut_off
     }

@@ -89,9 +89,9 @@ pub trait Log: Send {
     /// because the protocol has already acted on them. Use [`Log::is_full`] for backpressure.
     fn append(&mut self, records: Vec<Record<Bytes>>);
 
-    /// Requests a prompt sync of all appended records, because an outgoing message depends on them.
-    /// Records that only mark values as chosen need no such request. They are written with the next
-    /// sync or after [`LAZY_SYNC`].
+    /// Requests that all appended records be synced as soon as possible. Call this when an outgoing
+    /// message depends on them. Without a request, records are written with the next sync or after
+    /// [`LAZY_SYNC`], which is enough for records that only mark values as chosen.
     fn sync(&mut self);
 
     /// Returns whether the write queue is so long that the node should reject proposals.
@@ -131,14 +131,14 @@ pub trait Log: Send {
     /// Informs the log that the cluster version (which determines the formats that nodes may write)
     /// allows truncation.
     ///
-    /// From now on, each new segment starts with a checkpoint that summarizes the earlier segments.
-    /// Only segments before a checkpoint can be deleted. Writing a checkpoint only when the log is
-    /// truncated would be too late: it needs a new segment, and by then the disk may be full.
+    /// From now on, each new segment starts with a *checkpoint*, a summary of the earlier segments.
+    /// A segment can only be deleted if a later segment has a checkpoint. Checkpoints are written
+    /// in advance because, when it is time to truncate, the disk may be too full for a new segment.
     fn expect_truncation(&mut self) {}
 
-    /// Informs the log that the cluster version allows sparse segments. Unlike a regular segment, a
-    /// sparse one is not filled with a pattern in advance, so the space for a large value is
-    /// written only once.
+    /// Informs the log that the cluster version allows *sparse* segments, which are faster for
+    /// large values. A regular segment is written twice: first with filler bytes that help to
+    /// detect torn writes, and then with the records. A sparse segment is not filled in advance.
     fn allow_sparse_segments(&mut self) {}
 
     /// Returns any known damage in a segment that the log still needs.
@@ -153,8 +153,8 @@ pub struct LogDamage {
     /// The highest slot whose entry was unreadable when a peer requested it, or 0 if no such read
     /// has failed.
     pub(crate) unreadable: Slot,
-    /// The slot that a snapshot must cover before the segment can be deleted. It is `None` until a
-    /// later segment starts with a checkpoint.
+    /// The slot that a snapshot must cover before the segment can be deleted. It is `None` if the
+    /// segment cannot be deleted yet, because no later segment starts with a checkpoint.
     pub(crate) last: Option<Slot>,
 }
 

@@ -81,7 +81,7 @@ macro_rules! numbers {
 
 numbers!(i64 => "\"{}\"", u64 => "\"{}\"", u32 => "{}");
 
-/// An `i32` field always represents a protobuf enum.
+/// In these messages, `i32` is used only for protobuf enums.
 impl Json for i32 {
     fn read(value: &Value, names: Names) -> Result<i32, String> {
         let named = (0..).zip(names).find(|(_, name)| value.as_str() == Some(name));

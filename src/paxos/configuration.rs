@@ -186,8 +186,8 @@ impl Configuration {
     /// Returns whether this configuration would take effect if it were chosen after `newest`.
     ///
     /// Two configurations with the same number can both be chosen. For example, a leader proposes A
-    /// and fails. The next leader does not see A, and commits B with the same number. A third
-    /// leader then finds A in phase 1, and commits it in a later slot. A is ignored, because
+    /// and fails. The next leader does not see A, and commits B with the same number in an earlier
+    /// slot. A third leader then finds A in phase 1, and commits it. Only B takes effect, because
     /// leaders rely on configuration numbers being unique.
     pub fn succeeds(&self, newest: &Configuration) -> bool {
         self.number > newest.number || planted!(OvertakenChangeCounts)
@@ -228,18 +228,19 @@ impl Configuration {
     ///
     /// A member stores data if it is a learner.
     ///
-    /// A joining node knows only the initial configuration, which does not list it. It stores data
-    /// in case it turns out to be a learner. It cannot wait until it knows its roles: if all peers
-    /// have truncated their logs, the roles and the data arrive in the same snapshot.
+    /// A node that is missing from the initial configuration is joining, and does not know its
+    /// roles yet. It stores data in case it turns out to be a learner. It may only learn its roles
+    /// from a peer's snapshot, so it must be ready to keep the data in that snapshot.
     pub fn keeps_store(&self, id: NodeId) -> bool {
         let joins = self.number == ConfigurationNumber(1);
         self.member(id).map_or(joins, |member| member.roles.learner)
     }
 
-    /// Returns the learners that are not acceptors. They receive the acceptors' votes and count
-    /// them directly. All other learners rely on the leader to announce the chosen slots, which
-    /// takes one message instead of one per acceptor. (The leader acts as the distinguished learner
-    /// of "Paxos Made Simple" §2.3.)
+    /// Returns the learners that are not acceptors. They receive the acceptors' votes, and count
+    /// them to find out which slots are chosen.
+    ///
+    /// A learner that is also an acceptor is notified by the leader instead, which takes fewer
+    /// messages. (The leader acts as the distinguished learner of "Paxos Made Simple" §2.3.)
     pub fn counting_learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         let counts = |roles: &Roles| roles.learner && roles.acceptor.is_none();
         self.participants.iter().filter(move |(_, roles)| counts(roles)).map(|(id, _)| *id)

@@ -15,11 +15,9 @@ use super::message::{Message, Pledge, Statement};
 use super::record::{LogPosition, Record};
 use std::collections::VecDeque;
 
-/// The maximum number of local pledges that wait for a disk sync. Further pledges are dropped. This
-/// is safe because the proposer repeats its request, as it would after any lost message.
-///
-/// Normal operation stays far below the limit. There is only one vote for each batch in flight, and
-/// one pledge for each of the messages into which a promise is split.
+/// The maximum number of pledges from this node to itself that may wait for a disk sync. Further
+/// pledges are dropped. This is safe because the proposer repeats its request, as it would after
+/// any lost message. Normal operation stays far below the limit.
 const HELD_MAX: usize = 16 * 1024;
 
 /// The messages that a node sends to itself.

@@ -98,8 +98,8 @@ mod switch {
         FirstUnchosenTooHigh = "first-unchosen-too-high",
         /// A node counts its own promises and votes before they are durable.
         OwnVoteBeforeDurable = "own-vote-before-durable",
-        /// A follower counts its own vote before that vote is durable. With the leader's vote, it
-        /// then considers the value chosen.
+        /// A follower considers a value chosen based on the leader's vote and its own, although its
+        /// own vote is not durable yet.
         FollowerVoteBeforeDurable = "follower-vote-before-durable",
         /// A promise or vote is sent before its log record is durable.
         SaidBeforeDurable = "said-before-durable",
@@ -145,9 +145,9 @@ mod switch {
         NeverCatchesUp = "never-catches-up",
         /// A leader serves reads without confirming that it still leads.
         ReadUnconfirmed = "read-unconfirmed",
-        /// A leader confirms a direct read although the follower has promised a higher ballot. In a
-        /// direct read, the follower's own request replaces the round of heartbeats that confirms
-        /// the leadership.
+        /// A leader confirms a direct read although the follower has promised a higher ballot. (A
+        /// direct read is confirmed by the leader and the requesting follower alone, without a
+        /// round of heartbeats.)
         ReadIgnoresPromise = "read-ignores-promise",
         /// A leader serves reads before its first no-op is chosen.
         ReadBeforeFirstNoop = "read-before-first-noop",
@@ -234,15 +234,16 @@ mod switch {
         DamagedSnapshotStays = "damaged-snapshot-stays",
         /// A node does not write a snapshot to replace a chosen entry that is unreadable on disk.
         DamagedEntryStays = "damaged-entry-stays",
-        /// Non-learners truncate their logs without waiting for snapshots on learners that are
-        /// down.
+        /// Nodes that store no data truncate their logs as soon as the running learners have a
+        /// snapshot, ignoring learners that are down.
         OnlyLiveStoresCount = "only-live-stores-count",
-        /// A learner is removed although too few other learners hold the truncated data.
+        /// A learner is removed although too few other learners have a snapshot of the truncated
+        /// log entries.
         LastCopyLeaves = "last-copy-leaves",
         /// A snapshot is sent and installed although another learner's data differs from it.
         DisputedSnapshotSent = "disputed-snapshot-sent",
-        /// When learners compare their data, a copy of another learner's store counts as
-        /// independent confirmation.
+        /// When learners compare their data, a store that was copied from another learner counts as
+        /// evidence that the original is correct.
         CopyIsSecondOpinion = "copy-is-second-opinion",
         /// A node that restarts forgets that its store differs from another.
         DisputeForgotten = "dispute-forgotten",
@@ -269,8 +270,8 @@ mod switch {
         VoterToldTooEarly = "voter-told-too-early",
         /// A candidate abandons phase 1 before a slow disk can make a promise durable.
         SlowPromiseGivenUp = "slow-promise-given-up",
-        /// An acceptor that has reached its limit on stored votes refuses a proposal even for a
-        /// slot in which it already has a vote.
+        /// An acceptor at its limit of stored votes refuses even a proposal that would only replace
+        /// one of those votes.
         OldVotesRefused = "old-votes-refused",
         /// A leader sends a proposal again while the first copy waits to be sent.
         SentTwiceAtOnce = "sent-twice-at-once",
@@ -310,7 +311,8 @@ mod switch {
         OverloadQueued = "overload-queued",
         /// The cluster is reported as healthy although a node is falling behind.
         LagUnreported = "lag-unreported",
-        /// The slots after a membership change are filled with commands, which delays reads.
+        /// The slots that must be chosen before a membership change takes effect are filled with
+        /// commands instead of no-ops, which delays reads.
         ChangeFilledWithCommands = "change-filled-with-commands",
         /// Request IDs count as data instead of having their own memory budget.
         IdsWithoutBudget = "ids-without-budget",
@@ -368,8 +370,8 @@ mod switch {
         BudgetIgnored = "budget-ignored",
         /// The thread that serves peers also applies large entries, which blocks it.
         LargeSlotBlocks = "large-slot-blocks",
-        /// A leader keeps timestamping new entries while it is busy applying a large entry, so that
-        /// the delay uses up the TTL of leases.
+        /// Replicated time keeps advancing while the leader is busy applying a large entry, so the
+        /// pause uses up the TTL of leases.
         StampsDuringPause = "stamps-during-pause",
         /// The limit on writes in flight counts only their bytes, and not the work to apply them.
         WindowIgnoresWork = "window-ignores-work",

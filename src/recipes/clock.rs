@@ -10,8 +10,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[cfg(target_os = "linux")]
 const CLOCKS: [ClockId; 2] = [ClockId::MonotonicRaw, ClockId::Boottime];
 
-/// On macOS, `CLOCK_MONOTONIC` keeps running while the machine sleeps, so it is used for both
-/// clocks. See clock_gettime(3) on macOS.
+/// The two clocks of a `Moment`. On macOS one clock serves as both, because `CLOCK_MONOTONIC` keeps
+/// running while the machine sleeps. See clock_gettime(3) on macOS.
 #[cfg(not(target_os = "linux"))]
 const CLOCKS: [ClockId; 2] = [ClockId::Monotonic; 2];
 

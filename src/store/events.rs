@@ -16,11 +16,13 @@ use std::sync::Arc;
 
 pub use super::range::Position;
 
-/// Once a page has this many events or bytes, it ends after the last event of the current revision.
+/// Soft limits on the events and bytes in a page. A page that reaches either limit still includes
+/// the remaining events of its last revision.
 const PAGE_EVENTS: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// At this size, a page ends even in the middle of a revision, so that it fits in a frame.
+/// The hard limit on the size of a page, which keeps it within one network frame. At this size, a
+/// page ends even in the middle of a revision.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum number of work units spent on one page. This much work takes a fraction of a
@@ -220,8 +222,9 @@ impl History {
         Ok((Events { events, next }, work))
     }
 
-    /// Skips ahead within a sorted run whose first change is outside `keys`. Returns the index of
-    /// the next change that may be inside `keys`.
+    /// Searches `run`, a range of changes that are sorted by key, for the first change that may be
+    /// in `keys`, and returns its index. The caller has already found that the change at
+    /// `run.start` is not in `keys`.
     fn skip_sorted(&self, run: Range<usize>, keys: &KeyRange) -> usize {
         let is_before = |change: &KeyChange| *change.key < **keys.start();
         if !self.get(run.start).is_some_and(is_before) {

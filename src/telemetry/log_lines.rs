@@ -55,7 +55,8 @@ pub(crate) fn set_file_bytes_max(bytes_max: u64) {
     FILE_BYTES_MAX.store(bytes_max, Ordering::Relaxed);
 }
 
-/// Rotates the log file, if there is one, when appending `bytes` bytes would exceed its size limit.
+/// Rotates the log file if appending `bytes` bytes would exceed its size limit. Does nothing if the
+/// process has no log file.
 fn rotate_if_needed(bytes: usize) {
     if let Some(file) = FILE.get() {
         let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);

@@ -43,8 +43,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between frames, however fast key presses arrive.
 const FRAME_PAUSE: Duration = Duration::from_millis(20);
 
-/// Switches to the alternate screen. It deliberately does not hide the cursor. If the node that
-/// runs `top` were killed, nothing would show the cursor in the user's terminal again.
+/// Switches to the alternate screen. The cursor is deliberately left visible, because a hidden
+/// cursor would stay hidden if the node that runs `top` were killed.
 const ENTER: &[u8] = b"\x1b[?1049h";
 
 /// Resets the colours and returns to the normal screen.
@@ -112,8 +112,9 @@ async fn event_loop<S: Screen>(
     let (mut painter, mut requested) = (Painter::default(), view.query.clone());
     let mut next = fetch(requested.clone(), REFRESH_INTERVAL);
     loop {
-        // Keep polling `next` while the frame is written. The `top` sessions on a node can share
-        // one fetch, so pausing it for this client's slow terminal could block the other sessions.
+        // Keep polling `next`, which fetches the next report, while the frame is written. Other
+        // `top` sessions on the node may be waiting for the same fetch, so a slow terminal must not
+        // pause it.
         let painted = match select(Box::pin(send_frame(screen, painter, view)), &mut next).await {
             Either::Left((painted, _)) => painted,
             Either::Right(((), painting)) => painting.await,

@@ -28,8 +28,8 @@ pub(super) struct Job {
     /// client's permissions.
     pub(super) is_admitted: bool,
     /// The text of the line if the request is a read, and `None` otherwise. When memory is short,
-    /// the batch may discard the read's response before sending it. The batch later parses this
-    /// text again and repeats the read.
+    /// the batch may discard a read's response that is still waiting to be sent. It later uses this
+    /// text to run the read again.
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,

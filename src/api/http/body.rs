@@ -28,9 +28,10 @@ pub(super) enum DeferredBody {
     Stream(Arc<Mutex<Option<mpsc::Receiver<Vec<Bytes>>>>>),
 }
 
-/// Reads a request body, or returns the status and reason for rejecting it. If the client sends
-/// nothing for the duration `grace`, its connection is marked as idle. The server may close an idle
-/// connection in order to admit a new one.
+/// Reads a request body, or returns the status and reason for rejecting it.
+///
+/// `grace` is how long the client may send nothing before its connection is marked as idle. The
+/// server may close an idle connection in order to admit a new one.
 pub(super) async fn read(
     head: &Parts,
     mut body: Incoming,
@@ -79,9 +80,8 @@ pub(super) async fn read(
 pub(super) struct Outgoing {
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Vec<Bytes>>>,
-    /// The permit that this connection holds under the server's connection limit, and a grace
-    /// period. The grace period starts when the last chunk is sent. After it has passed, the
-    /// connection counts as idle.
+    /// This connection's permit under the server's connection limit, and how long after the last
+    /// chunk the connection is marked as idle.
     permit: Option<(Arc<HttpPermit>, Duration)>,
 }
 

@@ -18,8 +18,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(in crate::api) struct Views {
     pub(super) permits: Arc<RevocablePool>,
-    /// Held by a view while it scans the store to list the clients' distributed locks, so that only
-    /// one such scan runs at a time.
+    /// A view scans the store in order to list the distributed locks. This mutex ensures that only
+    /// one view scans at a time.
     pub(super) scan: Arc<Mutex<()>>,
     pub(super) stopping: CancellationToken,
 }
@@ -49,9 +49,9 @@ impl Views {
 /// priority, and gets about 1% of the CPU on a busy machine.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// After each job, the rendering thread sleeps `COOLDOWN_FACTOR` times as long as the job took, but
-/// at most for `COOLDOWN_MAX`. With that cap, the thread can still render one frame per second for
-/// each of `VIEWS_MAX` views.
+/// After each job, the rendering thread sleeps for the job's duration multiplied by this factor.
+/// The sleep is capped at `COOLDOWN_MAX`, so that each of `VIEWS_MAX` views can still get one frame
+/// per second.
 const COOLDOWN_FACTOR: u32 = 8;
 const COOLDOWN_MAX: Duration = Duration::from_millis(500 / VIEWS_MAX as u64);
 

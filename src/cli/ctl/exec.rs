@@ -21,8 +21,8 @@ pub(super) fn exec(
     let nodes = cluster.topology.nodes.iter().filter(|node| wanted(&node.name));
     let nodes: Vec<_> = nodes.collect();
     let words = match command {
-        // Do not quote a single argument. As with `ssh`, the host's shell then interprets it as a
-        // whole command line, such as `ls | wc -l`.
+        // If there is only one argument, pass it unquoted, as `ssh` does. The host's shell then
+        // interprets it as a whole command line, such as `ls | wc -l`.
         [line] => line.clone(),
         words => shell_words::join(words),
     };

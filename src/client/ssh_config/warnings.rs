@@ -11,7 +11,8 @@ use crate::wire::show::escape::one_line;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The maximum number of warnings of each kind, in case the file is not an ssh_config at all.
+/// The maximum number of warnings of each kind. Without a limit, a file that is not an ssh_config
+/// at all would cause a warning for every line.
 const WARNINGS_MAX: usize = 20;
 
 /// A known keyword is suggested as a correction if its edit distance from the unknown keyword is at
@@ -59,11 +60,11 @@ const OTHER_KEYWORDS: &str = "\
 const TRUST: &str = "a node is trusted if a CA in UserKnownHostsFile has signed its host key";
 const ROUTE: &str = "only HostName, Port, ProxyJump and ProxyCommand determine the route to a node";
 
-/// The options that this client ignores, although in `ssh` they affect host verification or the
-/// route. Each entry has:
+/// The options that this client ignores, although `ssh` uses them to decide how to reach or verify
+/// a host. Each entry has:
 ///
 /// * the option's name;
-/// * the values that need no warning, because this client behaves that way anyway;
+/// * the values that need no warning, because they match this client's behaviour;
 /// * a description of what this client does instead.
 const IGNORED: [(&str, &[&str], &str); 13] = [
     ("AddressFamily", &["any"], ROUTE),

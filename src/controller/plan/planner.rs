@@ -181,8 +181,9 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     steps
 }
 
-/// Returns the blockers of a node that `blocker` does not check for: the controller's keys are
-/// older than the node's, the binary is incompatible, or an address or port is unavailable.
+/// Returns a node's blockers for these problems: the controller's keys are older than the node's,
+/// the binary is incompatible, or an address or port is unavailable. The function `blocker` checks
+/// for the node's other problems.
 fn host_blockers(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
     let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
@@ -532,8 +533,9 @@ pub(crate) mod tests {
             (&wide, &majority, Some(((4, 2), (3, 3)))),
             (&wide, &wide, None),
             (&wide, &some_nodes(5, ", paxos_quorum_phase1: 4"), Some(((4, 2), (4, 3)))),
-            // An inventory that lists only three of the cluster's five nodes must not be taken as a
-            // request for smaller quorums.
+            // If the inventory lists only three of the cluster's five nodes, its default quorum
+            // sizes are smaller. That must not be taken as a request to change the cluster's
+            // quorums.
             (&majority, &some_nodes(3, ""), None),
             (&wide, &some_nodes(3, ", paxos_quorum_phase2: 2"), None),
             (&wide, &some_nodes(3, ", paxos_quorum_phase2: 3"), Some(((4, 2), (4, 3)))),

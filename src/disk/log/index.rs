@@ -7,11 +7,11 @@
 //!   high.
 //! * A `Learned` record holds the chosen value, so a later `Accepted` record does not replace it.
 //!   The `Accepted` record could hold a different value, from a delayed proposal of an old leader.
-//! * No record replaces the value of a slot in the *chosen prefix*, because that value is chosen
-//!   too. The chosen prefix is the gap-free run of chosen slots at the start of the log.
+//! * Once a slot is in the *chosen prefix*, later records for it are ignored. The chosen prefix is
+//!   the gap-free run of chosen slots at the start of the log.
 //!
-//! The index uses eight bytes for each slot that is not covered by a snapshot. In return, a read
-//! needs only one seek.
+//! The index uses eight bytes for each slot that is not covered by a snapshot. It allows any such
+//! slot to be read with one seek.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::message::Entry;

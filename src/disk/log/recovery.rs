@@ -3,14 +3,14 @@
 //! A single pass verifies, decodes and replays each record, holding one block of records in memory
 //! at a time.
 //!
-//! Obsolete segment files are deleted (see [`super::retention`]). A crash during deletion can leave
-//! some of them behind, so the older segments may have gaps.
+//! The log consists of numbered segment files, which are deleted once they are obsolete (see
+//! [`super::retention`]). A crash during deletion can leave some obsolete files behind, so there
+//! may be gaps in the numbering.
 //!
 //! Replay can start at segment 1, or at any segment with a *checkpoint*, which summarizes the
 //! earlier segments. It starts at the oldest such segment. If it finds a missing or damaged
-//! segment, it discards what it has replayed and starts over at the next checkpoint. If the
-//! replayed records then show that a skipped segment was still needed, recovery fails without
-//! modifying the log.
+//! segment, it assumes that the segment is obsolete, and starts over at the next checkpoint. That
+//! assumption is checked at the end. If it was wrong, recovery fails without modifying the log.
 
 use super::FrameLocation;
 use super::index::SlotIndex;

@@ -67,12 +67,12 @@ pub struct BackupFile<'a> {
     pub digest: &'a str,
 }
 
-/// Writes the snapshot from which a node of a restored cluster starts. The snapshot goes into
-/// `directory`, which is created if it is missing.
+/// Writes the initial snapshot for a node of a restored cluster into `directory`, which is created
+/// if it is missing.
 ///
-/// The snapshot always contains the metadata in `head`. For a node that stores data, `backup` is
-/// given, and its keys are included too. The snapshot is durable when this function returns, and
-/// the call can safely be repeated.
+/// The snapshot contains the metadata in `head` and the data in `backup`. Pass no backup for a node
+/// that stores no data. The snapshot is durable when this function returns, and the call can safely
+/// be repeated.
 ///
 /// # Errors
 /// Fails if the backup is damaged or has the wrong digest, or if the snapshot cannot be written.

@@ -58,19 +58,18 @@ pub struct SnapshotHead {
     pub time: ClusterTime,
     /// The cluster version.
     pub cluster_version: u16,
-    /// The published trust bundles (signed lists of CAs) in log order, each with the version number
-    /// that it claims to have. They are unverified: a node that installs the snapshot verifies each
-    /// bundle against the previous one.
+    /// The published trust bundles (signed lists of CAs) in log order, each with its version
+    /// number. Neither the bundles nor the numbers have been verified. A node that installs the
+    /// snapshot verifies each bundle against the previous one.
     ///
     /// This field is not written to a snapshot that includes a store, because the store's rows
     /// already contain the bundles.
     pub bundles: Vec<(u64, Bytes)>,
-    /// The size in bytes of the log entries between the last scheduled snapshot and this one.
-    /// Snapshots are scheduled by log size, so a node that loads this snapshot continues counting
-    /// from this value.
+    /// How many bytes of log entries have been counted towards the next scheduled snapshot. A node
+    /// that loads this snapshot continues counting from this value.
     ///
-    /// It is 0 in a scheduled snapshot. It only matters in an extra snapshot, which a node takes to
-    /// replace a damaged file.
+    /// A scheduled snapshot resets the count to 0. The value therefore only matters in an
+    /// unscheduled snapshot, which a node takes to replace a damaged file.
     pub counted: u64,
 }
 
@@ -177,8 +176,8 @@ pub enum RebuildStep {
     /// Starts a rebuild, and cancels any snapshot that is being written or received. During the
     /// rebuild, snapshots from peers are loaded with their rows, and old snapshots are not deleted.
     Begin {
-        /// Whether the old store was damaged. If so, every snapshot is reduced to its head, and a
-        /// copy of the newest is kept for inspection.
+        /// Whether the old store was damaged. If so, the newest snapshot is saved for inspection,
+        /// and the rows are then removed from all of the node's snapshots.
         was_damaged: bool,
     },
     /// Loads this node's newest snapshot with rows, if any, as [`SnapshotEvent::Loaded`].
@@ -187,8 +186,8 @@ pub enum RebuildStep {
         from: Slot,
     },
     /// Finishes the rebuild, and deletes the snapshots after `base` and up to `applied`. Those
-    /// snapshots have only a head. If they were kept, the next startup would load one of them, and
-    /// the node would be without a store again.
+    /// snapshots have no rows, so a node that restarted from one of them would lose its rebuilt
+    /// store.
     Done {
         /// The slot of the snapshot from which the store was built. The log holds all later slots.
         base: Slot,
@@ -240,8 +239,8 @@ pub trait Snapshots: Send {
         StoreNotes::default()
     }
 
-    /// Replaces the `StoreNotes` on disk. If the node calls `note` and then `receive`, the notes
-    /// are written before the piece.
+    /// Replaces the `StoreNotes` on disk. They are written before any piece that is passed to
+    /// `receive` afterwards.
     fn note(&mut self, _notes: StoreNotes) {}
 }
 

@@ -74,8 +74,9 @@ impl StoreNotes {
         })
     }
 
-    /// Reads the notes from `folder`. If the file is damaged, the store is treated as a copy from
-    /// an unknown peer, and the next digest comparison finds any differences again.
+    /// Reads the notes from `folder`. If the file is damaged, the store is assumed to be a copy
+    /// from an unknown peer. The list of differing peers is then lost, but the next digest
+    /// comparison rebuilds it.
     pub(crate) fn read(folder: &SnapshotFolder) -> Result<StoreNotes, SnapshotError> {
         let path = folder.directory.join(NAME);
         let file = match folder.storage.open(&path) {

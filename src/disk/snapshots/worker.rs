@@ -40,8 +40,8 @@ const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// for days, because a cluster with few writes rarely takes snapshots.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The size from which a snapshot is not kept in memory for a retry. Instead, its disk space is
-/// preallocated to make a failure unlikely, and its rows are freed as they are written. If the
+/// A snapshot of at least this size frees its rows as they are written, to save memory. It
+/// therefore cannot be retried. To make a failure unlikely, its disk space is preallocated. If the
 /// write fails anyway, the node has to wait until the next snapshot is taken.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
@@ -62,9 +62,8 @@ pub struct SnapshotWorker {
     part_bytes: usize,
     /// Whether the node is rebuilding its store. See [`RebuildStep`].
     is_rebuilding: bool,
-    /// The store notes, if writing them to disk failed. Each step retries the write. The notes
-    /// record whether this node's store was copied from a peer, and which peers' stores differ from
-    /// it.
+    /// Notes that could not be written to disk. Each step retries the write. The notes record
+    /// whether this node's store was copied from a peer, and which peers have a different store.
     unwritten_notes: Option<StoreNotes>,
 }
 

@@ -9,8 +9,8 @@
 //! certificate). The store does not record which of those users created a row, so each node keeps
 //! this ledger in memory and updates it as it applies commands.
 //!
-//! The ledger is empty after a restart. A tenant that had reached its limit can then use more,
-//! because only its new usage is compared with the remaining capacity.
+//! A restart empties the ledger. The node then forgets a tenant's earlier usage, so a tenant that
+//! had reached its limit can take a new share of the remaining capacity.
 
 use crate::disk::engine::MemoryEngine;
 use crate::store::Store;
@@ -141,8 +141,8 @@ impl Ledger {
     }
 
     /// Returns how many of the store's request ids belong to the tenant, and how many to its
-    /// certificate as a whole. For a tenant that is a certificate, its own ids are those that the
-    /// ledger does not attribute to any of the certificate's users.
+    /// certificate as a whole. Ids that the ledger does not attribute to a sidecar user belong to
+    /// the tenant that has this certificate and no user.
     pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> TableUsage {
         let (recorded, all) = (self.ids.usage(tenant), store.request_ids_of(&tenant.certificate));
         let own = match tenant.user {

@@ -23,11 +23,11 @@ use std::time::Duration;
 /// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.
 const NOOP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// While no-ops are consistently slow or consistently fast, the interval between them is this many
-/// times the latency of the last one.
+/// While the results are stable (all slow or all fast), the interval between no-ops is the last
+/// no-op's latency multiplied by this factor.
 ///
-/// The leader proposes no-ops ahead of queued client writes. In a cluster that commits only a few
-/// slots per second, frequent no-ops would therefore starve the clients.
+/// A slow cluster is thus probed less often. The leader proposes no-ops ahead of queued client
+/// writes, so frequent no-ops would starve the clients of such a cluster.
 const PAUSE_FACTOR: u32 = 8;
 
 /// The maximum interval between no-ops. It bounds how long a node without client traffic takes to
@@ -49,24 +49,25 @@ pub(super) struct WriteProbe {
     pause: Duration,
     /// The node to which the last no-op was sent, and the ballot at that time.
     route: Option<(NodeId, Ballot)>,
-    /// When the last client write completed. Set only while client writes are measured instead of
-    /// no-ops, and one of the recent ones was slow.
+    /// When the last client write completed. This is `None` unless no-ops cannot be used and a
+    /// recent client write was slow.
     timed_client: Option<Duration>,
     /// When a client's write last timed out after waiting for at least `LONG_TIMEOUT`, and how long
     /// it had waited.
     timeout: Option<(Duration, Duration)>,
-    /// Keeps the node degraded after a client's write has timed out, if no-ops cannot be used.
+    /// Set when a client's write times out while no-ops cannot be used. The node reports itself as
+    /// degraded for as long as this is set.
     ///
     /// The value is the last time at which a client's write was pending. It is cleared when a write
-    /// succeeds, or when none has been pending for `CLIENT_RESULT_TTL`. A change of leader does
-    /// not clear it, just as it does not cancel a no-op in flight.
+    /// succeeds, or when none has been pending for `CLIENT_RESULT_TTL`. A change of leader does not
+    /// clear it.
     unserved: Option<Duration>,
 }
 
 impl WriteProbe {
     /// Evaluates the clients' writes since the last tick, and proposes a no-op if one is due.
-    /// `waited` is the age of the oldest pending write or renewal, and `bound` is the latency from
-    /// which a write is slow.
+    /// `waited` is the age of the oldest pending write or renewal. A write is slow if it takes at
+    /// least `bound`.
     pub(super) fn tick(
         &mut self,
         clients: &Latencies,

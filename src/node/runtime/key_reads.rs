@@ -3,8 +3,9 @@
 //! Reads use a *view*: an immutable version of the store, published by the driver (the node's event
 //! loop). No view is available while the driver applies slots.
 //!
-//! * A linearizable read completes on the driver's thread, once a quorum has confirmed it.
-//! * A local read completes on the driver's thread only if no view was available when it arrived.
+//! * A linearizable read runs on the driver's thread, once a quorum has confirmed it.
+//! * A local (possibly stale) read normally uses the view directly. If no view is available, it is
+//!   queued for the driver's thread too.
 //! * A node without a store forwards both kinds of read to another node.
 
 use super::inbox::Inbox;
@@ -54,8 +55,8 @@ impl KeyReads {
     /// Queues a read. The driver calls `reply` exactly once with the result. `deadline` is a time
     /// on the node's clock.
     ///
-    /// The read bypasses the queue's size limit. To keep the number of queued reads bounded, the
-    /// `reply` closure must own a request permit.
+    /// The read bypasses the queue's size limit, so the caller must limit the number of reads. It
+    /// does so by acquiring a request permit and moving the permit into `reply`.
     pub(super) fn read(
         self: &Arc<KeyReads>,
         key: Bytes,

@@ -36,7 +36,7 @@ const SENDS_MAX: u32 = 6;
 struct KnownReason {
     placed: Placed,
     leader: NodeId,
-    /// The time on this node's clock at which the transfer was `placed.age_seconds` old.
+    /// When `placed.age_seconds` was last brought up to date, on this node's clock.
     heard: Duration,
     sent: Option<Duration>,
     sends_left: u32,
@@ -113,8 +113,9 @@ impl Reasons {
         self.update_report(node);
     }
 
-    /// Forgets the reason if the leader has changed. The reason is kept if this node is the leader
-    /// and is re-elected under a new ballot, which happens after a membership change.
+    /// Forgets the reason if the leader or its ballot has changed. As an exception, the leader
+    /// itself keeps the reason when it is re-elected under a new ballot, as happens after a
+    /// membership change.
     fn follow_leader(&mut self, node: &Node<impl World>) {
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
         let status = replica.status();

@@ -31,8 +31,8 @@ const WRITING_MAX: usize = 8;
 /// skipped, the peer has five snapshot intervals to finish. See [`skipped_max`] for large stores.
 const SKIPPED_MAX: u32 = 4;
 
-/// The size from which a store counts as large. A smaller store can afford to skip `SKIPPED_MAX`
-/// snapshots, because its log grows by less than a gigabyte in that time.
+/// A store of at least this size counts as large in `skipped_max`. With a smaller store, the log
+/// stays below a gigabyte even if `SKIPPED_MAX` snapshots are skipped.
 const LARGE_STORE_BYTES: u64 = 3 * SNAPSHOT_AFTER;
 
 /// How long truncation waits for the other stores' digests: about the time to write a large
@@ -43,8 +43,8 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// and the log of a large store must stay within twice the store's size.
 ///
 /// From cluster version 4 on, a snapshot is due each time the log has grown by the size of the
-/// store. Skipping one snapshot thus already takes the log to its limit. At older versions,
-/// snapshots are due four times as often, so more of them may be skipped.
+/// store. After one skipped snapshot, the log therefore grows to twice that size. At older
+/// versions, snapshots are due four times as often, so more of them may be skipped.
 fn skipped_max(cluster_version: u16, store_bytes: u64) -> u32 {
     let is_long = cluster_version >= COORDINATION_VERSION && store_bytes >= LARGE_STORE_BYTES;
     if is_long { 1 } else { SKIPPED_MAX }
@@ -90,9 +90,9 @@ struct Truncation {
 pub(super) struct OwnSnapshots {
     /// Snapshots that must not be written until the log is durable up to the given position.
     ///
-    /// Writing a snapshot earlier could lose data. Other nodes might rely on the snapshot and
-    /// truncate the entries that it covers. If this node then crashed, it would delete the snapshot
-    /// at startup, because the snapshot would extend past the end of its log.
+    /// At startup, a node deletes any snapshot that extends past the end of its log. A snapshot
+    /// that was written too early could thus be lost in a crash, after other nodes had relied on it
+    /// to truncate their logs.
     unlogged: VecDeque<(LogPosition, Snapshot)>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
@@ -158,9 +158,9 @@ impl OwnSnapshots {
     /// downloading an older snapshot (`is_read`), because truncation would remove the entries that
     /// the peer needs next.
     pub(super) fn admits(&mut self, due: &Due, is_read: bool) -> bool {
-        // A node that has lost the learner role writes snapshots that have only a header. Its last
-        // full snapshot may be the only copy of the data, so keep that snapshot until other nodes
-        // have stored a newer one.
+        // A node that has lost the learner role has no store, so its new snapshots contain no data.
+        // The snapshot from its time as a learner may be the only copy of the data. Do not replace
+        // that snapshot until other nodes have stored a newer one.
         let may_hold_rows = self.newest.is_some_and(|newest| due.covers <= newest.slot);
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;
@@ -190,9 +190,9 @@ impl OwnSnapshots {
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
-        // The queue holds two snapshots, and a new snapshot replaces only the second. Each new
-        // snapshot waits for a later log position. If it could replace the first snapshot too, a
-        // slow log might never reach the awaited position, and no snapshot would be written.
+        // Queue at most two snapshots, and never replace the first. A newer snapshot waits for a
+        // later log position. On a slow disk, every snapshot might otherwise be replaced before its
+        // position became durable, and none would be written.
         if self.unlogged.len() > 1 {
             self.unlogged.pop_back();
         }
@@ -232,12 +232,12 @@ impl OwnSnapshots {
         }
     }
 
-    /// Ends the wait for the other stores' digests, if it has timed out or if `is_awaited` returns
-    /// false for the slot of the newest snapshot. The log may then be truncated up to that
-    /// snapshot.
+    /// Ends the wait for the other stores' digests, so that the log can be truncated up to the
+    /// newest snapshot. The wait ends only if it has timed out, or if `is_awaited` returns false
+    /// for that snapshot's slot.
     ///
-    /// The log must be kept during the wait. If the digests turn out to differ, this node does not
-    /// send the snapshot to peers, so a lagging peer needs the log entries to catch up.
+    /// Truncating earlier could leave a lagging peer unable to catch up. If the digests differ,
+    /// this node does not send the snapshot to peers, so they need the log entries.
     pub(super) fn await_comparison(&mut self, now: Duration, is_awaited: impl Fn(Slot) -> bool) {
         let Some((Truncation { snapshot, .. }, since)) = self.uncompared else { return };
         if !is_awaited(snapshot) || now >= since + COMPARE_TIMEOUT {

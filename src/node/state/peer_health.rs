@@ -1,9 +1,11 @@
 //! Tracks the health and round-trip time of each peer, for status reports and timeouts. The safety
 //! of Paxos never depends on this information.
 //!
-//! Round trips are measured from the responses to heartbeats and pre-votes. A follower sends
-//! neither, so its smoothed estimates are not updated. The *distance* to a peer is the minimum
-//! round-trip time over the last few seconds.
+//! There are two measures of the round-trip time to a peer:
+//!
+//! * The *estimate* is a moving average over heartbeats and pre-votes. A follower sends neither, so
+//!   its estimates are not updated.
+//! * The *distance* is the minimum over the last few seconds. It also includes latency probes.
 //!
 //! The table also tracks which peers need a *membership announcement*. In that message, a node
 //! lists the members that it knows, and reports whether it has a store.
@@ -23,12 +25,12 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// For how many recent heartbeats the send time is remembered, in order to compute round-trip
-/// times. A leader sends fewer heartbeats than this within one election timeout.
+/// The number of heartbeat send times that are kept for computing round-trip times. A leader sends
+/// fewer heartbeats than this within one election timeout.
 const HEARTBEATS_REMEMBERED: usize = 64;
 
-/// For how many recent pre-votes the send time is remembered. This covers even the longest timeouts
-/// of several seconds, because a node without a leader sends only a few pre-votes per second.
+/// The number of pre-vote send times that are kept for computing round-trip times. A node sends
+/// only a few pre-votes per second, so even a response that takes several seconds can be measured.
 const PRE_VOTES_REMEMBERED: usize = 64;
 
 /// Acknowledgements that arrive within this interval form one burst, and only the shortest round
@@ -39,16 +41,17 @@ const BURST: Duration = Duration::from_millis(40);
 /// Load is assumed to lengthen a round trip by at most this factor.
 const LOAD_FACTOR_MAX: u32 = 8;
 
-/// A round-trip estimate that is far above the peer's distance expires after this long without a
-/// new sample. This is twice the default upper bound of the election timeout.
+/// If a peer's round-trip estimate is far above its distance (its recent minimum round trip), the
+/// estimate expires after this long without a new sample. The value is twice the default maximum
+/// election timeout.
 const HIGH_ESTIMATE_TTL: Duration = Duration::from_secs(10);
 
 /// Round-trip estimates up to this value never expire. They are too small to raise any timeout
 /// above its default.
 const HIGH_ESTIMATE_MIN: Duration = Duration::from_millis(25);
 
-/// Round trips longer than this are attributed to a fault, and not to distance. Even a link by
-/// geostationary satellite takes only about 600 ms.
+/// A round trip longer than this is assumed to be caused by a fault. Even a link by geostationary
+/// satellite takes only about 600 ms.
 const DISTANCE_MAX: Duration = Duration::from_millis(800);
 
 /// How long a peer's report that it is low on space stays valid. The peer repeats the report every
@@ -100,16 +103,17 @@ pub(crate) struct Peer {
     pub(crate) keeps_store: Option<bool>,
     /// The peer's newest configuration when it reported `keeps_store`.
     reported_in: Option<ConfigurationNumber>,
-    /// The last configuration in which the peer was not a learner. A node drops its store when it
-    /// stops being a learner, so `keeps_store` is reliable only if `reported_in` is later than
-    /// this. Configurations that this node never saw count as ones in which the peer was not a
-    /// learner.
+    /// The last configuration in which the peer was not a learner, or may not have been one because
+    /// this node never saw that configuration.
+    ///
+    /// A node drops its store when it stops being a learner. `keeps_store` is therefore reliable
+    /// only if `reported_in` is a later configuration.
     no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node has announced the membership over the current connection.
     is_notified: bool,
-    /// Whether to send the membership announcement even if `linked` is `None`. A peer can be
-    /// connected although `linked` is `None`. This happens if the peer connected before it became a
-    /// member, and `PeerTable::keep` then deleted its entry.
+    /// Whether to send the membership announcement even if `linked` is `None`. This is needed for a
+    /// peer that connected before it became a member. `PeerTable::keep` deletes the entries of
+    /// non-members, so the table has forgotten that the peer is connected.
     is_owed: bool,
     /// See [`PeerTable::link`].
     linked: Option<bool>,
@@ -137,9 +141,9 @@ impl Peer {
 }
 
 impl Peer {
-    /// Estimates what the round-trip time would be without load, as
-    /// `max(minimum, mean / LOAD_FACTOR_MAX)`. The second term lets the estimate rise if the
-    /// network route becomes permanently slower, which the minimum would never show.
+    /// Estimates what the round-trip time would be without load. This is normally the shortest
+    /// round trip measured. That minimum never rises, even if the network route becomes permanently
+    /// slower, so the result is at least the mean divided by `LOAD_FACTOR_MAX`.
     fn unloaded_round_trip(&self) -> Option<Duration> {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
@@ -427,10 +431,11 @@ impl PeerTable {
         self.spaces.retain(|id, _| contacts.contains(id));
     }
 
-    /// Resets each peer's round-trip estimate to the shortest round trip measured. Called when
-    /// another node becomes leader. The estimates may have been inflated by load while this node
-    /// was the leader. A follower does not update them, so its election timeout would stay too
-    /// long.
+    /// Called when another node becomes leader. Resets each peer's round-trip estimate to the
+    /// shortest round trip measured.
+    ///
+    /// Load may have inflated the estimates while this node was the leader. As a follower it takes
+    /// no new samples, so without the reset its election timeout would stay too long.
     pub(crate) fn follow(&mut self) {
         for peer in self.peers.values_mut() {
             if let Some(quickest) = peer.quickest.take() {

@@ -42,7 +42,8 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns this node's voter generation if the node can help to confirm a direct read. The node
-    /// must be a voter, and the quorum sizes must allow two voters to confirm a read.
+    /// must be an acceptor in the current configuration, and two acceptors must be enough to
+    /// confirm a read.
     fn as_confirmer(&self) -> Option<VoterGeneration> {
         let generation = self.acceptor.as_ref()?.durable_generation(self.durable)?;
         let governing = self.governing();

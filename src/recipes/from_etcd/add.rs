@@ -76,8 +76,8 @@ struct Addition<'a, A> {
     keys: KeyRange,
     /// The etcd revision that is being imported.
     revision: u64,
-    /// The leases that this import created. The next field holds the revisions of its writes.
-    /// `clean_up` uses both to recognize what it may delete.
+    /// `leases` holds the leases that this import created, and `revisions` holds the revisions of
+    /// its writes. `clean_up` uses both to recognize what it may delete.
     leases: BTreeSet<LeaseId>,
     revisions: BTreeSet<u64>,
 }
@@ -174,9 +174,9 @@ impl<A: KvClient> Addition<'_, A> {
             let compares = vec![Compare::revision(&item.key, item.revision)];
             Op::Txn(Txn { compares, ..Txn::of(vec![Op::delete(&item.key)]) })
         };
-        // Read all pages before deleting anything. All pages are read at the same revision, which
-        // must remain in the store's history. Deletions add to the history, and could make the
-        // store compact that revision before the last page was read.
+        // Read all pages before deleting anything. The pages are read at one fixed revision.
+        // Deletions make the store's history grow, so they could cause that revision to be
+        // compacted before the last page is read.
         let mut deletes = Vec::new();
         while let Some(items) = pages.next(self.cluster).await? {
             let own = items.iter().filter(|item| self.revisions.contains(&item.revision));

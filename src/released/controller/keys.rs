@@ -1,5 +1,5 @@
-//! The backward-compatible key management API. Unlike the current API, it counts the file `people`,
-//! which lists the authorized public keys, among a node's credentials.
+//! The backward-compatible key management API. Here, unlike in the current API, a node's key files
+//! include the file `people`, which lists the authorized public keys.
 
 use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::transport::pki::identity::PEOPLE;

@@ -32,10 +32,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct TlsListener {
     finished: Mutex<mpsc::Receiver<TlsStream<TcpStream>>>,
     /// The current TLS configuration. After its handshake, each connection clones this receiver,
-    /// and rechecks its client's certificate whenever the clone reports an update.
+    /// and rechecks its client's certificate whenever the configuration changes.
     ///
-    /// This receiver never marks an update as seen, and a clone inherits that state. A connection
-    /// therefore also notices earlier updates, such as a revocation during its handshake.
+    /// Never mark a change as seen on this receiver. A new clone must also report the changes from
+    /// before it was created, so that a certificate that is revoked during the handshake is
+    /// noticed.
     trust: watch::Receiver<LoadedTls>,
     _tasks: JoinSet<()>,
 }

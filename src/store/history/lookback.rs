@@ -89,11 +89,11 @@ pub struct Changes {
     pub first: u64,
     /// The age of the oldest retained change.
     pub first_age_millis: u64,
-    /// How many more bytes of history can be written before the history's memory limit forces a
-    /// compaction that removes the first change of this page.
+    /// By how many bytes the history can grow before the first change of this page is compacted,
+    /// given the history's memory limit.
     pub room: u64,
-    /// Like `room`, but for the memory limit of the whole store. Both new history and new data
-    /// count towards that limit, so new data can also force a compaction.
+    /// Like `room`, but given the memory limit of the whole store. That limit applies to the
+    /// history and the current data together, so the growth of either can force a compaction.
     pub store_room: u64,
 }
 

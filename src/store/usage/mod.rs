@@ -10,8 +10,8 @@ mod scan;
 use bytes::Bytes;
 use std::cmp::Reverse;
 
-/// The maximum number of groups in a response. This many groups are enough to fill several screens,
-/// and take less than 1 MiB even with the longest keys.
+/// The maximum number of groups in a response. It is enough to fill several screens, and keeps the
+/// response below 1 MiB even with the longest keys.
 const PARTS_MAX: usize = 200;
 
 /// The space used by the keys under a prefix.

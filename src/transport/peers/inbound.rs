@@ -45,13 +45,11 @@ pub(crate) fn loggable(text: &str) -> String {
 pub(crate) struct Link {
     pub(crate) from: NodeId,
     source: IpAddr,
-    /// Whether the sender's messages are dropped. They are dropped if all of these are true:
+    /// Whether the sender's messages are dropped, so that they are not mistaken for those of
+    /// another process with the same node ID. This is set if both of these are true:
     ///
-    /// * Another process claims the same node ID as the sender.
     /// * The sender is fenced (barred from voting).
-    /// * This node's outgoing link leads to the other process.
-    ///
-    /// This node would otherwise mistake the sender's messages for those of the other process.
+    /// * This node's outgoing link to that node ID leads to a different process.
     is_ignored: bool,
     /// The link's traffic class, or `None` for a gossip connection.
     lane: Option<Lane>,
@@ -60,8 +58,9 @@ pub(crate) struct Link {
     /// The channel's write half, which is kept here until this node sends its hello frame.
     write: Option<ChannelWriteHalf<Msg>>,
     gossip: Option<GossipReceiver>,
-    /// The receiver of the peer's call-back offers, and a guard whose drop stops the task that
-    /// sends messages back to the peer. Set only on the link that carries consensus traffic.
+    /// The recorder for the peer's call-back offers, and a guard for the task that sends replies to
+    /// the peer. Dropping the guard stops the task. Set only on the link that carries consensus
+    /// traffic.
     offers: Option<(OfferRecorder, DropGuard)>,
     last_offer: Option<Offer>,
 }

@@ -93,7 +93,7 @@ pub fn ensure(directory: &Confined, comment: &str) -> Result<PublicKey, IssueErr
 /// # Errors
 /// See [`ensure`].
 pub fn ensure_next(directory: &Confined, comment: &str) -> Result<PublicKey, IssueError> {
-    // If the existing next key is already in use, finish that earlier rotation first.
+    // If the node already uses `node_key.new`, an earlier rotation is unfinished. Finish it first.
     let next = directory.read_optional(&format!("{NEXT_NODE_KEY}.pub"));
     let in_use = line_in_use(directory).ok().flatten();
     if in_use.is_some_and(|line| matches!(next, Ok(Some(next)) if next == line.as_bytes())) {

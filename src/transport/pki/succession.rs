@@ -35,8 +35,8 @@ pub struct Published {
 pub(crate) struct BundleStats {
     /// The epoch of the newest valid bundle in the log, or 0 if there is none.
     pub(super) in_log: AtomicU64,
-    /// The number of bundles that failed verification. A bundle with an outdated epoch is skipped
-    /// without verification, and is not counted.
+    /// The number of bundles that failed verification. Bundles that are older than the newest valid
+    /// one are not verified, so they are not counted.
     pub(crate) refused: AtomicU64,
 }
 

@@ -6,11 +6,11 @@
 //! while an attacker's connections linger. A flood from one address reaches the per-address limit
 //! first. Only connections from that address are then evicted, and peers can still connect.
 //!
-//! A single user may hold all connections as long as no other user needs one. However, the node
-//! does not know the user of a new connection until it has authenticated. A full node therefore
-//! lets a few extra clients authenticate, provided that some user holds several connections. If
-//! such a client turns out to be a different user, the node evicts one connection of the user who
-//! has the most.
+//! The total number of connections is limited too. One user may take all of them, but loses some
+//! when other users connect. The user of a new connection is unknown until it has authenticated. If
+//! some user holds several connections, a full node therefore lets a few extra clients
+//! authenticate. To admit such a client, it may then evict a connection of the user who has the
+//! most.
 
 use crate::tenants::activity::Activity;
 use crate::tenants::revocable::{RevocablePermit, RevocablePool};

@@ -32,9 +32,9 @@ pub struct FileHead {
     pub has_store: bool,
     /// The snapshot's position in the log.
     pub point: SnapshotPoint,
-    /// The total size in bytes of the log entries since the last scheduled snapshot. A node that
-    /// loads this snapshot needs the value to know when the next snapshot is due. It is 0 except in
-    /// an unscheduled snapshot.
+    /// How many bytes of log entries have been counted towards the next scheduled snapshot. A node
+    /// that loads this snapshot continues counting from this value. It is 0 except in an
+    /// unscheduled snapshot.
     pub counted: u64,
 }
 

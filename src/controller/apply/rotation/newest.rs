@@ -2,14 +2,14 @@
 //! the hosts. A trust bundle is the signed list of trusted CAs and revocations, and nodes use the
 //! bundle with the highest epoch (version number).
 //!
-//! A bundle signed from an outdated directory lacks recent revocations. If such a bundle got a
-//! higher epoch than the current one, nodes would switch to it and accept revoked keys again.
-//! `paxos-ctl` therefore runs this check before signing, and never overwrites a newer bundle.
-//! Unreachable hosts cannot be checked, so some risk remains.
+//! An outdated directory lacks recent revocations. If a new bundle were created from it and got the
+//! highest epoch, nodes would accept revoked keys again. `paxos-ctl` therefore runs this check
+//! before signing a bundle, and never overwrites a newer bundle. Unreachable hosts cannot be
+//! checked, so some risk remains.
 //!
-//! A failed check prevents signing, so a compromised node could block its own revocation by falsely
-//! claiming to have newer keys. A claim is therefore believed only if a signed bundle proves it, or
-//! if a majority of the reachable hosts make such a claim.
+//! A compromised node might falsely claim to have newer keys, in order to stop `paxos-ctl` from
+//! signing the bundle that revokes the node. A claim is therefore believed only if a signed bundle
+//! proves it, or if a majority of the reachable hosts make such a claim.
 
 use super::commands::KeyManager;
 use crate::controller::host::NodePaths;
@@ -51,14 +51,14 @@ pub(crate) struct KeysComparison {
 impl KeysComparison {
     /// Returns which certificates are affected when a person is revoked by name.
     ///
-    /// If the nodes support revoked names, the bundle lists the name itself. That revokes the
-    /// person's certificates no matter which copy of the keys directory issued them. Otherwise the
-    /// bundle revokes only the certificates recorded in this copy.
+    /// If the nodes support it, the bundle lists the person's name, which revokes all of the
+    /// person's certificates. Otherwise the bundle revokes only the certificates recorded in this
+    /// keys directory, and misses any that were issued from another copy of the directory.
     pub(super) fn coverage(&self, keys: &ClusterKeys) -> Coverage {
         let nodes = || self.statuses.iter();
-        // One node's report of the cluster version is not enough. A compromised node could report
-        // too high a version, to make us sign a bundle that older nodes reject. Every responding
-        // node must therefore also run a binary that supports revoked names.
+        // Older binaries reject a bundle that lists revoked names. A compromised node could trick
+        // us into signing such a bundle by reporting too high a cluster version. Therefore also
+        // check that the binary of every responding node supports revoked names.
         let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
             && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
         if is_raised || keys.trust_bundle().revoked_names().next().is_some() {

@@ -33,8 +33,8 @@ impl KeyManager<'_> {
                 (None, delivered)
             }
         };
-        // Continue the rotations of node keys last. If the rotation on one node is slow or stuck,
-        // the other nodes have then already received the bundle and their certificates.
+        // Resume node key rotations last, so that a stuck rotation on one node cannot delay the
+        // delivery of the bundle and certificates to the other nodes.
         let replaced = self.resume_node_rotations(&mut issuer, on_step)?;
         Ok((rotated, replaced.into_iter().next_back().map_or(delivered, |last| last.delivered)))
     }

@@ -37,8 +37,7 @@ fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> 
     let mut found = fs::symlink_metadata(directory);
     let is_own = !matches!(paths.layout, Layout::System { .. });
     if is_own {
-        // Except in a system-wide installation, the data directory may be a symlink to another
-        // directory.
+        // Follow a symlink. Only a system-wide installation requires a real directory.
         found = fs::metadata(directory).or(found);
     }
     let Some(found) = unless_missing(found).map_err(|error| error.to_string())? else {
@@ -74,9 +73,9 @@ fn start_blocker(paths: &NodePaths, nearest: &Path) -> Option<String> {
                     system::ACCOUNT
                 ));
             }
-            // The account must be able to enter every ancestor of the data directory. There is no
-            // need to check the data directory itself or its default parent (`system::STATE`),
-            // because a deployment sets the permissions of both.
+            // The account must be able to enter every ancestor of the data directory. Skip
+            // `system::STATE` (the default parent) and the data directory itself, because the
+            // deployment will set their permissions.
             let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
             let above = above.filter(|path| *path != Path::new(system::STATE));
             let closed = above.into_iter().find(|path| !may_enter(path, account))?;

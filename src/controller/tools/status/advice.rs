@@ -39,9 +39,9 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
         return;
     }
     let mut is_needed = !can_do_without(&members, &wiped);
-    // The state of the surviving nodes shows more precisely whether a recovery is needed. Query it
-    // only if all of them are running. For a stopped node, it would have to be read from the log,
-    // which is too slow for `status`.
+    // Inspecting the surviving nodes shows more precisely whether a recovery is needed. Do so only
+    // if all of them are running. Inspecting a stopped node means reading its log, which is too
+    // slow for `status`.
     if all_run && unreached.is_empty() && (!wiped.is_empty() || overview.health == "no_quorum") {
         let recovery = Recovery { cluster, lost: &wiped, state, revision: None };
         let Ok(survivors) = recovery.inspect() else { return };

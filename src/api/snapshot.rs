@@ -77,9 +77,9 @@ pub(super) async fn save<B: Backend>(
     };
     let lost = permit.lost.clone();
     let (parts, mut made) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    // Use a blocking thread, for two reasons. Encoding a chunk takes a millisecond. Also, the
-    // snapshot retains the old values of keys that are overwritten during the backup, and freeing
-    // those values at the end takes much longer still.
+    // Use a blocking thread, because two steps are too slow for the async runtime. Encoding a chunk
+    // takes a millisecond. Dropping the snapshot takes much longer, because it frees the old values
+    // of all keys that were overwritten during the backup.
     let making = tokio::task::spawn_blocking(move || {
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
@@ -130,10 +130,10 @@ async fn begin<B: Backend>(
         Failure::new(Code::NotFound, message, "connect to a learner: \"paxos members\" lists them")
     })?;
     tracing::info!(principal = access.name(), "sending a backup");
-    // Wrapping the snapshot in an `OldView` lets the node abort the backup if it retains too much
-    // overwritten data. To estimate that amount, the node needs `origin`, the point in the store's
-    // history at which the snapshot was taken. The snapshot was taken only a moment ago, so the
-    // store's current point is a good approximation.
+    // The snapshot keeps old values in memory while clients overwrite them. `OldView` lets the node
+    // abort the backup if those values use too much memory. The node estimates that memory from the
+    // writes since `origin`. Use the store's current state as `origin`, because the snapshot was
+    // taken only a moment ago.
     let origin = executor.view(Consistency::Local, deadline).await?.origin();
     Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), permit))
 }

@@ -21,8 +21,8 @@ const WRITES_BEFORE_SESSION: u32 = 16;
 /// the difference that the cluster allows (`SESSION_WINDOW`).
 const SPAN_MAX: u64 = 4096;
 
-/// The client abandons a session that has been idle for this long. The cluster expires an idle
-/// session only after twice this time.
+/// The client abandons a session that has been idle for this long. The cluster keeps an idle
+/// session for twice as long, so the client stops using a session before it expires.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
@@ -108,9 +108,9 @@ impl SequencedWrite<'_> {
 
     /// Abandons the session, for example because the outcome of this write is unknown.
     ///
-    /// A retry of this write needs the outcome that the cluster has stored. If the session stayed
-    /// in use, a later write would acknowledge this write, and the cluster would forget that
-    /// outcome.
+    /// The write may still be retried, and the cluster then needs its stored outcome to deduplicate
+    /// the retry. If the session stayed in use, later writes would acknowledge this write, and the
+    /// cluster would discard the outcome.
     pub(super) fn end_session(&self) {
         let state = &mut *self.session.lock();
         if state.open.as_ref().is_some_and(|open| open.nonce == self.numbers.nonce) {

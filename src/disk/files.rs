@@ -68,9 +68,9 @@ pub trait Storage: Send + Sync + 'static {
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
     /// Returns a random seed for a new log file. The log fills each new file with a pattern derived
-    /// from the seed, and later overwrites the pattern with records. Pattern bytes inside a record
-    /// therefore show that its write was torn. The seed must be unpredictable, so that a client
-    /// cannot write a value that imitates the pattern.
+    /// from the seed, and later overwrites the pattern with records. If a record still contains
+    /// part of the pattern, the record was only partly written. The seed must be unpredictable, so
+    /// that a client cannot write a value that imitates the pattern.
     fn seed(&self) -> u64;
 }
 
@@ -197,9 +197,9 @@ impl Handle for File {
     }
 }
 
-/// Runs `action`, and retries it once if the disk is full and space can be reclaimed. The space of
-/// large deleted files is normally released in the background. Before the retry, all of it is
-/// released immediately.
+/// Runs `action`. If the disk is full, tries to free space, and then retries once. There may be
+/// space to free because large files are normally deleted gradually in the background. This
+/// function finishes those deletions immediately.
 fn retry_after_freeing(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match action() {
         Err(error) if is_out_of_space(&error) && large_files::free_all() => action(),

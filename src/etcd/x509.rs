@@ -107,8 +107,8 @@ fn sequence<'a>(extensions: &[Extension<'a>], id: &[u8]) -> Option<Vec<AnyRef<'a
 }
 
 impl Extension<'_> {
-    /// Returns whether etcd understands the extension. These are the standard extensions for key
-    /// identifiers, usages, alternative names, constraints, CRL locations and policies.
+    /// Returns whether etcd understands the extension. etcd understands the standard extensions for
+    /// key identifiers, usages, alternative names, constraints, CRL locations and policies.
     fn is_known(&self) -> bool {
         matches!(self.id, [0x55, 29, 14 | 15 | 17 | 19 | 30..=33 | 35..=37 | 54])
     }

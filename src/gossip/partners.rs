@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// other node for minutes.
 pub(super) const PARTNERS_MAX: usize = 3;
 
-/// How long a partner is kept, in seconds: a base time, and the maximum of a random addition.
-/// Partners change rarely, because the SSH login to a new partner costs as much as a hundred gossip
+/// How long a partner is kept, as `(minimum, maximum random extra time)` in seconds. Partners
+/// change rarely, because the SSH login to a new partner costs as much as a hundred gossip
 /// exchanges.
 const PARTNER_LIFETIME: (u64, u32) = (300, 100);
 
@@ -22,8 +22,8 @@ const PARTNER_LIFETIME: (u64, u32) = (300, 100);
 pub(super) const RESPONSE_TIMEOUT: u64 = 6;
 
 /// After this many consecutive timeouts, this node suspects that a firewall blocks its new
-/// connections. It then chooses the next partner among the nodes to which it already has a
-/// connection for Paxos messages.
+/// connections. It then prefers partners that it is known to reach, because it already has a
+/// *consensus connection* (a connection for Paxos messages) to them.
 const FAILURES_MAX: u32 = 8;
 
 #[derive(Debug, Clone)]

@@ -82,9 +82,9 @@ pub(super) async fn run(
         check_permissions(cluster, part).await?;
     }
     if let Some(path) = &plan.save {
-        // Write the values that the undo restores to the `--save` file. Include the keys that
-        // already have the wanted value: an interrupted undo may have restored them, and running it
-        // again must produce the same file.
+        // Save the values that the undo will restore. Also include the keys that already have those
+        // values (`Verdict::Done`), because an earlier, interrupted run may have restored them.
+        // Repeating the command then produces the same file.
         let is_kept = |step: &&Step| matches!(step.verdict, Verdict::Restore | Verdict::Done);
         let wanted = undo.steps().values().filter(is_kept).filter_map(|step| step.wanted.clone());
         console.save(path, export_lines(&wanted.collect::<Vec<_>>())).await?;

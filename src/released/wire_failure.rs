@@ -1,12 +1,13 @@
-//! Preserves the public API that `wire::failure` had in earlier releases. It defines the errors
-//! returned to clients. The current types are in `wire::error`.
+//! The errors returned to clients, as earlier releases exported them from `wire::failure`. This
+//! module is kept for backward compatibility. The current types are in `wire::error`.
 //!
-//! An error code that was added later is converted to a more general code of the old API. For
-//! example, `Lost` becomes `Busy`. The message then gets a fixed prefix, such as "the lease or lock
-//! is lost". Clients written for cluster version 4 identify the exact error by that prefix.
+//! Some current error codes do not exist in the old API, and are converted to a more general code.
+//! A fixed prefix in the message preserves the exact error. For example, `Lost` becomes `Busy` with
+//! the prefix "the lease or lock is lost". Clients written for cluster version 4 rely on these
+//! prefixes.
 //!
-//! There is deliberately no `From` conversion from these types to the current types. This catches
-//! accidental use of the old API within the crate: applying `?` to its result fails to compile.
+//! There is deliberately no `From` conversion from the old types to the current types. So if code
+//! in this crate calls the old API by accident, propagating the error with `?` fails to compile.
 
 use crate::wire::error::{self, general};
 pub use crate::wire::error::{health_exit, status_exit};

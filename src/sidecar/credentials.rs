@@ -23,9 +23,10 @@ impl Credentials {
     pub(super) fn of(nodes: &[Node]) -> Credentials {
         let mut all = Credentials::default();
         let identities = nodes.iter().flat_map(|node| {
-            // A node's entry in the ssh_config has one main identity, and may have fallbacks. Leave
-            // out the fallbacks that are plain keys. A renewal may replace the key along with the
-            // certificate, and the new fingerprint would be mistaken for a change of permissions.
+            // A node's entry in the ssh_config has one main identity, and may have fallback
+            // identities. Ignore the fallbacks that have no certificate. They would be compared by
+            // key fingerprint, so a renewal that also replaces the key would be mistaken for a
+            // change of permissions.
             let fallbacks = node.others.iter().filter(|other| certificate(other).is_some());
             fallbacks.chain([&node.identity])
         });

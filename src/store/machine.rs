@@ -250,8 +250,8 @@ impl<E: Engine> Store<E> {
         })
     }
 
-    /// Sets the prefixes whose sizes are tracked. The existing keys under a new prefix are counted
-    /// in steps, one step per call.
+    /// Sets the prefixes whose sizes are tracked. Call this repeatedly, because each call counts
+    /// only a limited number of the existing keys under a new prefix.
     pub(crate) fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
         self.totals.track(prefixes, &self.engine);
     }
@@ -260,8 +260,8 @@ impl<E: Engine> Store<E> {
         &self.totals
     }
 
-    /// Returns whether a write with this request ID can be deduplicated without storing a new ID:
-    /// either the ID is already stored, or it is a sequence number within a client's session.
+    /// Returns whether a write with this request ID needs no new row in the table of request IDs.
+    /// This is the case if the ID is already stored, or is a sequence number in an open session.
     pub(crate) fn has_request_id(&self, id: &str) -> bool {
         let in_session = ClientSequence::of(id, self.meta.cluster_version);
         in_session.is_some_and(|numbers| numbers.sequence > 0)
@@ -275,8 +275,8 @@ impl<E: Engine> Store<E> {
             && oldest.is_some_and(|(age, _)| is_old_id(&self.engine, &age, now))
     }
 
-    /// Returns whether any session is open, in which case time must keep advancing to expire it.
-    /// Request IDs need no such check, because their retention period is much shorter.
+    /// Returns whether any session is open. If so, an idle cluster must keep writing log entries,
+    /// because only entries advance the replicated time that makes sessions expire.
     pub(crate) fn has_sessions(&self) -> bool {
         self.meta.sessions > 0
     }
@@ -407,7 +407,7 @@ impl<E: Engine> Store<E> {
             && leases::next_due(&self.engine).is_some_and(|due| due <= self.leases.time(stamp))
     }
 
-    /// Returns the tracker of the latest leader term in the applied log.
+    /// Returns the tracker that records the highest leader term among the applied entries.
     pub(crate) fn order(&self) -> TermTracker {
         self.order
     }
@@ -464,8 +464,8 @@ impl<E: Engine> Store<E> {
     }
 
     /// Applies the next slot, and returns the outcome of its command. A slot without a command
-    /// still advances time. An entry is *stale* if it follows an entry from a newer leader. Its
-    /// command is then skipped and has no outcome; see `order`.
+    /// still advances time. If an earlier slot holds an entry from a newer leader, this entry is
+    /// *void*: its command is skipped and has no outcome (see `order`).
     ///
     /// # Panics
     /// Panics if `slot` is not the next slot.
@@ -477,7 +477,7 @@ impl<E: Engine> Store<E> {
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
-        // Compacting after a slot could discard its changes before watches read them, so do it now.
+        // Compact before applying the slot, so that watches can still read this slot's changes.
         let limit = self.history_limit.filter(|_| !planted!(HistoryUnbounded));
         if let Some(first) = limit.and_then(|limit| self.history.first_within(limit.bytes)) {
             self.history.compact(first, self.meta.revision);
@@ -508,8 +508,7 @@ impl<E: Engine> Store<E> {
         // Expire sessions before running the command, so that it fails if its session just expired.
         writer.expire_sessions();
         writer.expire_request_ids();
-        // Apply maintenance even from a stale entry. A forced recovery writes its entry without a
-        // leader's term, so that entry always looks stale. Other maintenance is safe to apply late.
+        // Apply a maintenance command even if its entry is void, because it is safe to apply late.
         if let Some(upkeep) = upkeep {
             writer.apply_upkeep(upkeep);
         }

@@ -4,8 +4,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The number of lines allowed in a burst. A person who retries by hand to debug a problem does not
-/// reach it.
+/// The number of lines allowed in a burst. It is high enough that no line is suppressed when a
+/// person retries by hand to debug a problem.
 const BURST: u32 = 50;
 
 /// The interval between lines once the burst is used up. This rate produces about three megabytes
@@ -16,8 +16,8 @@ const PAUSE: Duration = Duration::from_secs(6);
 pub(crate) struct Throttle(Mutex<Budget>);
 
 struct Budget {
-    /// The time at which `BURST` lines will be allowed again. Each logged line postpones it by
-    /// `PAUSE`.
+    /// The limiter is a token bucket that holds `BURST` tokens. This is the time at which the
+    /// bucket will be full again. Each logged line moves that time later by `PAUSE`.
     full_at: Option<Instant>,
     suppressed: u64,
 }

@@ -290,8 +290,8 @@ impl Watchdog {
         Ok(Watcher { stop, thread: Some(thread) })
     }
 
-    /// Treats the current time as the time of the previous check. A process-wide pause shows as a
-    /// long gap between checks, so this lets the very first check detect a pause too.
+    /// Initialises `last_check`. A pause of the whole process is detected as a long gap since
+    /// `last_check`, so without this call the first check could not detect a pause.
     fn begin(&self) {
         let now = self.now();
         self.state().last_check = Some(now);

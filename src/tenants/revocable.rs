@@ -1,7 +1,8 @@
-//! A pool of revocable permits ("loans") for long-lived resources, such as streams.
+//! A pool of revocable permits for long-lived resources, such as streams.
 //!
 //! A single tenant (client identity) may take all the permits. When the pool is full and another
-//! tenant needs a permit, the pool revokes the newest permit of the tenant that holds the most.
+//! tenant needs a permit, the pool finds the tenant with the most permits, and revokes that
+//! tenant's newest permit.
 
 use super::activity::Activity;
 use super::shares::Shares;
@@ -23,9 +24,9 @@ pub(crate) struct RevocablePool {
 #[derive(Debug, Default)]
 struct State {
     shares: Shares,
-    /// The outstanding permits, keyed by tenant, rank and sequence number. A tenant's last entry is
-    /// revoked first. That is its newest ordinary permit or, if it has none, its newest protected
-    /// permit.
+    /// The outstanding permits, keyed by tenant, rank and sequence number. A tenant's permits are
+    /// revoked in reverse key order: ordinary permits before protected permits (see `protect`), and
+    /// newer permits before older ones.
     permits: BTreeMap<(Tenant, Rank, u64), CancellationToken>,
     last_number: u64,
 }

@@ -6,11 +6,12 @@
 //!
 //! Frames have no checksum, because SSH already encrypts and authenticates the channel.
 //!
-//! The decoder accepts input in chunks of any size, and copies each body into an allocation of
-//! exactly its size. Otherwise a small, long-lived value would pin the whole 64 KiB buffer in which
-//! it arrived. One copy per frame is cheap compared with decrypting the frame.
+//! The decoder accepts input in chunks of any size, and copies each body into its own buffer.
+//! Without the copy, a small, long-lived value would keep a whole 64 KiB receive buffer in memory.
+//! One copy per frame is cheap compared with decrypting the frame.
 //!
-//! The length field is not trusted: a body's buffer grows as its bytes actually arrive.
+//! The length field is not trusted, so a large body's buffer is not allocated all at once. It grows
+//! as the bytes arrive, up to exactly the size of the body.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
@@ -50,8 +51,8 @@ pub(crate) const SITES_PROTOCOL: u16 = 6;
 /// end user. This applies to users who connect through a shared proxy (a sidecar).
 pub(crate) const TENANTS_PROTOCOL: u16 = 5;
 
-/// The first protocol version with call-backs: if a peer cannot connect to a node, as with NAT, the
-/// peer asks that node to open the connection instead.
+/// The first protocol version with call-backs. If node A cannot connect to node B, for example
+/// because of NAT, A can ask B to open the connection instead.
 pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
 
 /// The first protocol version with extended fault reports. A node can then also report that its

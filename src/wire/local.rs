@@ -2,9 +2,7 @@
 //! that socket.
 //!
 //! The protocol mirrors an SSH exec channel. The client sends the command line and then stdin. The
-//! node sends stdout, stderr and finally the exit status. Access depends only on the socket's file
-//! mode and the client's user id, never on anything that the client sends. Each message is a frame
-//! (a `Piece` in the identifiers):
+//! node sends stdout, stderr and finally the exit status. Each message is a frame:
 //!
 //! ```text
 //! u8 kind | u32 big-endian: length | bytes
@@ -13,6 +11,9 @@
 //! Before the command, the client may send a *claim* frame with its user's login name. It then
 //! waits for the node to acknowledge with an empty claim. An older node closes the connection
 //! instead, and the client reconnects without sending a claim.
+//!
+//! A claim does not affect permissions. They depend only on the socket's file mode and the client's
+//! user id, never on anything that the client sends.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -33,8 +34,8 @@ pub(crate) fn accounts_directory(cluster: &str) -> PathBuf {
     Path::new(ACCOUNTS_ROOT).join(cluster)
 }
 
-/// The kind byte of a claim frame. A claim is sent before the command, so it is not a `PieceKind`.
-/// That enum covers only the command frame and the frames that follow it.
+/// The kind byte of a claim frame. It is not a `PieceKind`, because that enum covers only the
+/// command frame and the frames that follow it.
 const CLAIM: u8 = 5;
 
 /// Returns the header of a claim whose login name is `bytes` long.
@@ -58,7 +59,8 @@ pub const PIECE_BYTES_MAX: usize = 1 << 20;
 /// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PieceKind {
-    /// The command line, as ssh would send it. It is sent once, before all other frame types.
+    /// The command line, as ssh would send it. It is sent once, before the other frames in this
+    /// enum.
     Command,
     /// Standard input.
     Stdin,

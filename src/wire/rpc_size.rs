@@ -11,12 +11,12 @@ use crate::store::request::TXN_BYTES_MAX;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
-/// The maximum number of parts in a valid request. Each part counts as at least 16 bytes towards
-/// `TXN_BYTES_MAX`.
+/// The maximum number of parts in a valid request. It follows from the size limit `TXN_BYTES_MAX`,
+/// which counts at least 16 bytes for each part.
 const PARTS_MAX: usize = TXN_BYTES_MAX / 16;
 
-/// The maximum number of MessagePack arrays and maps in a valid request. No part needs more than
-/// six arrays and maps. The part that needs the most is a read in a transaction.
+/// The maximum number of MessagePack arrays and maps in a valid request. Even the most complex
+/// part, a read in a transaction, is encoded with no more than six of them.
 const CONTAINERS_MAX: usize = 6 * PARTS_MAX;
 
 /// A serde visitor that counts the arrays and maps in its input, without building any values.
@@ -68,9 +68,9 @@ impl<'de> Visitor<'de> for &mut Counter {
         let (before, length) = (self.containers, list.size_hint().unwrap_or(0));
         self.add(1)?;
         while list.next_element_seed(&mut *self)?.is_some() {}
-        // Reject an array that has more than `PARTS_MAX` elements and contains arrays or maps.
-        // Adding `CONTAINERS_MAX` forces the error. A long array of plain integers is allowed,
-        // because it encodes a byte string instead of a list of parts.
+        // Reject a list of more than `PARTS_MAX` parts, by pushing the count over its limit. An
+        // array is taken for a list of parts if it contains arrays or maps. An array of plain
+        // integers encodes a byte string, and may be longer.
         let is_too_long = length > PARTS_MAX && self.containers > before + 1;
         self.add(if is_too_long { CONTAINERS_MAX } else { 0 })
     }

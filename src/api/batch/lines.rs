@@ -15,9 +15,9 @@ pub(super) struct InputLine {
     /// The line without its line feed. For an overlong line (`is_truncated`), only the beginning.
     pub(super) bytes: Vec<u8>,
     pub(super) is_truncated: bool,
-    /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark. Lines
-    /// of text are checked for encoding errors. Lines of other input may contain any bytes, as they
-    /// could in the first release.
+    /// Whether the input is UTF-16 or starts with a byte-order mark. If so, the input is treated as
+    /// text, and its lines are checked for encoding errors. Otherwise a line may contain any bytes,
+    /// for compatibility with the first release.
     pub(super) is_text: bool,
 }
 

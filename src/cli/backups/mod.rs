@@ -10,8 +10,8 @@
 //!
 //! * A backup reaches its destination only after it has been verified.
 //! * Only the file's owner can read a backup.
-//! * If an existing backup is known to contain data that the new backup lacks, the existing backup
-//!   is never overwritten.
+//! * An existing backup is never overwritten if it is known to contain data that the new backup
+//!   lacks.
 
 pub(super) mod folder;
 pub(super) mod read;

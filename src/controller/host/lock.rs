@@ -1,14 +1,14 @@
 //! A lock file that prevents two controllers from changing a host at the same time.
 //!
-//! The lock is held by a *run*, which is one execution of a `paxos-ctl` command. The holder renews
-//! the lock every [`RENEW_EVERY`]. The lock expires after [`TTL`] without a renewal, or as soon as
-//! the holder's process on this host exits. So if a controller's machine fails, other controllers
-//! have to wait for half a minute.
+//! The lock is held by a *run*, which is one execution of a `paxos-ctl` command. The run acquires
+//! the lock through a process on the host, and renews it every [`RENEW_EVERY`]. The lock expires as
+//! soon as that process exits, or after [`TTL`] without a renewal. So if a controller's machine
+//! fails, other controllers wait for up to half a minute.
 //!
-//! The file is read and written only under `flock`, which serialises concurrent attempts. Releasing
-//! the lock does not delete the file. Otherwise one controller could get the `flock` on the deleted
-//! file while another created and locked a new file, and both would believe that they hold the
-//! lock.
+//! The contents of the file record which run holds the lock. An `flock` is held only briefly, while
+//! the file is read or written. Releasing the lock does not delete the file. Otherwise one
+//! controller could get the `flock` on the deleted file while another created a new file, and both
+//! would believe that they hold the lock.
 //!
 //! # Losing the lock
 //!
@@ -20,8 +20,8 @@
 //!
 //! A run that has lost the lock to another run can never reacquire it, because the other run may
 //! have changed the host. To enforce this, the file records the last holder even while the lock is
-//! free. A run sets `comes_again` when it tries to reacquire the lock, and such a request is
-//! refused if the last holder was a different run.
+//! free. A request to reacquire the lock (`comes_again`) is refused if the last holder was a
+//! different run.
 
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
@@ -179,8 +179,8 @@ impl Locks {
         }
     }
 
-    /// Renews the lock at `path`. Returns false only if this process acquired the lock and has
-    /// since lost it.
+    /// Renews the lock at `path`. Returns false if this process has lost the lock. Returns true if
+    /// it still holds the lock, and also if it never acquired it.
     pub fn renew(&self, path: &Path) -> io::Result<bool> {
         self.held().get(path).map_or(Ok(true), HostLock::renew)
     }
@@ -390,7 +390,7 @@ mod tests {
         let busy = come("a").unwrap_err();
         assert_eq!((busy.who.as_str(), busy.took_it), ("ana (b)", true));
         assert!(fs::read_to_string(&path).unwrap().find("comes_again").is_none());
-        // A new run may take the lock. Unlike run "a", it has no stale view of the hosts.
+        // Run "c" may take the lock, because it has never held and lost it.
         take(&path, "c", 3).unwrap();
         fs::remove_file(&path).unwrap();
         come("a").unwrap();

@@ -1,6 +1,6 @@
 //! Keeps copies of a cluster's current and previous `paxos` binaries in the controller's keys
-//! directory. The previous binary is needed for a rollback. The current binary lets `paxos-ctl` on
-//! another machine deploy the same version, given only the keys directory.
+//! directory. The previous binary is needed for a rollback. The current binary is kept so that an
+//! operator can copy the keys directory to another machine, and deploy the same version from there.
 //!
 //! Until a cluster is first upgraded, `paxos-ctl deploy` installs the controller's own binary on
 //! the nodes. An upgrade or a rollback pins the cluster to a specific binary. From then on, every

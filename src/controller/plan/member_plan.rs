@@ -53,14 +53,14 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     }
 }
 
-/// Checks that the acceptors that still have their logs form a quorum. `--replace` starts a node
-/// with an empty log, and then needs a quorum to make that node a voter again. Without a quorum,
-/// the node would never vote. It would also have a log again, which would hide the fact that its
-/// original log was lost.
+/// Refuses `--replace` if too few acceptors still have their logs to form a quorum. `--replace`
+/// starts a node with an empty log, and then needs a quorum to make that node a voter again.
+/// Without a quorum, the replacement could never finish, and the new log would hide the loss of the
+/// original log.
 ///
-/// A node whose log is gone but whose process still runs is counted towards the quorum, because it
-/// votes until it is stopped. The `rehearsal` module checks separately whether it is safe to stop
-/// that node.
+/// As an exception, an acceptor that has lost its log is still counted while its process is
+/// running, because it keeps voting until it is stopped. The `rehearsal` module checks separately
+/// whether it is safe to stop that node.
 fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
         return Ok(());
@@ -83,9 +83,9 @@ fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Returns a node of the inventory that is not a member yet and cannot be deployed to, if any. No
-/// member is removed while there is such a node, so that the cluster does not end up with fewer
-/// nodes than the inventory lists.
+/// Returns a node that is waiting to join, if there is one: it is in the inventory, but is not yet
+/// a member and cannot be deployed to. Removals are postponed until it has joined. Otherwise the
+/// cluster would have fewer nodes than the inventory lists.
 fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Option<&'a str> {
     let mut names = topology.nodes.iter().map(|node| node.name.as_str());
     names.find(|name| now.member(name).is_none() && !usable.contains(name))
@@ -152,9 +152,9 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let mut removals = Vec::from_iter(leaving.map(|name| Step::of(Action::RemoveMember, name)));
     removals.sort_by_key(is_healthy);
     more.extend(removals);
-    // Stop the removed nodes only after all removals. Before `paxos-ctl` stops a node, it queries a
-    // quorum of the current members. That query could fail while the members still include nodes
-    // that are to be removed, because `paxos-ctl` may be unable to reach them.
+    // Remove all departing nodes from the membership before stopping any of them. Stopping a node
+    // requires responses from a quorum of the current members. The departing nodes may be
+    // unreachable, so that check could fail while they are still members.
     let purge = facts.options.purge;
     for name in &going {
         let found = facts.leaving.get(*name).and_then(|found| found.as_ref().ok());
@@ -164,12 +164,12 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     with_quorums(more, topology, &now)
 }
 
-/// Returns a node that the inventory lists as an acceptor, but that does not vote and cannot be
-/// deployed to, if any.
+/// Returns a missing voter, if there is one. This is a node that the inventory lists as an
+/// acceptor, but that currently has no vote and cannot be deployed to.
 ///
-/// While there is such a node, no acceptor is demoted. An acceptor that the inventory lists as a
-/// non-voter has probably been promoted to stand in for that node, by an operator or by the
-/// autopilot (automatic voter replacement).
+/// An operator or the autopilot (automatic voter replacement) has probably promoted another node as
+/// a substitute. Following the inventory would demote the substitute, so no acceptor is demoted
+/// while a voter is missing.
 fn waits_for_voter<'a>(
     topology: &'a Topology,
     now: &Membership,
@@ -241,11 +241,12 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
 }
 
-/// Returns the address change steps in the order of a rolling restart, except that nodes that
-/// accept no inbound connections come last.
+/// Returns the steps that change addresses, in the order of a rolling restart. As an exception,
+/// outbound-only nodes (for example, behind NAT) come last.
 ///
-/// The leader may be unable to verify the new address of such a node. It then has to rely on all
-/// other nodes being reachable, so their addresses must already be correct.
+/// The leader normally verifies a new address by connecting to it, which may be impossible for an
+/// outbound-only node. The leader then checks the addresses of the other nodes instead, to see
+/// whether the cluster stays available. Those addresses must therefore be updated first.
 fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
     let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
@@ -266,9 +267,9 @@ pub(super) fn is_moving(node: &NodeSpec, facts: &Facts, now: &Membership) -> boo
     is_elsewhere(node, now) && facts.can_change_members() && !facts.needs_join(&node.name, &found)
 }
 
-/// Adds quorum size changes to `steps`. Majority quorums adjust automatically when acceptors
-/// change, but custom sizes may become invalid. The plan therefore switches to majorities first and
-/// sets custom sizes last.
+/// Adds the steps that change the quorum sizes. Majority quorums adjust automatically when the set
+/// of acceptors changes, but custom sizes may become invalid. The plan therefore switches to
+/// majority quorums before it changes the acceptors, and sets any custom sizes afterwards.
 fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> Vec<Step> {
     let acceptors = now.having("acceptor").into_iter().map(str::to_owned);
     let before: BTreeSet<String> = acceptors.collect();
@@ -302,9 +303,10 @@ fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> 
 
 /// Returns the desired phase 1 and phase 2 quorum sizes for a cluster with this many `acceptors`.
 ///
-/// If the inventory has the same number of acceptors, its sizes apply. If it has a different
-/// number, for example because it omits a member, only the sizes that it sets explicitly apply, and
-/// the rest come from `otherwise`. If that combination is invalid, `otherwise` is returned.
+/// These are normally the inventory's sizes. But the inventory may list a different number of
+/// acceptors, for example because it omits a member. In that case the result is `otherwise`,
+/// overridden by any size that the inventory sets explicitly. The overrides are ignored if they
+/// would make the quorums invalid.
 fn wanted_sizes(
     topology: &Topology,
     acceptors: usize,

@@ -2,16 +2,17 @@
 //! one user of a sidecar (a proxy whose users share one certificate). Quotas do not help here,
 //! because they apply to key prefixes, and a lease is not a key.
 //!
-//! While the store is nearly full, a tenant gets no new lease if its leases use at least twice the
-//! memory that is still free.
+//! While the store is nearly full, the memory of each tenant's leases is limited to twice the
+//! store's free memory. For example, if 10 MiB are free, a tenant whose leases use 20 MiB gets no
+//! new lease.
 //!
-//! It would not be enough to refuse only the tenant with the most leases. If two tenants both leak
-//! leases, whichever has fewer could always add more, until the store is full.
+//! The limit applies to every tenant. If only the tenant with the most leases were refused, two
+//! tenants that leak leases could keep overtaking each other until the store is full.
 //!
-//! User names are not verified, so the holder of a certificate could evade the limit by inventing
-//! them. The users of one certificate therefore also have a combined limit. Beyond that limit, a
-//! new lease is granted only if it fits in the *lock reserve*: a small amount of memory that is set
-//! aside so that locks work in a full store.
+//! The holder of a certificate could evade the limit by inventing user names, because nodes do not
+//! verify these names. The users of one certificate therefore also have a combined limit. A lease
+//! may exceed the combined limit only if it fits in the *lock reserve*: a small amount of memory
+//! that is set aside so that locks work in a full store.
 
 use super::{Admission, FullestStore, is_nearly_full};
 use crate::disk::engine::MemoryEngine;
@@ -61,10 +62,9 @@ pub(super) fn is_certificate_at_limit(
     exceeds(held, 0, CERTIFICATE_FACTOR, memory)
 }
 
-/// Returns how many new leases a request can create, for the purpose of the limits. Two kinds are
-/// left out:
+/// Returns the maximum number of new leases that a request can create. Two cases are not counted:
 ///
-/// * A put with a TTL whose key already has a lease. Clients repeat such a put to keep the key
+/// * A put with a TTL, if the key already has a lease. Clients repeat such a put to keep the key
 ///   alive.
 /// * The leases in an admin's import. The import has checked beforehand that all of its data fits.
 pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>) -> u64 {
@@ -101,9 +101,9 @@ fn refusal(tenant: &Tenant, fullest: FullestStore) -> RequestError {
 }
 
 impl Admission {
-    /// Checks the new leases of a request against the limits. `growth` is the most memory that the
-    /// request can add, and `in_flight` is the most that all pending writes can add. To be safe,
-    /// the check assumes that all pending writes grant leases to the same tenant.
+    /// Checks the new leases of a request against the limits. `growth` is the most memory that this
+    /// request can add, and `in_flight` is the most that all pending writes can add. The check
+    /// assumes the worst case, in which all of `in_flight` is for leases of the requesting tenant.
     pub(super) fn check_leases(
         &self,
         (request, client): (&Request, &Requester),

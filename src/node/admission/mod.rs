@@ -9,11 +9,11 @@
 //! * **Memory.** Each node limits its store to `store_bytes_max`. All stores hold the same data, so
 //!   the smallest limit applies to the whole cluster. Overwriting a value does not count as adding
 //!   data unless the new value is larger. The request ids that deduplicate retries have a separate
-//!   budget (see `id_budget`). Locks can be acquired even in a full store, using a reserve above
-//!   the limit. No *tenant* (client identity) gets more than half of that reserve.
+//!   budget (see `id_budget`). Locks may use a small reserve above the limit, so that they work in
+//!   a full store. No *tenant* (client identity) gets more than half of that reserve.
 //! * **Disk.** New values are refused unless a quorum of acceptors has disk space for another log
-//!   file. The space left in the current log files is then used for deletions, which make the next
-//!   snapshot smaller.
+//!   file. This reserves the rest of the current log files for deletions. Deleting keys frees disk
+//!   space, because it makes the next snapshot smaller.
 //!
 //! A node that is low on space reports this to all other nodes. A node that is down sends no
 //! reports, so its limits do not block writes.
@@ -22,10 +22,10 @@
 //! enforce the limits that an operator sets, and `gate` queues the writes that these limits delay.
 //! `leases` refuses new leases to the tenants whose leases would otherwise fill the store.
 //!
-//! **Upgrades.** A cluster that already exceeds the default limit keeps working after an upgrade.
-//! If no limit is configured and the store exceeds the default when it is loaded, the limit becomes
-//! the loaded size plus one eighth. That gives the operator time to configure a limit, and the node
-//! shows a warning in the meantime.
+//! **Upgrades.** After an upgrade, an existing store may already be larger than the default limit.
+//! If so, and no limit is configured, the node sets the limit one eighth above the size of the
+//! loaded store. Writes therefore keep working, and the node shows a warning until the operator
+//! configures a limit.
 //!
 //! **How far a limit can be exceeded.** A node compares the limit with its store's size plus the
 //! pending writes of its own clients. It cannot see the writes that other nodes admitted in the
@@ -33,15 +33,16 @@
 //! that run older versions admit every write.
 //!
 //! As a safeguard, a node also checks the writes that other nodes forward to it. Once the store
-//! exceeds the limit by one eighth, the node drops those that add data. The default limit is low
-//! enough to leave memory for that excess. The client of a dropped write is told that the outcome
-//! is unknown, because a resent copy of the write may have reached the log by another route.
+//! exceeds the limit by one eighth, the node drops forwarded writes that add data. The default
+//! limit is low enough that the machine has memory for this excess. The forwarding node may have
+//! sent the write more than once, and another copy may have reached the log. The client is
+//! therefore told that the outcome is unknown.
 //!
 //! **Request ids of forwarded writes.** A node without a store cannot check the budget for request
-//! ids, so the node to which it forwards a write does the check. From cluster version 4 on, if a
-//! new id does not fit, that node proposes a `RefuseId` command in place of the write. Once this
-//! command is in the log, later copies of the write are refused too. The write is thus certain not
-//! to be applied, and the client can be sent `busy`.
+//! ids. When it forwards a write, the receiving node does that check. If the budget is used up, the
+//! receiving node proposes a `RefuseId` command in place of the write (from cluster version 4 on).
+//! Any later copy of the write then counts as a duplicate of that command, and is not applied. The
+//! client can therefore be given the definite error `busy`.
 
 pub(crate) mod gate;
 mod id_budget;
@@ -119,9 +120,9 @@ pub(crate) struct Admission {
     /// space.
     reported: Option<(MemberSpace, Duration)>,
     ledger: Ledger,
-    /// The smallest store limit in the cluster, or `None` unless memory is short. Memory is short
-    /// if the store is nearly full, or if it holds many results of writes that clients have not
-    /// acknowledged yet. Updated on each tick.
+    /// While memory is short, the smallest store limit in the cluster, and otherwise `None`. Memory
+    /// is short if the store is nearly full. It is also short if the store is keeping many write
+    /// results in case their clients retry. Updated on each tick.
     pressure_limit: Option<u64>,
     pub(crate) quotas: Quotas,
 }
@@ -278,9 +279,8 @@ impl Admission {
         own.is_some_and(|(store, limit)| IdBudget::new(store, limit).is_half_used())
     }
 
-    /// Checks the free space, and reports a shortage to the peers. The report is a `MemberMessage`,
-    /// so it is sent only if `can_report` indicates that the cluster version supports such
-    /// messages.
+    /// Checks the free space, and reports a shortage to the peers. `can_report` is false if the
+    /// cluster version is too old to support these reports.
     pub(crate) fn tick(
         &mut self,
         has_disk: bool,
@@ -486,8 +486,8 @@ impl Admission {
             problems
                 .push((low.describe(node), format!("{}, before the store is full", low.hint())));
         }
-        // Do not warn about the disk twice. The status reports a completely full disk separately,
-        // and `Shortage::Disks` was added above.
+        // Warn about this node's disk only if no other warning covers it. A completely full disk
+        // has its own warning in the node's status, and `Shortage::Disks` was reported above.
         let disk = node.replica().map(|replica| replica.status().disk);
         let is_reported =
             disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
@@ -513,8 +513,8 @@ impl Admission {
         let own = own.map(|(bytes, bytes_max)| FullestStore { id: node.id(), bytes, bytes_max });
         let others = peers.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
         let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
-            // Use the peer's limit, but the local store's size if there is one. All stores hold the
-            // same data, and the local size is more recent than the peer's report.
+            // Take the limit from the peer's report. Take the size from the local store if this
+            // node has one, because all stores hold the same data and the report may be outdated.
             let own = node.applied.store();
             let bytes =
                 own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());

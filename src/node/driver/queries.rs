@@ -84,8 +84,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Delays expensive writes while the history uses far more memory than its budget. This keeps
     /// the history from growing further while a compaction is proposed and applied.
     ///
-    /// No delay is needed once a log entry has set a history limit in the store. The store then
-    /// compacts the history by itself as it applies writes.
+    /// This is needed only until a history limit has been replicated through the log. From then on,
+    /// the store enforces that limit itself, by compacting the history as it applies writes.
     pub(super) fn throttle_for_history(&mut self) {
         let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
         let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());

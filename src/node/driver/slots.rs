@@ -73,9 +73,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         applied.withdraw();
         while let Some(executed) = self.node.apply_next() {
             self.on_slot_applied(executed);
-            // If the store's history of changes exceeds its size limit, applying the next slot will
-            // compact it. That could discard the changes of the slot just applied. End the turn
-            // here, so that those changes are read from the history first.
+            // Watches read changes from the store's history at the end of each turn. If the history
+            // is over its size limit, the next slot will compact it, which could discard changes
+            // that the watches have not read. So leave the next slot for the next turn.
             if self.store().is_some_and(Store::is_history_over_limit) {
                 self.node.applied.backlog.yield_early();
             }

@@ -31,8 +31,8 @@ const ROUND_MAX: Duration = Duration::from_secs(5);
 /// How long a test result stays valid. During this time, the node reports it to its peers.
 const RESULT_TTL: Duration = Duration::from_secs(10);
 
-/// The interval between tests while the leader stays the same. Tests are infrequent because each
-/// saturates a 100 KB/s link for a second or two.
+/// The usual interval between tests while the leader stays the same. Tests are infrequent because
+/// each saturates a 100 KB/s link for a second or two.
 const TEST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The interval between tests on a node that has stepped down. It is long because the node's links
@@ -42,8 +42,8 @@ const RETEST_INTERVAL: Duration = Duration::from_secs(120);
 struct Round {
     bytes: usize,
     began: Duration,
-    /// The peers that receive the padding. The number is the count of acknowledgements that the
-    /// peer had sent when the round began. A higher count shows that more data has arrived there.
+    /// The peers that receive the padding, each with the number of acknowledgements received from
+    /// it before this round. A peer's count must rise before its padding counts as delivered.
     peers: Vec<(NodeId, u64)>,
     /// The peers whose padding has yet to arrive at this node.
     awaited: Vec<NodeId>,
@@ -63,8 +63,8 @@ pub(crate) struct LinkTest {
     was_long: bool,
     /// The measured bandwidth in bytes per second, and the time of the measurement.
     result: Option<(u64, Duration)>,
-    /// The bandwidth in bytes per second that this node measured the last time that it was the
-    /// leader and its links could not keep up with its proposals.
+    /// This node's bandwidth, in bytes per second, when it was last a leader with slow links. Later
+    /// test results are compared with it to detect that the links have recovered.
     slow_rate: u64,
     /// Set when this node steps down because of slow links. Cleared when a test measures a
     /// bandwidth far above `slow_rate`.
@@ -73,7 +73,8 @@ pub(crate) struct LinkTest {
 
 impl LinkTest {
     /// Advances the test, and returns the bandwidth to include in this node's health report to its
-    /// peers (`Condition`). `may_return` is true if leadership could move back to this node.
+    /// peers (`Condition`). `may_return` is whether leadership may be transferred back to this node
+    /// after it has stepped down.
     pub(crate) fn tick(
         &mut self,
         may_return: bool,
@@ -95,12 +96,13 @@ impl LinkTest {
         }
         let is_leader_slow =
             network.peers.condition(leader, now).is_some_and(|it| it.link_rate.is_some());
-        // Of these three triggers, an overdue client write is noticed first. `is_slow` relies on a
-        // latency probe, which starts only after a write is overdue. The leader's report is delayed
-        // by the slow link that it must cross.
+        // `has_late_write` lets the test start early, because the other two conditions take longer
+        // to become true. The leader's report must first cross the slow link. `is_slow` needs the
+        // result of a latency probe, which is sent only after a client's write is already late.
         let is_needed = is_leader_slow || service.is_slow(now) || service.has_late_write;
-        // While the leader is slow, repeat the test whenever its result expires. Test less often if
-        // even the smallest round was slow, because the test then overloads this node's links.
+        // While the leader is slow, repeat the test whenever its result expires. The exception is a
+        // node whose own links were slow even in the smallest round. It uses the longer interval,
+        // because each test overloads its links.
         let every = if is_leader_slow && !self.was_long { RESULT_TTL } else { TEST_INTERVAL };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_links && !replica.recently_stepped_down();
@@ -152,8 +154,9 @@ impl LinkTest {
         } else if took < LONG_ROUND && bytes < TEST_BYTES_MAX {
             self.round = begin(2 * bytes, *left_out, node, network);
         } else {
-            // The test sent only to `peers`, but a leader sends to every other node with a role.
-            // Scale the rate down to what each of those nodes would get.
+            // Estimate the bandwidth per follower if this node were the leader. The test divided
+            // this node's bandwidth among `peers` only. A leader must divide it among all other
+            // nodes that have a Paxos role, so scale the measured rate down.
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;

@@ -28,8 +28,8 @@ pub(crate) struct Assessment {
     /// The number of working acceptors that this node can reach, including itself. An acceptor is
     /// not counted if it is lagging, its log is damaged, or its state is unknown.
     pub(crate) reachable: usize,
-    /// A description and a suggested fix for faults of peers. Faults that appear elsewhere in the
-    /// node's status report are left out.
+    /// The faults of peers, each as a description and a suggested fix. Faults that appear elsewhere
+    /// in the node's status report are left out.
     pub(crate) problems: Vec<(String, String)>,
 }
 
@@ -96,7 +96,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         causes.extend(self.is_log_behind(id).then_some(Cause::Lagging));
         let Some(condition) = self.condition(id) else { return causes };
         causes.extend(condition.is_log_damaged.then_some(Cause::LogDamaged));
-        // Ignore broken links to an unreachable member, which is already counted as faulty.
+        // Report a broken link only if the peer at the other end is up. A peer that is down is
+        // already reported as `Unreachable`.
         let name_if_up = |peer: &NodeId| {
             let peer = members.iter().find(|it| it.id == *peer && it.id != id)?;
             (peer.state == PeerState::Up).then(|| peer.name.clone())

@@ -3,8 +3,8 @@
 //! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
 //! a second. If that node is the leader, it also reports to the learners.
 //!
-//! Other nodes use some of these reports to decide whether they are ready to serve requests. Those
-//! reports are also sent to the members that have no Paxos role.
+//! A few conditions, such as `is_stuck`, are also reported to the members that have no Paxos role.
+//! These members need the information for their own readiness checks.
 
 use super::faults::stalled_peers;
 use super::lag::Lag;

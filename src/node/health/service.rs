@@ -1,9 +1,9 @@
 //! Measures whether this node can serve requests, by timing *probes*: test reads and writes that
 //! the node issues itself. Probes detect a failure whatever its cause.
 //!
-//! These measurements decide whether the node is degraded or unready. The module `faults` detects
-//! specific problems, but only in order to explain a bad measurement, or to warn before clients are
-//! affected.
+//! The probes decide whether the node reports itself as degraded or unready. The module `faults`
+//! has a different purpose. It looks for specific problems, in order to explain why a probe is slow
+//! or to warn before clients are affected.
 
 use super::read_probe::ReadProbe;
 use super::write_probe::WriteProbe;
@@ -17,9 +17,9 @@ use std::time::Duration;
 /// The default of the setting `probe_slow_after`.
 const SLOW_AFTER_DEFAULT: Duration = Duration::from_millis(1_500);
 
-/// A node that is neither an acceptor nor a proposer sends read probes only for this long after a
-/// request for its health. There may be hundreds of such nodes, so continuous probes could overload
-/// the leader.
+/// How long a node keeps sending read probes after its health was last queried. This limit does not
+/// apply to acceptors and proposers, which probe continuously. There may be hundreds of other
+/// nodes, so continuous probes from them could overload the leader.
 const INTEREST_TTL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Service {
@@ -72,9 +72,10 @@ impl Service {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
         if status.leader.is_some() && self.ballot.replace(status.ballot) != Some(status.ballot) {
-            // A change of leader normally discards the earlier results. If a read probe has failed,
-            // keep them, so that the node stays degraded until several reads in a row are fast.
-            // With a healthy new leader, that takes only a fraction of a second.
+            // Discard the results that were measured under the previous leader. As an exception,
+            // keep the read results if a read probe has failed. The node then stays degraded until
+            // several reads in a row are fast, which takes a fraction of a second under a healthy
+            // leader.
             if !self.reads.series.has_failure(now) {
                 self.reads.series.change_leader(now);
             }
@@ -128,24 +129,24 @@ impl Service {
             .any(|series| series.has_slow_result() || series.waited(now) >= self.slow_after)
     }
 
-    /// If the read probe has failed, returns how long it has waited without any linearizable read
-    /// completing on this node.
+    /// Returns the length of the current outage, if there is one. An *outage* means that the read
+    /// probe is overdue, and that no other linearizable read has completed on this node either.
     pub(super) fn outage(&self, now: Duration) -> Option<Duration> {
         self.reads.outage(now)
     }
 
-    /// Returns the duration of the last read, if that read is evidence of an outage. The read must
-    /// have taken so long that a client would time out. In addition, either reads were already
-    /// failing (`was_failing`), or the probe now in flight is slow too.
+    /// Returns the duration of the last read if it exceeded a client's timeout. A single late read
+    /// is ignored. It counts only if reads were already failing (`was_failing`), or if the probe
+    /// now in flight is slow too.
     pub(super) fn late_read(&self, was_failing: bool, now: Duration) -> Option<Duration> {
         let is_slow_again = self.reads.series.waited(now) >= self.slow_after;
         self.reads.late_result().filter(|_| was_failing || is_slow_again)
     }
 
-    /// Returns whether the read probe failed while it was still waiting for the leader to confirm
-    /// its read index. The readiness check excuses reads that are merely delayed by load, but must
-    /// not excuse this outage. The result stays true until the outage ends, even if the
-    /// confirmation arrives in the meantime.
+    /// Returns whether, during the current outage, the read probe has had to wait for the leader to
+    /// confirm its read index. If so, the outage is not attributed to high load, and it makes the
+    /// node unready. The result stays true until the outage ends, even if the confirmation arrives
+    /// earlier.
     pub(super) fn awaits_leader(&self) -> bool {
         self.awaits_leader
     }

@@ -1,16 +1,16 @@
 //! Decides which nodes this node stays connected to, and announces the membership to them.
 //!
 //! A node connects to all members of the newest configuration in its log. It also connects to the
-//! members of the previous configuration, so that removed members learn of their removal. Nodes
-//! without a role (proposer, acceptor or learner) do not connect to each other, because there may
-//! be thousands of them. They learn each other's state through
+//! members of the previous configuration, so that removed members learn of their removal. As an
+//! exception, two nodes do not connect if neither has a role (proposer, acceptor or learner),
+//! because there may be thousands of such nodes. They learn each other's state through
 //! [gossip](crate::node::runtime::gossip).
 //!
-//! A node that was down during membership changes may know none of the current proposers. The
-//! proposers can connect to that node, but it cannot respond, because it does not know their
-//! addresses. So on each new connection, a node announces its newest configuration, with the
+//! A node that was down during membership changes may know none of the current proposers. It can
+//! receive their messages, but to respond it must open its own connections, and it lacks their
+//! addresses. So on each new connection, a node *announces* its newest configuration, with the
 //! addresses of the members that have a role. A peer with an older configuration connects to those
-//! members too, and fetches the entries that it is missing. Announcements never affect roles or
+//! members too, and fetches the log entries that it is missing. Announcements never affect roles or
 //! votes, which come only from the log.
 
 use crate::node::state::network::Network;
@@ -35,8 +35,8 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a learner reports to the other members whether it has a store. Before the leader
-/// removes a learner, it needs these reports from the remaining learners. A lost report can
-/// therefore delay a removal by this interval.
+/// removes a learner, it uses these reports to check that the data remains available on another
+/// learner. A lost report can therefore delay a removal by this interval.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The nodes to stay connected to. Empty on a node that never joined a cluster.
@@ -67,7 +67,8 @@ pub(crate) struct ContactList {
     /// time.
     reported: (Duration, Option<ConfigurationNumber>),
     /// Whether a peer has sent a membership message, which proves that the cluster version is 3 or
-    /// later. The version is recorded in the store, so a node without a store cannot look it up.
+    /// later. A node without a store needs this evidence, because the cluster version is recorded
+    /// in the store.
     is_version_confirmed: bool,
 }
 
@@ -165,10 +166,10 @@ impl ContactList {
         self.fetch_from_next(node, network);
     }
 
-    /// Schedules this learner's report of whether it has a store. The cluster's original learners
-    /// start with a store, but a learner that is added later must first build one. Reports
-    /// therefore begin with the first membership change, and are repeated because messages can be
-    /// lost.
+    /// Schedules this learner's periodic report of whether it has a store. No reports are needed
+    /// before the first membership change, because the cluster's original learners all start with a
+    /// store. A learner that is added later must first build one. Reports are repeated because
+    /// messages can be lost.
     fn report_store(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(newest) = node.newest().filter(|newest| newest.number.0 > 1) else { return };
         let (when, number) = self.reported;

@@ -91,9 +91,9 @@ impl Traces {
         for (id, member) in members.filter(|(id, _)| **id != node.id()) {
             match network.peers.link(*id) {
                 Some(true) => _ = awaited.insert(*id),
-                // There is no link because neither this node nor the member has a Paxos role, and
-                // such nodes never connect to each other. Do not list the member as unresponsive.
-                // It would have recorded few events anyway.
+                // Two nodes without a Paxos role never connect to each other, so this missing link
+                // is normal. Skip the member without listing it as unresponsive. It has few events
+                // to contribute anyway.
                 None if member.roles.is_client() => {}
                 _ => traced.silent.push(member.name.clone()),
             }

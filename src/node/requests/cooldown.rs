@@ -1,17 +1,17 @@
 //! A cooldown between expensive writes.
 //!
 //! While a store applies an expensive write, it can apply nothing else. This is called a *pause*.
-//! After a long pause, a node waits before it submits another expensive write.
+//! After a long pause, a node waits before it submits another expensive write. This wait is the
+//! *cooldown*.
 //!
 //! Each node may have one expensive write in flight. Without a cooldown, the stores would apply
 //! these writes back to back. In a cluster of five nodes, a lease renewal could then be queued
 //! behind five expensive writes.
 //!
-//! All stores apply the same writes, so all nodes start their cooldowns at the same time. If the
-//! cooldowns also ended at the same time, all nodes would submit their writes at once. Each
-//! cooldown therefore has a random length. The node with the shortest cooldown submits its write
-//! first. This write usually causes the next pause before the other nodes' cooldowns have ended, so
-//! those nodes keep waiting and start a new cooldown.
+//! All stores apply the same writes, so all nodes start their cooldowns at the same time. Each
+//! cooldown has a random length, so that the nodes do not all submit their next writes at once.
+//! Usually only the node with the shortest cooldown gets to submit. Its write causes a new pause,
+//! after which every node starts a new cooldown.
 
 use std::time::Duration;
 

@@ -25,10 +25,9 @@ use std::time::Duration;
 /// the timeouts do not all fire at once.
 const LATE_TICKS_MAX: u32 = 4;
 
-/// The status is published at most once every `1 + members / MEMBERS_PER_TICK` ticks. The cost of
-/// building the status grows with the number of members. Publishing less often in a large cluster
-/// keeps the average cost per tick constant. Even in the largest cluster, the status is less than a
-/// second old.
+/// The minimum interval between status updates grows by one tick for every this many members. The
+/// status takes longer to build in a larger cluster, so this keeps the average cost per tick
+/// constant. Even in the largest cluster, the status is less than a second old.
 const MEMBERS_PER_TICK: usize = 64;
 
 /// While only heartbeats arrive, the status is published once per this many ticks.
@@ -133,8 +132,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             }
             let open = self.inbox.take_batch(&mut batch);
             // Tick before handling the events. A tick treats unsent messages as a sign of a
-            // congested link. Handling the events queues new messages, which a tick immediately
-            // afterwards would mistake for congestion.
+            // congested link. In the opposite order, the tick would see the messages that the
+            // events had only just queued, and would wrongly detect congestion.
             self.beat.busy(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
             if ticked || timer.is_elapsed() {

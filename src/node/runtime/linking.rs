@@ -1,11 +1,10 @@
 //! Keeps the transport's list of peers up to date. The *driver* (the node's event loop) decides
 //! which members to connect to, and this module passes each change on to the transport.
 //!
-//! There is a second source of peers, for a node that was down while all other members were
-//! replaced. Normally the new members dial such a node, and it learns about them that way. This
-//! does not work if the node accepts no incoming connections. It therefore also connects to the
-//! nodes in a list that the controller (`paxos-ctl`) provides. The list only causes connections; it
-//! does not give the listed nodes a role or a vote.
+//! The node also connects to the peers in a list that the controller (`paxos-ctl`) provides. This
+//! matters for a node that accepts no incoming connections. If all other members are replaced while
+//! it is down, it does not know the new members, and they cannot dial it. The list lets the node
+//! find them. Being listed does not give a peer a role or a vote.
 
 use crate::node::members::contacts::Contacts;
 use crate::transport::peers::{PeerAddress, Peers};
@@ -27,8 +26,9 @@ pub(crate) fn keep_links(
     let first = contacts.borrow_and_update().links.clone();
     let mut known = if first.is_empty() { hints } else { first };
     links.set_members(known.clone());
-    // The IDs of all current and former members. These are ignored in the controller's list, so
-    // that an outdated list cannot make this node reconnect to a removed member.
+    // The IDs of all current and former members. Entries with these IDs are skipped when the
+    // controller's list is read, so that an outdated list cannot make this node reconnect to a
+    // removed member.
     let mut ever_known: BTreeSet<_> = known.iter().map(|peer| peer.id).collect();
     let mut listed: Vec<PeerAddress> = Vec::new();
     async move {

@@ -2,13 +2,13 @@
 //!
 //! On a saturated link, heartbeats and their acknowledgements can wait behind large values in
 //! router queues for longer than an election timeout. Any bytes that arrive from a peer show that
-//! the peer is still alive. While bytes keep arriving, this module therefore redelivers the peer's
-//! last heartbeat or acknowledgement to the local replica. This is safe because Paxos tolerates
-//! duplicated and delayed messages.
+//! the peer is still alive. While bytes keep arriving, this module therefore passes the peer's last
+//! heartbeat or acknowledgement to the local Paxos replica again, which prevents the timeout. This
+//! *redelivery* is safe because Paxos tolerates duplicated and delayed messages.
 //!
-//! A full router queue also drops packets, after which TCP delivers nothing for about a second.
-//! Redelivery continues during such a pause in two cases: if the link was recently saturated, or if
-//! this node is the leader and is itself sending large messages.
+//! A full router queue also drops packets, after which TCP delivers nothing for about a second. So
+//! in two cases, redelivery continues even though no bytes arrive: if the link was recently
+//! saturated, or if this node is the leader and is itself sending large messages.
 
 use super::world::TICK;
 use crate::paxos::ballot::NodeId;
@@ -24,9 +24,9 @@ use std::time::Duration;
 /// heartbeats is considered broken.
 const REDELIVER_FOR: Duration = Duration::from_secs(4);
 
-/// A link counts as saturated if, while one heartbeat is overdue, other bytes arrive during this
-/// many timer ticks. Bytes in a single tick do not prove saturation: the peer's process may have
-/// been paused, and may have sent one burst when it resumed.
+/// A link counts as saturated if other data arrives in this many different ticks while a heartbeat
+/// is overdue. One tick is not enough evidence, because a peer also sends a single burst of data
+/// when its process resumes after a pause.
 const SATURATED_TICKS: u32 = 3;
 
 /// How long a link counts as saturated after saturation was detected.
@@ -41,7 +41,8 @@ struct LastHeartbeat {
     came: Duration,
     /// When `statement` was last delivered.
     delivered: Duration,
-    /// The total bytes received from the peer. Sampled on each tick while its next message is late.
+    /// The total bytes received from the peer. Sampled on each tick while the peer's next heartbeat
+    /// or acknowledgement is overdue.
     socket_bytes: Option<u64>,
     /// The number of ticks in which `socket_bytes` grew. `arrived` is the time of the last such
     /// tick.

@@ -63,9 +63,9 @@ fn includes(outer: &Permission, inner: &Permission) -> bool {
         }
 }
 
-/// Returns the permission `one`, upgraded to read-write if the user has both kinds of access to its
-/// keys. For example, a read permission is upgraded if a write permission in `all` covers the same
-/// keys. This reflects that an etcd user has the union of the permissions of all their roles.
+/// Returns `one` as a read-write permission if another permission in `all` grants the missing kind
+/// of access to the same keys. Otherwise returns `one` unchanged. For example, an etcd user may get
+/// read access to a prefix from one role, and write access from another.
 fn combined(one: &Permission, all: &[Permission]) -> Permission {
     let lacks = if one.kind == READ { WRITE } else { READ };
     let has_both = all.iter().any(|it| [lacks, READ_WRITE].contains(&it.kind) && includes(it, one));

@@ -37,9 +37,10 @@ fn lease_in(result: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Fail
 }
 
 impl Etcd {
-    /// Builds the response to a grant or renewal. The lease's TTL starts while the request is in
-    /// progress, but clients count it from the arrival of the response. The reported TTL is
-    /// therefore reduced by the time that the request took.
+    /// Builds the response to a grant or renewal. The cluster starts counting down the TTL when it
+    /// processes the request, but the client starts only when the response arrives. To keep the
+    /// client from overestimating the remaining time, subtract the duration of the request from the
+    /// reported TTL.
     fn renewed(&self, lease: &LeaseInfo, started: Instant) -> Result<Renewed, Status> {
         match lease.ttl_seconds.saturating_sub(started.elapsed().as_secs()) {
             0 => Err(Status::TIMED_OUT),
@@ -58,9 +59,9 @@ impl Etcd {
         ) {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, started),
             // `ConditionFailed` means either that the lease id is in use, or that the cluster is
-            // below version 4 and has no leases. The etcd API first learns the revision from a
-            // transaction, which also needs version 4. So if the revision is known, assume that the
-            // cluster has leases and that the id is in use.
+            // too old for leases (below version 4). A known revision rules out the second case,
+            // because the sidecar learns the revision from a transaction, and transactions also
+            // require version 4.
             Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {
                 Err(Status::LEASE_EXISTS)
             }
@@ -120,9 +121,9 @@ impl Etcd {
         let unknown =
             TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
         let Some(lease) = lease else { return Ok(unknown) };
-        // etcd rounds the remaining time down, so it reports at most the granted TTL minus one
-        // second. Apply the same cap here. Without the cap, this cluster could report the full TTL,
-        // because its clock advances only when a log entry is written.
+        // Report at most the granted TTL minus one second, to match etcd, which rounds the
+        // remaining time down. `remaining_seconds` can still equal the full TTL, because the
+        // cluster's clock advances only when a log entry is written.
         let ttl = lease.remaining_seconds.min(lease.ttl_seconds - 1).cast_signed();
         let (granted_ttl, keys) = (lease.ttl_seconds.cast_signed(), lease.keys);
         Ok(TimeToLiveResponse { ttl, granted_ttl, keys, ..unknown })

@@ -36,9 +36,9 @@ const KNOWN_MAX: usize = 1024;
 pub(super) struct LoginRateLimiter {
     /// For each source, the time at which its debt reaches zero.
     debts: Mutex<HashMap<Option<IpAddr>, Instant>>,
-    /// The digests of the invalid login tokens seen so far. An attempt that repeats such a token
-    /// adds no debt. It comes from a client that retries with an outdated token, and is not a new
-    /// guess.
+    /// The digests of the invalid login tokens seen so far. An attempt that repeats such a token is
+    /// not a new guess, so it is exempt from the rate limit. Typically a client is retrying with an
+    /// outdated token.
     known: Mutex<HashSet<[u8; 32]>>,
 }
 

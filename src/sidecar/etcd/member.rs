@@ -37,9 +37,10 @@ pub(super) fn id_of(url: &str) -> u64 {
     digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)) >> 1 | 1
 }
 
-/// Returns the URL that the client connected to, for use in the member list. This is needed if the
-/// listener has no configured URL to advertise and is bound to a wildcard address such as
-/// `0.0.0.0`, which is useless to clients. Returns `None` for all other listeners.
+/// Returns the URL that the client connected to, if the listener is bound to a wildcard address
+/// such as `0.0.0.0`. The member list shows this URL, because clients cannot connect to a wildcard
+/// address. Returns `None` if the listener has a specific address, or is configured with URLs to
+/// advertise.
 fn reached_url(
     Connection { listener, client_info, .. }: &Connection,
     headers: &HeaderMap,
@@ -56,8 +57,8 @@ fn reached_url(
 }
 
 impl Etcd {
-    /// Returns the ids and URLs of the etcd members that are shown to clients of the listener
-    /// `listener`. The sidecar presents the first of these members as the leader.
+    /// Returns the ids and URLs of the etcd members that are shown to the clients of `listener`.
+    /// The sidecar presents the first of these members as the leader.
     fn members_at<'a>(&self, listener: &'a ListenerState) -> Vec<(u64, &'a str)> {
         match &listener.members[..] {
             [] => vec![(self.member_id(), &listener.url)],

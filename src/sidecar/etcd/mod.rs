@@ -92,8 +92,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// must be below the node's limit on watches per channel.
 const WATCHES_MAX: usize = 30_000;
 
-/// How many oversized results may be assembled concurrently. A result is oversized if it takes
-/// several responses from a node: a large read, or a revision with many watch events.
+/// How many oversized results may be assembled concurrently. A result is oversized if a node must
+/// split it into several responses. Examples are a large read, and a revision with many watch
+/// events.
 const LARGE_RESPONSES_MAX: usize = 2;
 
 /// Values for etcd's response headers. A sidecar reports `MEMBER_ID` unless it runs with
@@ -180,8 +181,8 @@ impl Etcd {
         Status::TOO_MANY_REQUESTS
     }
 
-    /// Waits until the memory account `responses` is below its limit, so that it can hold another
-    /// response.
+    /// Waits until buffered responses use less memory than their limit. `responses` tracks that
+    /// memory.
     async fn wait_for_space(&self, responses: &Account) -> Result<(), Status> {
         if responses.has_capacity() {
             return Ok(());
@@ -250,8 +251,8 @@ impl Etcd {
         };
         let has_leader = self.has_leader.subscribe();
         let mut result = sending.await;
-        // A timeout is reported as `NoQuorum`. If the cluster had a quorum the whole time, the real
-        // cause was a long queue, so change the error to `Busy`.
+        // A request that times out fails with `NoQuorum`, whatever the cause. If the cluster had a
+        // quorum the whole time, the cause was a long queue, so change the error to `Busy`.
         if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut result
             && started.elapsed() >= QUEUE_WAIT_MAX
             && *has_leader.borrow()
@@ -336,9 +337,9 @@ impl Etcd {
     }
 
     fn header(&self) -> Option<Header> {
-        // Clients expect at least revision 1, but an empty store may still be at revision 0. Do not
-        // call `header_at(1)` in that case, because it would also raise the highest revision that
-        // the sidecar has seen to 1. Change only the returned header.
+        // Clients expect at least revision 1, but an empty store may still be at revision 0. Adjust
+        // only the returned header. Calling `header_at(1)` would also record that the store has
+        // reached revision 1, which is not true yet.
         let header = self.header_at(self.revision())?;
         Some(Header { revision: header.revision.max(1), ..header })
     }

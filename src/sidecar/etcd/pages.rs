@@ -18,9 +18,9 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::sync::Arc;
 
-/// The maximum number of bytes that are fetched to complete one transaction. The operation with the
-/// largest result is exempt. A transaction can therefore read one range of any size, but cannot
-/// read a huge range thousands of times.
+/// The limit on the bytes fetched to complete one transaction, not counting the operation with the
+/// largest result. A transaction can therefore read one range of any size, but cannot read a huge
+/// range thousands of times.
 const FURTHER_BYTES_MAX: usize = 128 << 20;
 
 /// A position within a transaction: the revisions before and after the transaction, and the keys
@@ -37,9 +37,9 @@ impl TxnPosition {
     /// Filters `items`, which must be sorted by key. If `written` is true, keeps the items that
     /// earlier operations wrote. If it is false, keeps all other items.
     fn retain(&self, items: &mut Vec<Item>, written: bool) {
-        // Each written range adds 1 to `steps` at its first item, and subtracts 1 after its last
-        // item. The running sum of `steps` is then the number of written ranges that contain the
-        // current item.
+        // `steps` is a difference array. For each written range, add 1 at the index of its first
+        // item, and subtract 1 at the index after its last item. An item lies in a written range if
+        // the running sum at its index is positive.
         let mut steps = vec![0_i32; items.len() + 1];
         for keys in &self.written {
             let first = items.partition_point(|item| item.key < *keys.start());

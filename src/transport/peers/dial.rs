@@ -136,10 +136,10 @@ impl LinkContext {
             by_way_of: None,
         };
         let keys = self.keys.load_full();
-        // If this node's certificate has expired, log in with the plain key instead. The SSH
-        // library (russh) would reject the certificate before the peer's own authentication code
-        // could see it. The peer knows the keys of all members, and decides whether to accept the
-        // plain key.
+        // If this node's certificate has expired, log in with the plain key instead. The peer knows
+        // the keys of all members, and can decide whether to accept it. The peer could not make
+        // that decision for an expired certificate, because its SSH library (russh) rejects such
+        // certificates automatically.
         let identity = if keys.peer_certificate_expired(SystemTime::now()) {
             ClientIdentity::Key(keys.peer_key.clone())
         } else {
@@ -160,9 +160,9 @@ impl LinkContext {
     /// Tries a direct dial and a call-back concurrently, and returns the first connection on which
     /// the login succeeds.
     ///
-    /// An established TCP connection is not enough to decide. A peer behind NAT has a private
-    /// address, so the direct dial may connect to an unrelated host that has the same address on
-    /// this node's network.
+    /// Choosing the first TCP connection that opens would be wrong. A peer behind NAT has a private
+    /// address, so the direct dial may reach an unrelated host that has the same address on this
+    /// node's network.
     async fn by_either_route(
         &self,
         peer: NodeId,
@@ -178,8 +178,8 @@ impl LinkContext {
             let login = Box::pin(log_in_on(stream, endpoint, identity, settings));
             login.await.map_err(|error| error.to_string())
         };
-        // This future cancels the call-back if the peer has not offered one. It first waits for the
-        // direct dial to fail, because an offer may still arrive in the meantime.
+        // Give up on the call-back once the direct dial has failed and there is no offer from the
+        // peer. While the direct dial is still running, keep waiting for an offer.
         let unoffered = async {
             has_failed.cancelled().await;
             until_offer(call_backs, peer, false).await;
@@ -212,8 +212,8 @@ impl LinkContext {
         Ok(connection)
     }
 
-    /// Returns the ID and address of each peer that has offered call-backs, but that this node was
-    /// able to dial directly.
+    /// Returns the ID and address of each peer that this node has dialled directly, considering
+    /// only the peers that offer call-backs.
     pub(super) fn dialled(&self) -> Vec<(NodeId, String)> {
         let offering: Vec<NodeId> = self.call_backs.offers.borrow().keys().copied().collect();
         let linked = self.routes.linked.borrow();

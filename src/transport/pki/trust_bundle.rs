@@ -26,8 +26,8 @@ use russh::keys::PublicKey;
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
 use std::fmt::{self, Write};
 
-/// The SSHSIG namespace, which is signed together with the text. It prevents a signature that the
-/// root key made for another purpose from being used for a bundle.
+/// The SSHSIG namespace, which is signed together with the text. If the root key also signs data
+/// for another purpose, the namespace ensures that those signatures are not valid for a bundle.
 pub const NAMESPACE: &str = "trust-bundle@paxos";
 
 /// First line of a bundle; the number is the version of the format.
@@ -221,7 +221,7 @@ pub enum Replay {
         active: u64,
     },
     /// A different bundle with the same epoch is active. This happens if there are two copies of
-    /// the cluster's keys directory, and the outdated copy was used to sign one of the bundles.
+    /// the cluster's keys directory, and each copy has signed its own bundle with that epoch.
     #[error(
         "another bundle of epoch {epoch} is active on this node, so there are two copies of the \
          cluster's keys; find the newest copy, and use it to sign a bundle with a higher epoch"

@@ -50,8 +50,9 @@ pub struct GenesisFile {
     /// The cluster's id, initial configuration and window.
     pub genesis: Genesis,
     /// The voter generation of the node that receives this file, or `None` if that node is not an
-    /// acceptor. It is a random id for the node's log. Votes carry the id, so that a node that has
-    /// lost its log cannot vote as the same acceptor.
+    /// acceptor. A voter generation is a random id that is stored in the node's log and included in
+    /// its votes. A node that loses its log also loses the id, and so cannot vote as the same
+    /// acceptor.
     pub generation: Option<VoterGeneration>,
     /// The backup that the cluster is restored from, or `None` if the cluster starts empty.
     pub restored: Option<Restored>,

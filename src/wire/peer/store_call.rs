@@ -26,9 +26,9 @@ use std::time::Duration;
 
 /// The maximum number of sequence numbers in `AskOutcomes`; a longer list is rejected.
 ///
-/// A node can have four times as many writes pending, so the list may be incomplete. The node still
-/// gets the other outcomes, because the learner sends each outcome of the session when it applies
-/// the write.
+/// A node can have four times this many writes pending, so it cannot always list them all. It still
+/// receives the outcomes of the unlisted writes, because `AskOutcomes` also subscribes it to all
+/// future outcomes of its session.
 pub const SEQUENCES_MAX: usize = 1024;
 
 /// The maximum number of keys in one response, whatever limit was requested. It is the page size of
@@ -295,8 +295,8 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
-        // An older peer would fail to decode this `Ask`, and never respond. Every peer responds to
-        // a `Read`, so send a `Read` whose fields encode the request (see `store_question`).
+        // This peer is too old to decode the `Ask`, and would never respond. All versions respond
+        // to a `Read`, so embed the request in the fields of a `Read` (see `store_question`).
         StoreCall::Ask { token, patience, question }
             if protocol < QUERIES_PROTOCOL
                 || (protocol < TENANTS_PROTOCOL

@@ -153,8 +153,8 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
     // Find the ballot under which the slot was chosen. It is the lowest ballot with a quorum of
     // votes; any higher ballot only proposed the same value again.
     //
-    // If events are missing, there may be no such ballot. In that case, use the ballot of the last
-    // vote that precedes the first `Learned` event.
+    // If events are missing, the trace may not show a quorum for any ballot. In that case, use the
+    // ballot of the last vote before any node learned that the slot was chosen.
     let whole = votes.iter().find(|(_, voters)| voters.len() >= quorum.max(1));
     let known_at = learnings().next().map(|event| event.at);
     let last = events.iter().rfind(|event| {

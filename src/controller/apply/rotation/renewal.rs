@@ -42,8 +42,8 @@ pub(crate) struct Renewal {
     /// What could not be renewed or delivered.
     pub(crate) missed: Vec<Missed>,
     pub(crate) delivered: Vec<Delivered>,
-    /// When the next renewal is due. If anything failed, a renewal is due immediately, so this is
-    /// the time at which this run started.
+    /// When the next renewal is due. If anything failed, this is the start time of this run, which
+    /// means that the next renewal is due immediately.
     pub(crate) next_due: Option<SystemTime>,
 }
 
@@ -120,9 +120,11 @@ impl KeyManager<'_> {
             sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |one, _| {
                 people.contains(one.key_name().as_str())
             });
-        // `people` may include sidecars. Skip those whose permissions could not be read from their
-        // hosts, because renewing could restore outdated permissions. If such a certificate is due,
-        // `sidecars::renew` below tries again and reports the error.
+        // The certificates of sidecars (local proxies) are stored like those of people, so `people`
+        // may include sidecars. Skip a sidecar if its current permissions could not be read from
+        // its host. The local copy of its certificate may have outdated permissions, and a renewal
+        // would put them back into effect. If the certificate is due, `sidecars::renew` below tries
+        // again and reports the error.
         people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
         for name in people {
             match issuer.renew_person_if_due(name, now) {
@@ -191,9 +193,9 @@ impl KeyManager<'_> {
         Ok(missed)
     }
 
-    /// Renews every certificate that the CA `role` issues, whether or not it is due. Depending on
-    /// `role`, these are the nodes' host certificates, their peer certificates, or the valid
-    /// certificates of the people in the keys directory. Revoked certificates are not renewed.
+    /// Renews all certificates of one kind, whether or not they are due. `role` selects the kind:
+    /// the nodes' host certificates, the nodes' peer certificates, or the valid certificates of the
+    /// people in the keys directory. Revoked certificates are not renewed.
     pub(crate) fn renew_all(&self, role: CaRole, on_step: Say<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;

@@ -1,12 +1,12 @@
 //! Keeps an unprivileged user's cluster usable after `paxos-ctl` has run under `sudo`.
 //!
-//! If that run left files or node processes that belong to root, the user could not manage them
-//! afterwards. So when `paxos-ctl` runs as root, it starts each node as the owner of the node's
-//! data directory, and changes the owner of new files to that user.
+//! The user cannot manage files or node processes that belong to root. So when `paxos-ctl` runs as
+//! root, it starts each node as the owner of the node's data directory. It also makes that user the
+//! owner of new files.
 //!
-//! The user must not be able to take over a system file by placing a link to it in the directory.
-//! So symlinks are never followed, and files with more than one hard link are skipped. The owner is
-//! always changed through an open file descriptor.
+//! A malicious user could try to become the owner of a system file by placing a link to it in the
+//! data directory. To prevent this, symlinks are never followed, and files with more than one hard
+//! link are skipped. The owner is always changed through an open file descriptor.
 
 use crate::controller::host::process::user_of;
 use crate::controller::host::system::{home_of, user_name};
@@ -41,8 +41,8 @@ pub(super) fn runs_as(paths: &NodePaths) -> Option<Account> {
     owner_of(&paths.directory).filter(|_| !low)
 }
 
-/// Makes the owner of `directory` also the owner of the entries `names` in it, and of their
-/// contents. Only files and directories that belong to root are changed.
+/// Recursively changes the owner of the entries `names` in `directory`, to match the owner of
+/// `directory` itself. Only files and directories that belong to root are changed.
 pub(crate) fn restore_owner(directory: &Path, names: &[&str]) {
     let Some(owner) = owner_of(directory) else { return };
     let Ok(folder) = Confined::open_own(directory) else { return };

@@ -106,8 +106,9 @@ impl PodHost {
         self.wait_for_node(paths, "restart it", before.began).map(|_next| Halted::Stopped(pid))
     }
 
-    /// Waits until the container runs a node process whose start time differs from `old`, and
-    /// returns its pid.
+    /// Waits until the container runs a new node process, and returns its pid. `old` is the start
+    /// time of the previous process, if there was one. The pid cannot distinguish the two
+    /// processes, because it is always 1.
     fn wait_for_node(
         &self,
         paths: &NodePaths,

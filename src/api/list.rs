@@ -33,9 +33,10 @@ const PAGE_KEYS: usize = LISTED_MAX;
 /// memory until the client has read them.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The maximum number of keys in a single response. `LIST_ANSWER_BYTES_MAX` alone is not enough,
-/// because it ignores the overhead per key. A response full of very short keys could use 200 MB of
-/// memory and exceed the maximum size of an RPC frame.
+/// The maximum number of keys in a response that is collected in memory instead of streamed. The
+/// size limit `LIST_ANSWER_BYTES_MAX` is not enough, because it ignores the overhead per key. A
+/// response full of very short keys could use 200 MB of memory and exceed the maximum size of an
+/// RPC frame.
 const RESPONSE_KEYS_MAX: usize = 128 * 1024;
 
 /// Rendered output is buffered until it reaches this size, and is then sent to the client.
@@ -77,10 +78,9 @@ impl<B: Backend> Listing<'_, B> {
         })?;
         let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
         let mut found = found.map_err(|error| failure(error, Attempt::Read))?;
-        // Shorten the page only if it was read from this node's own store. A page from another node
-        // has already been limited in size by that node. Shortening it could also lose keys: the
-        // other node releases its view after sending the last page, so keys that were dropped from
-        // that page could not be fetched again.
+        // Shorten only pages from this node's own store. A remote node limits the size of its pages
+        // itself. It also releases its view once it has sent the final page, so keys that were cut
+        // from that page could not be fetched again.
         if view.origin().is_some() {
             shorten(&mut found, self.keys_only);
         }
@@ -117,7 +117,7 @@ impl<B: Backend> Listing<'_, B> {
         Ok(())
     }
 
-    /// Returns the next page, or `None` at the end of the list or its limit.
+    /// Returns the next page, or `None` if no keys remain or the requested limit has been reached.
     async fn next_page(&mut self) -> Result<Option<Vec<Record>>, Failure> {
         if self.ready.is_none() {
             if !self.more || self.left == Some(0) {
@@ -163,7 +163,7 @@ impl<B: Backend> Listing<'_, B> {
         self.collect_for(&ConnectionBudget::default()).await
     }
 
-    /// Like `collect`, but counts the response's memory against the budget `budget`.
+    /// Like `collect`, but counts the response's memory against `budget`.
     pub(super) async fn collect_for(mut self, budget: &ConnectionBudget) -> Result<Page, Failure> {
         let mut result = Page { revision: self.revision, ..Page::default() };
         let (mut bytes, mut held) = (0, Reservation::default());

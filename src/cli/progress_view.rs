@@ -256,9 +256,9 @@ impl TermLike for Terminal {
     fn flush(&self) -> io::Result<()> {
         let mut buffer =
             std::mem::take(&mut *self.buffer.lock().unwrap_or_else(PoisonError::into_inner));
-        // Move the cursor to the start of the line. If the cursor stayed at the right edge and the
-        // user pressed Ctrl-C, the terminal would echo `^C` on a new line. That would leave a line
-        // on the screen that is never cleared.
+        // Move the cursor to the start of the line. If it stayed at the right edge, the `^C` that
+        // the terminal echoes for Ctrl-C would wrap to a new line. The display does not know about
+        // that extra line, so it would later erase one line too few.
         buffer.push('\r');
         let mut terminal = io::stderr().lock();
         // Ignore write errors, because indicatif stops drawing after an error.

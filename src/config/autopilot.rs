@@ -1,4 +1,4 @@
-//! Settings of the autopilot, which replaces a dead acceptor with a learner.
+//! Settings of the autopilot, which replaces a dead acceptor by promoting a learner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

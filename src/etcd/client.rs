@@ -21,9 +21,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// The HTTP/2 flow-control window of the connection. The h2 crate charges up to 256 bytes of
-/// overhead for each frame that has been received but not yet read. It closes the connection if
-/// this overhead exceeds half the window, so the window must be large.
+/// The HTTP/2 flow-control window of the connection. It is large because the h2 crate also uses it
+/// to limit the number of unread frames. h2 counts up to 256 bytes for each such frame, and closes
+/// the connection if the total exceeds half the window.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// The maximum size of a gRPC response. It allows for several hundred values of the maximum size.

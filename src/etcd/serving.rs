@@ -1,7 +1,8 @@
 //! Records the addresses at which etcd was still serving when its keys were imported. The record
 //! detects a migration whose steps were run in the wrong order. The correct order is:
 //!
-//! 1. etcd stops listening on the address that its clients use, so that they cannot write.
+//! 1. etcd stops listening on the address that its clients use, so that they cannot write. It stays
+//!    reachable at another address for the import.
 //! 2. etcd's keys are imported.
 //! 3. A sidecar (a proxy that serves etcd's API) serves the clients at that address.
 //!
@@ -40,9 +41,8 @@ pub(crate) fn format_entry(address: SocketAddr) -> String {
     }
 }
 
-/// Returns whether `listener` takes over the etcd address in the list entry `text`. That is the
-/// case if a client that connects to the etcd address would reach a socket bound to `listener` on
-/// this machine.
+/// Returns whether a socket bound to `listener` on this machine would receive the connections meant
+/// for etcd. `text` is the list entry with etcd's address.
 pub(crate) fn is_replaced_by(text: &str, listener: SocketAddr) -> bool {
     let Some(Ok(address)) = text.split('@').next().map(str::parse::<SocketAddr>) else {
         return false;

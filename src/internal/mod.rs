@@ -5,9 +5,9 @@
 //! type is also unstable, wherever it is defined.
 //!
 //! Every public item outside this module must be supported forever once it is released. If a test
-//! needs a private item, declare the item `pub` in a private module, and re-export it here. This
-//! does not work for a function of a public module or type, because `pub` would add the function to
-//! the stable API. In that case, add a thin wrapper here instead.
+//! needs a private item, declare the item `pub` in a private module, and re-export it here. The
+//! exception is a function of a public module or type, because `pub` would add it to the stable
+//! API. For such a function, add a thin wrapper here.
 
 #![allow(clippy::missing_errors_doc, reason = "the wrapped functions document their errors")]
 

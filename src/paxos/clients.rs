@@ -8,9 +8,8 @@
 //!
 //! At first, the leader sends a client every regular heartbeat. The client then confirms that it
 //! follows this leader, by putting the leader's ballot in the `hears` field of its acknowledgement.
-//! From then on, it gets only about one heartbeat per second. A client that runs an older release
-//! would consider the leader dead at that rate. However, such a client never sends the
-//! confirmation, so it keeps receiving every heartbeat.
+//! From then on, it gets only about one heartbeat per second. Older releases need every heartbeat
+//! to consider the leader alive. They never send the confirmation, so their rate is never reduced.
 //!
 //! With fewer heartbeats, a client takes longer to notice a change of leader. A client that cannot
 //! reach the new leader may keep sending requests to the old leader for two seconds. If the old
@@ -75,9 +74,9 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Returns whether this client, after waiting for `waited` ticks, should wait longer before it
-    /// fetches chosen entries. After a membership change, all clients need to fetch at once. To
-    /// spread the load, each waits for up to one second, depending on its ID.
+    /// Returns whether this client should postpone fetching chosen entries. `waited` is the number
+    /// of ticks that it has waited so far. After a membership change, all clients need to fetch at
+    /// once. To spread the load, each waits for up to one second, depending on its ID.
     pub(super) fn delays_fetch(&self, waited: u32) -> bool {
         self.is_client() && u64::from(waited) <= self.id.0 % u64::from(CLIENT_HEARTBEAT)
     }

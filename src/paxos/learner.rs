@@ -8,10 +8,9 @@
 //!    ballot *b* or higher. Once a value is chosen, every higher-numbered proposal for the slot has
 //!    that value (P2c in "Paxos Made Simple" §2.2).
 //! 2. The leader of ballot *b* reports that the slot is chosen, and the learner has the proposal of
-//!    exactly ballot *b*. A proposal of a higher ballot cannot be used, because the report does not
-//!    state under which ballot the value was chosen. For example, the leader of ballot 1 may report
-//!    a slot that was chosen under ballot 3. The learner's proposal from ballot 2 may then hold the
-//!    wrong value.
+//!    exactly ballot *b*. Unlike in case 1, a higher ballot is not enough, because the value may
+//!    have been chosen under a ballot above *b*. For example, if *b* is 1 and the value was chosen
+//!    under ballot 3, a proposal of ballot 2 may hold a different value.
 //! 3. A peer sends the chosen value.
 //!
 //! The learner must never skip a slot, deliver a slot twice, or change a chosen value. It caches
@@ -221,7 +220,8 @@ impl<V: Value> Learner<V> {
                     match is_governed {
                         true => self.decide(slot, ballot, from),
                         // The slot's configuration is not known yet, so these votes may not be a
-                        // real quorum. Fetch the chosen entry from the voter instead.
+                        // real quorum. Treat them only as a sign that this node is behind, and
+                        // should fetch chosen entries from the voter.
                         false => self.on_report(from, slot),
                     }
                 }
@@ -269,8 +269,9 @@ impl<V: Value> Learner<V> {
     }
 
     /// Stores chosen entries fetched from a peer. If there is a gap between the chosen prefix and
-    /// `first`, only the entries within `AHEAD_WINDOWS_MAX` are kept. Without a gap, all entries
-    /// are kept, because they are delivered immediately and so do not accumulate.
+    /// `first`, only the entries within `AHEAD_WINDOWS_MAX` windows of the prefix are kept. Without
+    /// a gap, all entries are kept, because they are delivered immediately and so do not
+    /// accumulate.
     pub(super) fn on_fetched(&mut self, first: Slot, entries: &[Arc<Entry<V>>], window: u64) {
         let is_contiguous = first <= self.chosen.next();
         let mut slot = first;

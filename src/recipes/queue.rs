@@ -21,7 +21,7 @@ use std::time::Duration;
 /// lease.
 const SHOWN_MAX: u64 = 100;
 
-/// A "not acquired" error shows who holds the lock. This is the timeout for looking up that holder.
+/// The timeout for looking up a lock's holder, so that a "not acquired" error can show who it is.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a warning if `item` is not a contender for the lock `name`, but an unrelated key that

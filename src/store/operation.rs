@@ -54,17 +54,17 @@ pub enum Operation {
     },
     /// Publishes a trust bundle (a signed list of trusted keys). The bundle may be outdated or
     /// forged, so each node verifies it separately. The store keeps the most recently published
-    /// bundles. It does not select them by epoch (version number), because a forged bundle could
-    /// claim any epoch.
+    /// bundles, rather than those with the highest epoch (version number), because a forged bundle
+    /// could claim any epoch.
     PublishBundle {
         /// The epoch that the bundle claims.
         epoch: u64,
         /// The bundle as it is stored on disk.
         signed: Bytes,
     },
-    /// Rejects a write that another node forwarded, because there is no space to store the write's
-    /// request ID. This operation is logged instead of the write, under the same sequence number.
-    /// If a retry of the write reaches the log later, it counts as a duplicate and is not executed.
+    /// Takes the place of a forwarded write that was rejected because there is no space for its
+    /// request ID. It uses up the write's sequence number. If a retry of the write reaches the log
+    /// later, the retry therefore counts as a duplicate and is not executed.
     RefuseId,
 }
 

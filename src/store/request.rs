@@ -33,7 +33,7 @@ pub(crate) use super::parts::Part;
 /// The maximum size of a transaction's keys and values: the largest value plus space for keys.
 pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
 
-/// The maximum size of a put, including any value it compares. Unchanged since the first release.
+/// The maximum size of a put, including its condition. Unchanged since the first release.
 const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;
 
 /// A client's request to the key-value store.
@@ -86,8 +86,8 @@ pub enum Request {
         id: Option<LeaseId>,
         /// How long the lease lasts without a renewal.
         ttl_seconds: u64,
-        /// The client's description of itself, which may be empty. It is stored at cluster version
-        /// 5 and later. A retry is recognised as a duplicate even if its note differs.
+        /// A note in which the client describes itself. It may be empty, and is stored only at
+        /// cluster version 5 and later. The note is ignored when detecting duplicate requests.
         note: String,
     },
     /// Reset a lease to its full time to live.
@@ -120,8 +120,8 @@ pub enum Request {
     History(Box<Lookback>),
     /// Drop the history before this revision.
     Compact(u64),
-    /// If the history has no revision to watch yet, increment the revision without changing a key.
-    /// This makes a new store behave like etcd, which starts at revision 1 instead of 0.
+    /// Increment the revision without changing a key, but only if the history is still empty. This
+    /// makes a new store behave like etcd, which starts at revision 1 instead of 0.
     Begin,
     /// Import keys from another store, preserving their revisions.
     Import(Arc<Imported>),
@@ -307,7 +307,8 @@ impl Request {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
 
-    /// Removes a lease's note, for nodes that support only cluster version 4 and cannot decode it.
+    /// Removes the note from a `GrantLease`. Nodes that support only cluster version 4 cannot
+    /// decode notes.
     pub(crate) fn drop_note(&mut self) {
         if let Request::GrantLease { note, .. } = self {
             note.clear();
@@ -355,7 +356,7 @@ impl Request {
             | Request::FindEmptyLeases { .. }
             | Request::FindLeases(..) => (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh)),
             Request::History(query) => {
-                // With a fixed last revision, a local read returns the same page on every node.
+                // Past changes are immutable, so a local read suffices if the query sets `last`.
                 let consistency = if query.last.is_some() { Consistency::Local } else { fresh };
                 (Kind::History, NEW, query.keys.start(), Effect::Query(consistency))
             }

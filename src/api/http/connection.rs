@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 /// longer than the usual scrape interval, so that Prometheus can reuse its connection.
 const HEAD_WAIT_MAX: Duration = Duration::from_secs(75);
 
-/// The maximum age of a connection, so that a client that never reads cannot hold a connection for
-/// ever. HTTP clients reconnect automatically.
+/// The age at which a connection is closed, unless it is busy. This limit stops a client that never
+/// reads from keeping its connection for ever. HTTP clients reconnect automatically.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// A connection may exceed its maximum age while it is busy, for example streaming a response or
@@ -35,9 +35,11 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(7);
 /// How long the request in progress may take when the server stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a request may still take after the server has decided to close its connection because
-/// of the connection's age. This exceeds the longest request timeout, so the response is sent
-/// before the connection closes.
+/// The time allowed for finishing the last request on a connection that has reached its maximum
+/// age. It exceeds the longest request timeout, so the response is sent before the connection
+/// closes.
+///
+/// This is also how long a streamed response waits for a client that has stopped reading.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The maximum size of the request line and headers. hyper requires at least 8 KiB.

@@ -20,9 +20,9 @@ use clap::builder::RangedU64ValueParser;
 use serde_json::json;
 use std::time::Duration;
 
-/// The maximum for `--clients`. Each client opens its own connection. This many connections use
-/// half of one node's connection limit, and nearly all the file descriptors that a process usually
-/// gets.
+/// The maximum for `--clients`. Each client opens its own connection. 1000 connections are about
+/// half of what one node accepts, and close to the usual limit of 1024 file descriptors per
+/// process.
 const CLIENTS_MAX: u64 = 1000;
 
 /// The maximum for `--rate`, in requests per second. It is more than one machine can send.

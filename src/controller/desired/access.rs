@@ -90,8 +90,8 @@ impl Checker {
         let own = || self.state_home.join("paxos").join(cluster).join(&host.name);
         let (default, layout) = match &connection {
             Connection::Local => (own(), Layout::Own),
-            // If the inventory sets a data directory and the login has no root access, the node is
-            // installed for the login user instead of system-wide.
+            // Install the node under the SSH user's account, instead of system-wide, if the
+            // inventory sets a data directory and that user has no root access.
             Connection::Ssh(login) if given.is_some() && !as_root(login) => (own(), Layout::Own),
             Connection::Ssh(_) => {
                 let layout = Layout::System { cluster: cluster.to_owned() };

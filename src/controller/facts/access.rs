@@ -56,8 +56,8 @@ pub(crate) fn look_up(
         return Ok(Some(numbers));
     }
     // A binary that does not support lookups responds as if the account did not exist. To detect
-    // such a binary, also look up UID 0, which exists on every host. `Grantee::All` serves as the
-    // placeholder for this extra lookup.
+    // such a binary, also look up UID 0, which exists on every host. In the code below,
+    // `Grantee::All` stands for this lookup of UID 0.
     let queries = numbered.iter().map(|who| (names::NAME_OF, who));
     let queries =
         queries.chain(named.iter().chain([&Grantee::All]).map(|who| (names::NUMBER_OF, who)));

@@ -149,9 +149,9 @@ impl Cluster {
     /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
     /// address, both the new and the old address are included.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
-        // A node with `dials_out` may not accept direct connections. For such a node, `Contact::of`
-        // logs in to the host to test whether SSH port forwarding is allowed, and caches the
-        // result. Fill that cache in parallel here, so that the sequential calls below are fast.
+        // `Contact::of` is slow the first time it is called for an outbound-only node
+        // (`dials_out`), because it logs in to the host to test SSH port forwarding. It caches the
+        // result, so make those first calls in parallel.
         let marked = Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
         in_parallel(&marked, |node| Contact::of(node));
         let mut contacts: Vec<Contact> = self.topology.nodes.iter().map(Contact::of).collect();

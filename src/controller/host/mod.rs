@@ -145,7 +145,7 @@ pub mod names {
     /// The node's local Unix socket.
     pub const SOCKET: &str = crate::wire::local::SOCKET_NAME;
 
-    /// Every entry that a node may have in its data directory. Removing a node deletes only these
+    /// The entries of a data directory that belong to the node. Removing a node deletes only these
     /// entries.
     pub const ALL: [&str; 14] = [
         EXECUTABLE,
@@ -232,8 +232,8 @@ impl NodePaths {
         }
     }
 
-    /// Opens the node's data directory. Its contents are untrusted, because the node's account can
-    /// write to it.
+    /// Opens the node's data directory. Its contents are untrusted, because a compromised node
+    /// could have placed anything there, such as a symlink.
     ///
     /// # Errors
     /// Fails if the directory is missing. In a system-wide installation, where this runs as root,
@@ -281,9 +281,9 @@ impl NodePaths {
         }
     }
 
-    /// Returns the paths from which the node's binary can be read, in order of preference.
-    /// `running` is the node's pid, if it is running. `/proc/PID/exe` then comes first, because the
-    /// installed file may have been replaced since the node started.
+    /// Returns the paths from which the node's binary can be read, in order of preference. If
+    /// `running` holds the node's pid, `/proc/PID/exe` comes first, because the installed file may
+    /// have been replaced since the node started.
     pub(crate) fn program_sources(&self, running: Option<u32>) -> Vec<PathBuf> {
         let of_process = running.map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
         of_process.into_iter().chain([self.executable()]).collect()

@@ -70,7 +70,7 @@ fn account_named(name: &str) -> Option<Account> {
     Some(Account { user: number("-u")?, group: number("-g")? })
 }
 
-/// Returns the user name for a UID, or `number UID` if the UID is unknown on this host.
+/// Returns the user name for a UID, or a text such as "number 1001" if the host has no such user.
 pub(crate) fn user_name(user: u32) -> String {
     passwd(user, 0).unwrap_or_else(|| format!("number {user}"))
 }
@@ -101,8 +101,8 @@ pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
 
 /// Creates the directory for the Unix socket through which local users connect to the node.
 ///
-/// The directory remains after the node exits. A client that cannot connect can therefore tell why:
-/// if the directory exists, the node is down, and otherwise the node does not offer the socket.
+/// The directory remains after the node exits, so a client that cannot connect can tell why. If the
+/// directory exists, the node is down. If it does not, this socket is not enabled.
 pub(crate) fn open_to_accounts(cluster: &str, account: Account) -> io::Result<()> {
     let directory = accounts_directory(cluster);
     make_public(&directory)?;

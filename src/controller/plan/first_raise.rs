@@ -27,22 +27,22 @@ pub(crate) fn first_version(topology: &Topology) -> Option<u16> {
     (newest > oldest && topology.nodes.iter().all(gets_ours)).then_some(newest)
 }
 
-/// Returns whether the first deployment is still incomplete. This is the case if:
+/// Returns whether the first deployment is still incomplete. Any one of these conditions is enough:
 ///
 /// * There is no state file yet.
 /// * The state file records a pending raise (`raise_to`).
 /// * A node has not created its log yet, and all running nodes use the controller's binary.
 ///
-/// A cluster that has been upgraded never counts as incomplete.
+/// As an exception, the result is always false once the cluster has been upgraded.
 fn is_being_formed(facts: &Facts) -> bool {
     let Some(state) = &facts.state else { return true };
     let is_pending = |node: &Founder| node.genesis == Handout::Pending;
     let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
     let is_missing =
         state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
-    // If `raise_to` is set, the nodes need not run this controller's binary. They may run the older
-    // binary that began the deployment. That binary set `raise_to` to a version that it supports,
-    // so the nodes can still run it, or be rolled back to it, after the raise.
+    // If `raise_to` is set, there is no need to check which binary the nodes run. An older binary
+    // may have begun the deployment, but then that binary chose `raise_to`, so it supports that
+    // cluster version.
     state.program.is_none()
         && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_ours))
 }

@@ -44,8 +44,8 @@ pub(crate) fn check_voters(
     Ok(())
 }
 
-/// Sets the voter limit in `state`. If `voters` covers all nodes, the limit is cleared, so that
-/// nodes added later also vote.
+/// Sets the voter limit in `state`. If `voters` is at least the number of nodes, the limit is
+/// cleared, so that nodes added later also vote.
 pub(crate) fn set_voters(state: &mut ClusterState, topology: &Topology, voters: usize) {
     let number = u16::try_from(voters).ok();
     state.voters = number.filter(|_| voters < topology.nodes.len());

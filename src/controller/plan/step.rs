@@ -106,7 +106,7 @@ pub(crate) enum Action {
     SetAccess(Box<Access>),
     /// Installs a node's genesis file, which holds the cluster's ID and initial members.
     GiveGenesis,
-    /// Starts a node that does not run.
+    /// Starts a node that is not running.
     Start,
     /// Makes a running node reload its keys.
     Reload,
@@ -124,7 +124,7 @@ pub(crate) enum Action {
     StartNew,
     /// Gives a member these roles, once it has caught up.
     SetRoles(RoleSet),
-    /// Readmits an acceptor whose log was lost, as a new voter.
+    /// Lets an acceptor that has lost its log vote again. The cluster treats it as a new voter.
     Replace,
     /// Moves a node to this address.
     Move(String),
@@ -156,8 +156,8 @@ pub(crate) enum SidecarAction {
     SetUsers(String),
     Remove,
     Revoke,
-    /// Revokes the sidecar's old certificate with this key ID, after the sidecar has switched to
-    /// its newest certificate.
+    /// Revokes an old certificate once the sidecar has switched to its newest certificate. The
+    /// string is the old certificate's key ID.
     RevokeOld(String),
 }
 

@@ -4,12 +4,12 @@
 //!
 //! * Its tenant is over its rate limit. A tenant is a client certificate, or one of several users
 //!   that share a certificate.
-//! * A peer is checking whether there is enough storage space for the write. This happens only on a
-//!   node that has no store (a copy of the data). The node's own check for space comes after the
-//!   gate.
+//! * This node has no store (a copy of the data), and is waiting for a peer to check that the store
+//!   has space for the write.
 //!
-//! The writes of one connection stay in order. The exception is a *release*, which is a write that
-//! frees a lock or revokes a lease. A release may overtake earlier writes.
+//! The writes of one connection stay in order, with two exceptions that may skip the queue: a retry
+//! of a write that has already been applied, and a *release*. A release is a write that frees a
+//! lock or revokes a lease.
 
 use super::rates::Rates;
 use crate::config::tenants::Rate;
@@ -50,12 +50,12 @@ struct GatedWrite {
 #[derive(Default)]
 pub(crate) struct Gate {
     rates: Rates,
-    /// A second rate limiter for each tenant, with the same limits as `rates`. As long as a tenant
-    /// stays within this second limit, two kinds of writes skip the queue:
+    /// Limits the writes that skip the queue, so that skipping cannot be abused. Each tenant gets a
+    /// separate allowance, at the same rate as in `rates`. It applies to:
     ///
     /// * Retries of writes that have already been applied.
-    /// * Releases on a node without a store. Such a node cannot verify that a write really is a
-    ///   release. On a node with a store, releases are exempt from both limiters.
+    /// * Releases, if this node has no store and so cannot verify that they really are releases.
+    ///   Verified releases are never rate limited.
     retry_rates: Rates,
     held: BTreeMap<Ticket, GatedWrite>,
     order: FairQueue<Ticket>,
@@ -134,8 +134,8 @@ impl Gate {
         let Some(request) = write.operation.request() else { return };
         let work =
             store.map_or_else(|| request.work(None::<&MemoryEngine>), |it| it.work_of(request));
-        // Limit the work that is charged to the tenant. A transaction that would compare far more
-        // than `COMPARED_ROWS_MAX` rows is refused, so the estimated work is never done.
+        // Cap the estimate, so that the tenant is not charged for work that is never done. The
+        // store refuses a transaction that would compare far more than `COMPARED_ROWS_MAX` rows.
         self.rates.charge(write.caller.tenant(), request, work.min(2 * COMPARED_ROWS_MAX), now);
     }
 

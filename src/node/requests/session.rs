@@ -121,8 +121,8 @@ impl NodeSession {
     }
 
     /// Records that a command was executed under this session. `sent` is the time at which the
-    /// command was first sent. The command was executed after that time, which proves that the
-    /// session had not expired by then.
+    /// command was first sent. The session must have been alive at that time, because it was still
+    /// alive when the command was executed.
     pub(crate) fn used(&mut self, sent: Duration) {
         self.alive_at = self.alive_at.max(sent);
     }

@@ -1,5 +1,5 @@
-//! Matches each change in the store against the *quiet* watches, which have no unread events, and
-//! wakes the watches that cover the changed key.
+//! Wakes the watches that cover a changed key. Only *quiet* watches, which have no unread events,
+//! need to be woken.
 //!
 //! The quiet watches are kept in an index by key range. A woken watch is removed from the index
 //! until it has read its events, so no work is spent on waking it again for further changes.
@@ -28,10 +28,10 @@ const SEARCH_WORK: usize = 4;
 
 /// The maximum number of history clones in the backlog.
 ///
-/// Normally the backlog has one clone, which is replaced as new changes arrive. But if the store
-/// has compacted changes that are still unmatched, the old clone must be kept and another is added.
-/// Each clone keeps old changes in memory. Above this limit, the changes in the oldest clone are
-/// therefore matched immediately, regardless of the budget.
+/// Normally the backlog has one clone, which is replaced as new changes arrive. However, compaction
+/// may remove unmatched changes from the store's history. Only the old clone then has them, so it
+/// is kept and another clone is added. To bound memory use, a backlog that exceeds this limit is
+/// shortened at once by matching its oldest clone, regardless of the budget.
 const BACKLOG_MAX: usize = 4;
 
 /// The work units spent on one activity, such as matching, in the current turn. The budget is
@@ -70,8 +70,8 @@ pub(super) struct Matcher {
     future: BTreeMap<(u64, u64), Arc<Span>>,
     /// The changes up to this revision were matched.
     matched: u64,
-    /// If matching stopped partway through revision `matched + 1`, the number of that revision's
-    /// changes that have been matched.
+    /// How many changes of revision `matched + 1` have been matched. `None` if matching of that
+    /// revision has not begun.
     begun: Option<u64>,
     /// The changes up to this revision were matched, or are in the backlog.
     seen: u64,
@@ -108,7 +108,7 @@ impl Matcher {
         self.order = KeyOrder::default();
     }
 
-    /// Returns whether matching has not yet reached any change of `revision`.
+    /// Returns true if matching of `revision` has not begun yet.
     pub(super) fn is_before(&self, revision: u64) -> bool {
         revision > self.matched + u64::from(self.begun.is_some())
     }

@@ -1,6 +1,6 @@
 //! The async task that runs the gossip protocol, which spreads the status of non-voting nodes. The
 //! task passes incoming messages to the `gossip` state machine, and sends the resulting messages.
-//! At a fixed interval, called a *round*, it starts an exchange with one peer.
+//! It also starts an exchange with one peer in every *round* (a fixed interval).
 //!
 //! The task runs independently of the node's event loop. It only reads the status that the event
 //! loop publishes. It stores what it has learned about other nodes in a shared map, which

@@ -1,16 +1,16 @@
 //! Measures the 95th percentile of the round-trip time to each proposer, which is used to choose
 //! the best leader.
 //!
-//! Packet loss raises this percentile, because a lost probe arrives only after TCP has
-//! retransmitted it. The minimum round-trip time would not show the loss.
+//! Packet loss raises this percentile, because it delays a probe until TCP has retransmitted the
+//! packet. The minimum round-trip time would not show the loss.
 
 use crate::paxos::ballot::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The percentile is computed over the probes sent within this period, at one probe per second. A
-/// much shorter period would give so few samples that the 95th percentile equals the maximum. A
-/// single delayed probe could then decide which node becomes the leader.
+/// How long a probe is included in the percentile. One probe is sent per second. A much shorter
+/// period would give so few samples that the 95th percentile equals the maximum. A single delayed
+/// probe could then decide which node becomes the leader.
 const PROBE_TTL: Duration = Duration::from_secs(60);
 
 /// The maximum number of probes that are kept for each peer.

@@ -122,8 +122,8 @@ impl Backlog {
     }
 }
 
-/// The decoded contents of the next slot to apply. For a large slot, `applied` also holds the fork
-/// of the store to which the slot has already been applied, and the outcome.
+/// The decoded contents of the next slot. If the slot is large, another thread has already applied
+/// it to a fork of the store. `applied` then holds that fork and the slot's outcome.
 pub(crate) struct Prepared {
     /// Boxed because it is moved several times.
     pub(super) contents: Box<Contents>,

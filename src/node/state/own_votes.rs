@@ -1,8 +1,8 @@
 //! Periodically reports the leader's own votes to the other nodes.
 //!
 //! Nodes remember the highest *pledge* (promise or vote) that they have received from each
-//! acceptor, and echo it back. An acceptor that does not recognise the pledge learns that its log
-//! was restored to an older state (see [`rollback`](crate::paxos::rollback)).
+//! acceptor, and echo it back. If the acceptor has no record of making that pledge, its log must
+//! have been restored to an older state (see [`rollback`](crate::paxos::rollback)).
 //!
 //! A leader counts its own votes without sending a message, so this check would miss the loss of
 //! those votes. The leader therefore sends its newest durable vote as an ordinary `Accepted`
@@ -51,9 +51,9 @@ impl OwnVotes {
     /// Takes the vote to report now, if any.
     ///
     /// The vote is discarded if this node has already sent a pledge with a higher ballot. The
-    /// rollback check records the pledges that this node sends, but skips any whose ballot is lower
-    /// than an earlier one's. If a peer echoed such a vote, this node would not recognise it. It
-    /// would wrongly conclude that its log had been rolled back, and stop voting.
+    /// reason is that this node's record of its own pledges ignores ballots below the highest so
+    /// far. If the vote were reported and a peer echoed it, this node would find no record of it.
+    /// It would wrongly conclude that its log had been rolled back, and stop voting.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let ballot = HighestPledge::of(self.unreported.as_ref()?).ballot;
         if self.pledged > Some(ballot) {

@@ -17,10 +17,11 @@ pub(crate) struct StoreCopies {
     /// Newly connected peers, to which this node has yet to report how far its own store is
     /// durable.
     pub(crate) unnotified: BTreeSet<NodeId>,
-    /// The learners whose stores differ, with no majority to show which is correct.
+    /// The learners whose stores disagree with each other, when there is no majority to decide
+    /// which store is correct.
     pub(crate) disputed: BTreeSet<NodeId>,
     /// Whether learners also report their progress between snapshots, as they do from cluster
-    /// version 4 on. If false, a peer's entry in `durable` advances only when it takes a
+    /// version 4 on. If false, a peer's entry in `durable` advances only when that peer takes a
     /// snapshot.
     pub(crate) are_reported: bool,
 }

@@ -35,9 +35,8 @@ impl<A: KvClient> InitialImport<'_, A> {
 
     async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
         let (mut parts, mut last) = (Parts::new(source, self.revision, usize::MAX), None);
-        // Write every batch except the last, to which the code below adds the leases that have no
-        // keys. Sending those leases in a separate batch would take another request and use up
-        // another revision.
+        // Hold back the last batch, so that the leases without keys can be added to it below. A
+        // separate batch for them would cost an extra request and an extra revision.
         while let Some(next) = parts.next(source).await? {
             if let Some(part) = last.replace(next) {
                 self.write(part).await?;

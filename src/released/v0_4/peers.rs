@@ -54,7 +54,8 @@ pub trait Peers {
         None
     }
     /// Returns the ids and addresses of the other dial-out nodes that `node` has connected to. A
-    /// *dial-out* node always initiates its connections, for example because it is behind NAT.
+    /// *dial-out* node is configured to open its connections itself, because some peers may be
+    /// unable to reach it, for example behind NAT.
     ///
     /// `node` may be this node. Returns `None` if `node` is not a dial-out node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {

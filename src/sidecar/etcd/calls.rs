@@ -105,8 +105,8 @@ pub(super) async fn handle(
 /// Runs a unary call.
 ///
 /// A call that holds a wait permit is aborted if it loses the permit, its login is revoked, or its
-/// connection is closing. Other calls are short, and always run to completion. If a write were
-/// aborted, the client could receive a rejection although the write was applied.
+/// connection is closing. Other calls are short, and always run to completion. This matters for
+/// writes: an aborted write might still be applied, although its client received an error.
 async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
@@ -239,8 +239,8 @@ async fn admit(
 }
 
 /// Rejects a call if the sidecar is not ready yet, or if the call requires a leader and there is
-/// none. Before a streaming call is rejected, it waits a while for the sidecar to become ready,
-/// because its client would react to the rejection by retrying immediately.
+/// none. A streaming call that does not require a leader first waits up to `TIMEOUT` for the
+/// sidecar to become ready. Rejecting it at once would make its client retry in a tight loop.
 async fn wait_until_ready(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
     // Serve `Authenticate` even if the sidecar is not ready. etcd's Go client logs in before
     // resuming a stream, and abandons the stream if the login fails.
@@ -289,8 +289,8 @@ async fn stream(
 ) {
     let (connection, etcd) = (Arc::clone(&call.0), &share.etcd);
     let evicted = connection.closing.child_token();
-    // A keep-alive stream can run without a wait permit. In that case its connection counts as idle
-    // between renewals, and can be evicted in favour of a new connection.
+    // Unlike a watch, a keep-alive stream continues even if it has no wait permit. Its connection
+    // then counts as idle between renewals, and can be evicted to admit a new connection.
     let in_use = permit.is_some().then_some(call);
     let losing = async {
         lost(permit.as_deref()).await;

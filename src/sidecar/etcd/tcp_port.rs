@@ -21,15 +21,14 @@ use tracing::{info, warn};
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The default connection limit of a port. The sidecar forwards all watches of its clients to a
-/// node over a single SSH channel. The limit is the number of clients whose watches that channel
-/// can carry.
+/// node over a single SSH channel. That channel has enough capacity for this many clients.
 const CONNECTIONS_MAX: u64 = 8192;
 
 /// The file descriptors reserved for handshakes, the other listeners, and connections to nodes.
 const RESERVED_FILES: u64 = 768;
 
-/// The memory needed per connection. It covers the connection's buffers, and the minimum amount
-/// that every connection may use for requests and responses.
+/// The memory needed per connection. It covers the connection's buffers, plus a small allowance for
+/// requests and responses that is guaranteed to every connection.
 const CONNECTION_BYTES: u64 = 256 << 10;
 
 /// Raises the open-file limit to the hard limit, and returns how many connections each port can
@@ -59,8 +58,8 @@ pub(super) struct TcpPort {
 #[derive(Default)]
 struct Sockets {
     listener: OnceLock<TcpListener>,
-    /// The marker socket of [`TcpPort::mark_as_serving`]. Fields are dropped in declaration order,
-    /// so this field must follow `listener` for the marker to exist until the port is closed.
+    /// The marker socket of [`TcpPort::mark_as_serving`]. It must outlive `listener`, so it is
+    /// declared after that field (Rust drops fields in declaration order).
     marker: OnceLock<UnixDatagram>,
     /// Held while binding the port. If two tasks of this sidecar tried to bind at the same time,
     /// one would find the port in use and wrongly conclude that etcd has it.

@@ -1,9 +1,9 @@
 //! Authenticates with keys that an ssh-agent holds.
 //!
-//! Like `ssh`, the client can log in with a certificate that the agent does not have, provided that
-//! the agent holds the matching private key. To support this, a signing request to the agent
-//! normally identifies the key by its plain public key. The request uses the certificate only if
-//! the agent lists the certificate but not the plain key.
+//! Like `ssh`, the client can combine a certificate from a file with a private key in the agent. To
+//! support this, a signing request to the agent normally identifies the key by its plain public
+//! key. The request uses the certificate only if the agent lists the certificate but not the plain
+//! key.
 
 use super::callbacks::Callbacks;
 use super::{DialError, USER, auth_result};

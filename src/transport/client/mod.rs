@@ -53,9 +53,9 @@ pub(crate) use proxy::{NODE_REACHED, StderrTail};
 /// memory is allocated on demand.
 ///
 /// russh does not read from the socket while a write is blocked. If the client and the node both
-/// blocked in a write, they would deadlock. SSH flow control allows each channel only one window of
-/// outstanding data, and this buffer can hold that much for 32 channels. The client's writes
-/// therefore never block.
+/// blocked in a write, they would deadlock. This buffer is large enough that the client's writes
+/// never block: SSH flow control limits each channel to one window of outstanding data, and the
+/// buffer holds the windows of 32 channels.
 const CLIENT_WRITE_BEHIND_BYTES: usize = 40 << 20;
 
 /// Like `CLIENT_WRITE_BEHIND_BYTES`, but for a link between nodes, which has only one channel.
@@ -171,8 +171,8 @@ pub struct Connection {
     target: String,
     control: SocketControl,
     /// The socket address of the remote node. It is `None` if the connection goes through a proxy
-    /// command. It is also `None` for a call-back, in which the remote node opened the TCP
-    /// connection because it cannot be dialled.
+    /// command. It is also `None` if the remote node opened the TCP connection at this node's
+    /// request (a call-back).
     pub(super) address: Option<SocketAddr>,
 }
 
@@ -237,7 +237,7 @@ pub(crate) async fn dial_with(
         *stderr = std::mem::take(&mut proxy.stderr);
     }
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
-    // The guard makes the stream fail.
+    // So if the handshake does not complete, this guard aborts the stream to stop that task.
     let unfinished = control.abort_on_drop();
     let secured = handshake(dialler, stream, endpoint, keys, settings, &control);
     let outcome = tokio::time::timeout_at(deadline, secured).await;
@@ -329,9 +329,9 @@ async fn offer(
         // Retry with the plain key, as `ssh` does, because the key may be authorized without its
         // certificate.
         //
-        // This also helps between nodes whose clocks differ. The remote node's russh may reject as
-        // expired a certificate that is still valid here. The remote node then accepts the plain
-        // key instead, because it knows the keys of all members.
+        // This also helps between nodes whose clocks differ. A certificate that is still valid by
+        // this node's clock may have expired by the remote node's clock. The remote node then still
+        // accepts the plain key, because it knows the keys of all members.
         (Err(denied @ DialError::Denied { .. }), ClientIdentity::Certificate { key, .. }) => {
             let plain = ClientIdentity::Key(key.clone());
             let again = authenticate(handle, &plain, target).await;

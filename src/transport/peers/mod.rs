@@ -10,8 +10,9 @@
 //! * `routes` and `last_addresses` provide the addresses to try.
 //! * `dial` opens each connection. If a peer cannot be dialled, `call_back` asks the peer to open
 //!   the TCP connection instead (a *call-back*).
-//! * `presence` identifies the process at the other end. If a link leads to a cloned machine with
-//!   the peer's certificate, it reconnects the link to the real peer.
+//! * `presence` identifies the process at the other end. A clone of the peer's machine has the same
+//!   certificate, so a link may reach the clone. `presence` then redirects the link to the real
+//!   peer.
 //! * `inbound` is the receiving end of a link.
 //! * `gossip` and `samples` use their own short-lived connections.
 
@@ -245,7 +246,8 @@ impl Peers {
         self.context.processes.findings(self.context.local.id)
     }
 
-    /// Sets whether this node offers call-backs, which peers need if they cannot dial it.
+    /// Sets whether this node offers call-backs, so that peers that cannot dial it can still reach
+    /// it.
     pub fn set_dials_out(&self, dials_out: bool) {
         let setting = &self.context.call_backs.dials_out;
         setting.send_if_modified(|now| std::mem::replace(now, dials_out) != dials_out);
@@ -256,8 +258,8 @@ impl Peers {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
-    /// Returns the nodes in the address file, in which `paxos-ctl` lists every node that has a
-    /// Paxos role. Returns an empty list if this node does not offer call-backs.
+    /// Returns the nodes with a Paxos role, according to the address file that `paxos-ctl` writes.
+    /// Only a node that offers call-backs reads this list. On other nodes, the result is empty.
     pub(crate) async fn named_by_controller(&self) -> Vec<PeerAddress> {
         let dials_out = *self.context.call_backs.dials_out.borrow();
         if dials_out { self.context.routes.named().await } else { Vec::new() }
@@ -274,9 +276,8 @@ impl Peers {
     /// Returns the ID and address of each peer that `node` has dialled directly, without a
     /// call-back.
     ///
-    /// This is tracked only if both `node` and the peer offer call-backs (the `dials_out` setting).
-    /// Peers that do not offer them are omitted. The result is `None` unless `node` is known to
-    /// offer them.
+    /// The list includes only peers that offer call-backs (the `dials_out` setting). Returns `None`
+    /// unless `node` is known to offer call-backs too.
     pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let call_backs = &self.context.call_backs;
         if node == self.context.local.id {

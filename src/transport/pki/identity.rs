@@ -3,9 +3,10 @@
 //!
 //! russh verifies that the remote end holds the private key. For a client certificate, russh also
 //! checks the signature and the validity dates, although its date check is off by one second. This
-//! module repeats those two checks, in case a future russh omits them. Only this module checks the
-//! CA, certificate type, principals, critical options, revocations and algorithms. No check blocks
-//! or queries the cluster, because peers must authenticate each other before a quorum exists.
+//! module repeats those two checks, in case a future russh omits them. It also checks what russh
+//! does not: the CA, certificate type, principals, critical options, revocations and algorithms.
+//! The checks never block and never query the cluster, because peers must authenticate each other
+//! before a quorum exists.
 //!
 //! Certificates have these principals:
 //!
@@ -68,10 +69,9 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// Returns the name that identifies the principal in the log, and as the owner of client
-    /// sessions. Different kinds of principals cannot get the same name. User names issued by the
-    /// cluster contain no colon, and all other names have a prefix such as `node:`, `ca:` or
-    /// `unix:`.
+    /// Returns the principal's name, which appears in the log and identifies the owner of a client
+    /// session. Names of different kinds cannot collide: the user names that the cluster issues
+    /// contain no colon, and all other names have a prefix such as `node:`, `ca:` or `unix:`.
     pub fn label(&self) -> String {
         match self {
             Principal::Node { id } => format!("node:{}", id.0),
@@ -439,11 +439,11 @@ impl Trust {
     }
 
     /// Verifies a key that was presented without a certificate. The key must belong to a user in
-    /// the inventory, or to a member of whose certificate this node has a copy.
+    /// the inventory, or match one of the member certificates that this node has stored.
     ///
-    /// A member logs in this way once its certificate has expired. It cannot present the
-    /// certificate, because russh would reject it before this module could apply the `PeerExpiry`
-    /// policy.
+    /// A member logs in this way once its certificate has expired. Presenting the expired
+    /// certificate does not work, because this node's russh rejects it before the `PeerExpiry`
+    /// policy can be applied.
     ///
     /// # Errors
     /// Fails if the key is not listed, or is revoked.

@@ -26,8 +26,8 @@ use std::fmt;
 pub(super) const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
 
 /// The maximum number of stamps in a certificate. If a name was revoked several times, a new
-/// certificate also records the stamps of the earlier revocations. A node with an outdated bundle
-/// requires one of those stamps, and so still accepts the certificate.
+/// certificate also records the stamps of the earlier revocations. That keeps the certificate valid
+/// on a node that has not received the newest revocation yet.
 const STAMPS_MAX: usize = 16;
 
 const SEPARATOR: &str = " before-epoch ";
@@ -84,8 +84,8 @@ impl Bundle {
         (!stamps.is_empty()).then(|| stamps.join(","))
     }
 
-    /// Checks whether a certificate for `name` that records these `stamps` is revoked. It is
-    /// revoked if it lacks the stamp of the name's newest revocation, which is then returned.
+    /// Returns the newest revocation of `name` if it applies to a certificate with these `stamps`.
+    /// It applies unless its own stamp is among them.
     pub(crate) fn revokes_name(&self, name: &str, stamps: Option<&str>) -> Option<&Revocation> {
         let mut lines = self.revocations.iter();
         let newest = lines.rfind(|line| line.as_name().is_some_and(|it| it.name == name))?;

@@ -99,8 +99,8 @@ pub trait PeerEvents: Send + Sync + 'static {
     /// Reports that the outgoing link to `peer` is mutually authenticated and ready to send.
     fn link_up(&self, peer: NodeId, lane: Lane);
 
-    /// Reports that the outgoing link to `peer` broke or could not be opened. It is called again if
-    /// the reason changes, for example with `refused` set once a redial has been refused.
+    /// Reports that the outgoing link to `peer` broke or could not be opened. It is called again
+    /// whenever the reason changes, for example when a broken link's redial is refused.
     fn link_down(&self, peer: NodeId, lane: Lane, why: LinkDown);
 }
 
@@ -181,9 +181,9 @@ impl Advise for BindError {
     }
 }
 
-/// How much output a connection buffers while the kernel's send buffer is full. Further writes
-/// block, which would deadlock if the client also stopped reading during a blocked write. OpenSSH
-/// and this crate's client (see `socket.rs`) keep reading, so the limit can be small.
+/// How much output a connection buffers while the kernel's send buffer is full. Beyond this limit,
+/// writes block. That cannot deadlock, because OpenSSH and this crate's client (see `socket.rs`)
+/// keep reading even when they cannot write. The limit can therefore be small.
 const WRITE_BEHIND_BYTES: usize = 4 << 20;
 
 /// The initial and maximum backoff after `accept` fails. The usual cause is running out of file
@@ -429,8 +429,7 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
 }
 
 /// Serves an accepted connection, unless its first line identifies it as a call-back. A call-back
-/// is handed to the task that requested it. Until then, it counts towards the limit on
-/// unauthenticated connections.
+/// is handed to the task that requested it, and counts as an unauthenticated connection until then.
 async fn serve_accepted(
     mut stream: TcpStream,
     source: SocketAddr,

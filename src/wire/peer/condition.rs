@@ -1,5 +1,5 @@
 //! The message in which a node reports its own faults to its peers, and the padding message that
-//! tests a link's bandwidth. A healthy node sends no reports.
+//! tests a link's bandwidth. A node with nothing to report sends no message.
 //!
 //! These messages are sent only to peers that support peer protocol 4. Protocol 7 adds a second
 //! layout of the report, with more fields.
@@ -51,7 +51,7 @@ pub struct Condition {
     /// The peers to which the node's large messages do not get through.
     pub(crate) stalled_lanes: Vec<NodeId>,
     pub(crate) has_expired_certificate: bool,
-    /// Whether the node is the leader and has a batch of entries that is not reaching a quorum.
+    /// Whether the node is the leader, and cannot get a batch of entries through to a quorum.
     pub(crate) is_stuck: bool,
     /// Whether the node has just stepped down as leader.
     pub(crate) has_stepped_down: bool,
@@ -76,10 +76,11 @@ pub struct Condition {
     /// Whether the node is applying a log entry that takes a long time.
     ///
     /// This field, `has_moving_batches` and `has_queued_writes` explain why the node's test reads
-    /// or writes are slow. All three are false while those are fast.
+    /// or writes are slow. All three are false while the probes are fast.
     pub(crate) applies_large_slot: bool,
     /// Whether the node is a leader whose replication is slow but making progress: its oldest batch
-    /// is still in transit to a quorum. False if another node is known to be a better leader.
+    /// is still in transit to a quorum. As an exception, this is false if another node is known to
+    /// be a better leader.
     pub(crate) has_moving_batches: bool,
     /// Whether the node is the leader, and has more writes queued than in flight.
     pub(crate) has_queued_writes: bool,

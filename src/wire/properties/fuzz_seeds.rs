@@ -48,7 +48,7 @@ struct Seeds {
 }
 
 impl Seeds {
-    /// Adds a seed for each variant, in `T` or its nested types, that is not covered yet. `encode`
+    /// Adds seeds until they cover every enum variant of `T` and of its nested types. `encode`
     /// returns `None` to skip a value.
     fn add<T: Generate>(
         &mut self,

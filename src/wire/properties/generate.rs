@@ -42,9 +42,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Returns 64 random bits from SplitMix64. The corpus in `fuzz/seeds` is generated from these
-    /// bits. The algorithm is implemented here, because a library's output could change in an
-    /// update and make that corpus outdated.
+    /// Returns 64 random bits from SplitMix64. The algorithm is implemented here because its output
+    /// must never change: the corpus in `fuzz/seeds` is generated from it. A library could change
+    /// its output in an update.
     fn bits(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mix = |bits: u64, shift: u32, factor| (bits ^ (bits >> shift)).wrapping_mul(factor);

@@ -13,8 +13,9 @@ const HINT: &str = "docs/use/coordination.md lists the fields";
 
 /// The maximum number of JSON values in one document, including nested values.
 ///
-/// The limit never rejects a valid document. The largest documents are transactions, which have at
-/// most `TXN_TEXT_BYTES_MAX` bytes and need more than six bytes per value.
+/// The limit never rejects a valid document. Even a transaction, the largest kind of document, has
+/// at most `TXN_TEXT_BYTES_MAX` bytes of text, and its JSON values take more than six bytes each on
+/// average.
 const VALUES_MAX: usize = TXN_TEXT_BYTES_MAX / 6;
 
 /// The maximum number of fields in an object, which keeps the linear search for a field cheap. The

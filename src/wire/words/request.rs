@@ -28,8 +28,8 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// The maximum request timeout. It prevents a client from making a request wait indefinitely.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// The maximum length of a request id or of a batch line's id. A limit is needed because the node
-/// stores ids and repeats them in its responses.
+/// The maximum length of a request id or of the `@ID` that labels a line of `paxos batch` input. A
+/// limit is needed because the node stores ids and repeats them in its responses.
 pub const ID_BYTES_MAX: usize = REQUEST_ID_BYTES_MAX;
 
 /// The maximum of `batch --window`. It equals the number of requests a client may have in flight.

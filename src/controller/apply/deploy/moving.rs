@@ -43,11 +43,11 @@ pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<Host
 }
 
 impl NodeManager<'_> {
-    /// Returns whether any node reports a leader and a quorum.
+    /// Waits up to `CONNECT_TIMEOUT` for all responding nodes to report a leader and a quorum. Then
+    /// returns whether at least one node does.
     ///
-    /// Before returning, waits up to `CONNECT_TIMEOUT` until every responding node reports both. A
-    /// node that is still reconnecting looks faulty, and the controller might then refuse to
-    /// restart another node.
+    /// The wait covers all nodes for the sake of later steps: a node that is still reconnecting
+    /// looks faulty, so the controller might refuse to restart another node.
     pub(crate) fn serves_soon(&self) -> bool {
         let mut serves = false;
         becomes_true(CONNECT_TIMEOUT, POLL_INTERVAL, || {
@@ -131,10 +131,10 @@ impl Deployer<'_> {
             let manager = self.manager()?;
             before = manager.must_spare(&node.name, Disruption::Restart)?;
             manager.transfer_leadership(node);
-            // Request the address change before the restart, because peers that run an older binary
-            // connect only to the address in the log. A newer binary rejects the request at this
-            // point if the cluster has no quorum without this node. The request is therefore sent
-            // again after the restart.
+            // The address change is requested twice. This first request is for peers with an older
+            // binary, which can find the restarted node only if its new address is in the log. A
+            // newer binary may reject it, if the quorum depends on this node. The request after the
+            // restart covers that case.
             manager.try_change_once(&change)?;
             self.restart_to_move(node)?;
         }

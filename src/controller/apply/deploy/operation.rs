@@ -27,8 +27,8 @@ pub(crate) struct DeployOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
     Deploy(DeployOptions),
-    /// Upgrades the nodes. `binary` is the path of the new binary, and `program` is the
-    /// [name](crate::controller::host::program::Program::name) that identifies its build.
+    /// Upgrades the nodes. `binary` is the path of the new binary. `program` is the
+    /// [name](crate::controller::host::program::Program::name) of that build, such as `0.1.0-ab`.
     Upgrade {
         program: String,
         binary: PathBuf,

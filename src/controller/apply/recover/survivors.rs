@@ -83,7 +83,8 @@ pub(super) fn by_progress(
     names
 }
 
-/// Returns whether a survivor is an acceptor and still has the log with which it voted.
+/// Returns whether a survivor can still vote: it is an acceptor, is not fenced, and still has its
+/// original log.
 pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
     let due = state.acceptors().find(|founder| founder.name == name);
     let due = due.and_then(|founder| founder.voter().ok().flatten());
@@ -201,8 +202,9 @@ fn source_log<'a>(
     Ok(base)
 }
 
-/// Finds a chosen slot whose entry the recovery would lose: the survivor's log summary `remains`
-/// lists the slot as chosen but omits the entry, and the source log `base` does not have it.
+/// Finds a chosen slot whose entry the recovery would lose. Older versions report which slots are
+/// chosen, but not their entries. Such a slot in a survivor's summary (`remains`) is lost unless
+/// the source node (`base`) also knows the chosen entry.
 fn unreported_chosen_slot(remains: &Remains, base: &Remains) -> Result<Option<u64>, String> {
     let reported: BTreeSet<u64> =
         votes_of(remains)?.filter(is_known_chosen).map(|vote| vote.slot.0).collect();
@@ -237,9 +239,9 @@ fn best_votes(
     Ok(best)
 }
 
-/// Builds the new configuration. Survivors keep their roles, and gain the roles in `grants`.
-/// However, a survivor loses the acceptor role if it may not vote with its current log (see
-/// `votes`).
+/// Builds the new configuration. Survivors keep their roles, and gain the roles in `grants`. As an
+/// exception, a survivor loses the acceptor role if it is fenced (barred from voting) or has lost
+/// the log with which it voted.
 fn configuration(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -261,9 +263,9 @@ fn configuration(
     let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();
     let acceptors = u16::try_from(acceptors)?;
     let quorums = QuorumSystem::majority(acceptors)?;
-    // The new configuration number must exceed the numbers in the survivors' logs, and the numbers
-    // of earlier recovery attempts. An earlier attempt may be in no survivor's log, if it reached
-    // only a node that is now lost.
+    // The new configuration number must exceed every number used so far. The survivors' logs may
+    // not show them all, because an earlier recovery attempt may have reached only a node that is
+    // now lost. So include the attempts recorded in the state file.
     let known = survivors.values().map(|remains| remains.configuration);
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
     // The recovered votes may contain configuration entries, so the new number must exceed their
@@ -280,8 +282,8 @@ fn voters_left(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> u
 }
 
 /// Returns whether the survivors are guaranteed to hold every acknowledged write. Each such write
-/// was accepted by a phase-2 quorum. So if fewer voters than that were lost, at least one survivor
-/// has the write.
+/// was accepted by a phase-2 quorum. If the lost voters are too few to form such a quorum, at least
+/// one survivor has the write.
 pub fn loses_nothing(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> bool {
     let gone = state.acceptors().count().saturating_sub(voters_left(state, survivors));
     gone < usize::from(state.quorums().1)
@@ -320,7 +322,7 @@ mod tests {
         Vote { slot: Slot(slot), ballot: Ballot { number, incarnation: Incarnation(1) }, entry }
     }
 
-    /// Returns a log summary. `generation` is the voter generation (the log's ID), which is 1 for
+    /// Returns a log summary. `generation` identifies the log. `state()` expects generation 1 for
     /// `n1`, 2 for `n2`, and so on.
     fn remains(generation: u64, chosen: u64, votes: &[Vote<Bytes>]) -> Remains {
         let last = votes.iter().map(|vote| vote.slot.0).max().unwrap_or(chosen);

@@ -49,8 +49,8 @@ impl Daemon {
             command.uid(account.user).gid(account.group);
         }
         command.stdin(Stdio::null()).stdout(self.output.try_clone()?).stderr(self.output);
-        // Start the child in a new process group. Otherwise it would stay in this process's group
-        // until it calls `setsid`, and a Ctrl-C during that time would reach both processes.
+        // Start the child in a new process group. Otherwise a Ctrl-C meant for this process would
+        // also kill a child that has not called `setsid` yet.
         command.process_group(0);
         // The node must not inherit `PAXOS_*` settings from the operator's environment.
         let foreign = std::env::vars_os().map(|(name, _)| name);

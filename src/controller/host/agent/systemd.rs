@@ -322,7 +322,8 @@ impl UnitState {
 fn write_ours(path: &Path, text: &str) -> io::Result<bool> {
     match read_ours(path)? {
         Some(old) if old == text => Ok(false),
-        // If the disk is full, keep the old template so that the node can still start.
+        // A full disk is not an error when updating the unit template, because the node can still
+        // start with the old template.
         Some(_) if path.ends_with(unit::TEMPLATE) => write_if_space(path, text.as_bytes(), 0o644),
         _ => write_file(path, text.as_bytes(), 0o644).map(|()| true).map_err(io::Error::other),
     }

@@ -125,8 +125,8 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
     found.users = read(copies::USERS)?;
     found.sources = Some(recorded.clone());
     let Some(setup) = setup else { return Ok(found) };
-    // Compare the installed configuration files with `setup`. The files are written only while the
-    // sidecar is stopped, so a running sidecar uses the configuration that is on disk.
+    // Compare `setup` with the configuration on disk. A running sidecar has that same
+    // configuration, because its settings are replaced only while it is stopped.
     let has_setup = (found.settings.as_ref(), &found.users)
         == (Some(&setup.settings), &setup.users)
         && found.group() == setup.group.as_deref()
@@ -148,8 +148,8 @@ fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
     if paths.is_system_wide() {
         account = Some(system::make_account(ACCOUNT, "/nonexistent")?);
         system::make_public(&paths.settings_directory())?;
-        // Make these directories accessible to all users. They were created when the binary was
-        // uploaded, and sudo's umask may have restricted their modes.
+        // Make these directories accessible to all users. The binary upload created them, possibly
+        // under a restrictive umask set by sudo.
         for directory in paths.program_directory().ancestors().take(2) {
             fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
         }

@@ -128,8 +128,7 @@ struct ReadyFrame {
 #[derive(Default)]
 struct State {
     /// The running requests, keyed by an internal number (a ticket) because a client may reuse its
-    /// own ids. Tickets ascend, which leaves about half of the B-tree's entries unused. Boxing the
-    /// values keeps those entries small, which matters because watch polls stay for a long time.
+    /// own ids. Boxing saves memory, because ascending keys leave the B-tree's nodes half empty.
     running: BTreeMap<u64, Box<Call>>,
     last_ticket: u64,
     /// The number of watch polls in `running`.
@@ -152,8 +151,8 @@ struct State {
     repeats: usize,
     /// Whether a frame taken from the queue is being decoded.
     is_decoding: bool,
-    /// The memory charged to the connection's budget. It covers the queued frames and the unsent
-    /// responses, except for the keys and values that those responses share with the store.
+    /// The memory charged to the connection's budget, for queued frames and unsent responses. Keys
+    /// and values that a response shares with the store are not charged.
     held: Reservation,
     /// Whether more input is being processed, which means that more responses will follow.
     has_more: bool,
@@ -294,7 +293,7 @@ impl<B: Backend> Calls<B> {
     /// future that decodes the frame.
     fn start_waiting(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
         // Limit the frames started per call, because the driver may be waiting to run on this
-        // thread. The capacity check is not enough, because watch polls never fill the channel.
+        // thread. The capacity check in `next_frame` is not enough: it does not count watch polls.
         for _ in 0..IN_FLIGHT_MAX {
             let frame = self.lock().next_frame(&self.output)?;
             if is_large(&frame.body) {
@@ -461,8 +460,8 @@ impl<B: Backend> Calls<B> {
         }
     }
 
-    /// Encodes the next small responses. A large response is encoded by a future, which is stored
-    /// in `large`. If `large` is already occupied, this stops at the large response.
+    /// Encodes and returns the next small responses. For a large response, puts a future that
+    /// encodes it into `large`, or stops if `large` already holds a future.
     fn next_replies(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
         let mut out = Vec::new();
         while out.len() < OUTPUT_BYTES {
@@ -564,8 +563,8 @@ pub(super) async fn serve<B: Backend>(
         }
         let (failure, is_idle, alarm) = {
             let state = &mut *calls.lock();
-            // Once the input has ended, this task must see the last response in order to exit. With
-            // `is_paused` set, `end` queues every response for this task instead of sending it.
+            // Once the input has ended, this task must exit after the last response. Setting
+            // `is_paused` makes `end` pass every response to this task instead of sending it.
             state.is_paused |= has_ended;
             let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
             let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));

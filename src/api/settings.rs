@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// Runs a `config` subcommand. The lock `lock` allows only one read of the settings file at a time,
-/// so that a hung disk cannot block many threads.
+/// Runs a `config` subcommand. `lock` allows only one read of the settings file at a time, so that
+/// a hung disk cannot block many threads.
 pub(super) async fn run(
     live: Option<Arc<LiveSettings>>,
     lock: &Arc<Mutex<()>>,

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// An error message that contains this text reports a failed host key verification
-/// (`DialError::Host`).
+/// The text by which a failed host key verification (`DialError::Host`) is recognized in an error
+/// message.
 const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A node's endpoint and the result of the last login there.

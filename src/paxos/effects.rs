@@ -127,8 +127,9 @@ pub enum Note {
         ballot: Ballot,
         /// The first slot that is not known to be chosen.
         first_unchosen: Slot,
-        /// The number of earlier votes that the promise reports. If the promise is split into
-        /// several messages, this counts only the votes in one message.
+        /// The number of earlier votes that the promise reports. A large promise is split into
+        /// several messages. Each message then has its own event, which counts only that message's
+        /// votes.
         votes: u32,
     },
     /// This node's vote for its own proposals is durable, and now counts towards the quorum.
@@ -182,8 +183,8 @@ pub enum Offence {
     ImplausibleBallot,
     /// The sender is not a member.
     Stranger,
-    /// The vote comes from a different log than the configuration lists for this acceptor. Each log
-    /// is identified by its voter generation.
+    /// The vote's voter generation (the ID of the acceptor's log) differs from the one that the
+    /// configuration lists for this acceptor.
     StaleGeneration,
     /// The message is malformed. For example, a slot number overflows, or a batch is empty or too
     /// far ahead of the chosen prefix.

@@ -31,9 +31,9 @@ pub(crate) struct Registrar {
     has_put: bool,
     /// The revision that the key had before the first put. Cleared once a put succeeds.
     ///
-    /// If the outcome of the first put is unknown, the retry overwrites the key only if the key
-    /// still has this revision. A newer revision means that the first put was applied, or that
-    /// another instance has written the key.
+    /// Later puts normally do not overwrite the key. The exception is a retry after the first put
+    /// had an unknown outcome. The retry overwrites the key if it still has this revision, which
+    /// shows that neither the first put nor another instance has written it.
     replaces: Option<u64>,
     /// The code of the last error that was shown as a warning, so that the same warning is not
     /// repeated. A successful put clears it.

@@ -36,8 +36,8 @@ const RESPONSES_BYTES_MAX: usize = 16 << 20;
 const RESULTS_BYTES_MAX: usize = 24 << 20;
 const RELAYED_BYTES_MAX: usize = 32 << 20;
 
-/// The memory that each account may use even when the total is exhausted, so that no account can
-/// starve another.
+/// The memory that each account may use even when `MEMORY_BYTES_MAX` has been reached, so that no
+/// account can starve another.
 const RESERVE_BYTES: usize = 2 << 20;
 
 /// How long to wait for memory in two cases: for the next output of a stream, and for the response
@@ -108,8 +108,8 @@ impl Budget {
     /// Runs a request like [`keys::send`], within the memory limits.
     ///
     /// A large response is returned with a `Charge`, which reserves the memory for rendering the
-    /// response. The caller must keep the `Charge` until the rendered output has been charged to
-    /// the client's own account, so that the memory is counted at all times.
+    /// response. The caller must keep the `Charge` until it has rendered the response. From then
+    /// on, the output is charged to the account of the client that will receive it.
     pub(super) async fn send(
         &self,
         cluster: &Cluster,

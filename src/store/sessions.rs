@@ -67,9 +67,10 @@ const SESSION_RENEW_STEP: u64 = SESSION_TTL / 8;
 /// sessions affects idle sessions first.
 pub const SESSIONS_MAX: u64 = 4096;
 
-/// The store keeps this many of the most recent request IDs regardless of their age, unless a node
-/// needs the memory. At a thousand new IDs per minute, each ID is kept for an hour, which is enough
-/// for most manual retries.
+/// The number of most recent request IDs that are kept even after `REQUEST_ID_KEPT_MIN` has passed,
+/// unless a node needs the memory. At a thousand new IDs per minute, each ID is thus kept for an
+/// hour, which is enough for most manual retries. Only at cluster version 1 is this also the
+/// maximum number of IDs.
 pub const REQUEST_IDS_MAX: u64 = 65_536;
 
 /// How long a node may keep proposing a write that has a request ID, in nanoseconds since the write
@@ -83,8 +84,8 @@ pub const REQUEST_ID_KEPT_MIN: u64 = 120 * 1_000_000_000;
 
 const _: () = assert!(REQUEST_ID_KEPT_MIN > REQUEST_ID_PROPOSED_MAX);
 
-/// The maximum number of stored request IDs. At the limit, writes with new IDs are rejected.
-/// Reaching it takes more than 8,300 new IDs per second for two minutes.
+/// The maximum number of stored request IDs from `TIMED_IDS_VERSION` on. At the limit, writes with
+/// new IDs are rejected. Reaching it takes more than 8,300 new IDs per second for two minutes.
 pub const REQUEST_IDS_FULL: u64 = 1_000_000;
 
 /// The maximum number of expired request IDs that are deleted while an ordinary slot is applied.
@@ -150,9 +151,8 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
     rows.peek(Space::Requests, request_key(scoped_id), |_| ()).or_else(in_session).is_some()
 }
 
-/// Returns whether so few client sessions are free that the per-user limit in
-/// `may_open_session` could take effect. It tests the worst case, in which one user holds all
-/// open sessions.
+/// Returns whether `may_open_session` could return false for some user. The test assumes the worst
+/// case, in which that user holds all open sessions.
 pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
     !TableUsage::alone(meta.sessions).is_below(TableUsage::USUAL_FACTOR, free)
@@ -467,10 +467,10 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Closes an open session and deletes its rows.
     ///
-    /// `sequences` must list all outcomes that the session had before the current command, even if
-    /// the command has since deleted some of them. Deleting those a second time is necessary for
-    /// compatibility. Nodes compare their stores by a digest that every deletion affects, so this
-    /// code must perform the same deletions as older releases.
+    /// `sequences` must list the outcomes that the session had before the current command,
+    /// including any that the command has already deleted. Older releases delete those a second
+    /// time, and this code must do the same. Every deletion, even of a missing row, changes the
+    /// digest by which nodes compare their stores.
     pub(super) fn close_session(&mut self, id: SessionId, sequences: &[u64]) {
         let row = self.get(Space::Sessions, &session_key(id)).expect("the session is open");
         let (session, principal) = Session::decode(&row);

@@ -118,8 +118,8 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
                 "redirect it with >, not with >>",
             ));
         }
-        // This fails for another user's file and on some file systems. `warn_if_readable` then
-        // warns the user.
+        // Changing the mode fails on some file systems, or if another user owns the file.
+        // `warn_if_readable` then prints a warning.
         let _warned = stdout.set_permissions(Permissions::from_mode(0o600));
         if !is_stderr_stdout() {
             warn_if_readable(path, &stdout);

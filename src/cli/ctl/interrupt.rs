@@ -3,11 +3,11 @@
 //! A *run* is an operation that consists of steps, such as a deployment. During a run, signals have
 //! these effects:
 //!
-//! * The first SIGINT, SIGTERM or SIGHUP lets the current step finish. The run stops when it calls
-//!   [`RunGuard::may_begin`] for the next step. It then releases its locks, and records the
-//!   interruption in its journal.
-//! * If the current step is waiting for nodes, the first signal does not let it finish. Instead,
-//!   [`wait`] cancels the step, and the step is repeated when the run is resumed.
+//! * The first SIGINT, SIGTERM or SIGHUP normally lets the current step finish. The run stops when
+//!   it calls [`RunGuard::may_begin`] for the next step. It then releases its locks, and records
+//!   the interruption in its journal.
+//! * The exception is a step that is waiting for nodes. [`wait`] cancels such a step on the first
+//!   signal, and the step is repeated when the run is resumed.
 //! * A second signal, or SIGQUIT, terminates the process immediately, as SIGKILL would.
 //!
 //! In all three cases, `paxos-ctl resume` can continue the run. If no run is in progress, the first

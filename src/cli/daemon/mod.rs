@@ -119,8 +119,8 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
 /// Disables transparent huge pages for this process, to save memory. If the kernel's setting is
 /// `always`, touching a few bytes can allocate a whole huge page.
 ///
-/// Only daemons call this function. Child processes inherit the setting, so in a client command it
-/// would also affect the user's programs.
+/// Only daemons call this function. A client command may start the user's programs, which would
+/// inherit the setting.
 pub(super) fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _costs_only_memory = nix::sys::prctl::set_thp_disable(true);

@@ -22,8 +22,9 @@ pub(crate) const GATE: &str = "__lock-gate";
 /// in a shell.
 pub(crate) fn run(command: &[OsString]) -> u8 {
     let Some((program, arguments)) = command.split_first() else { return NOT_FOUND };
-    // The gate cannot stay suspended forever if `paxos` dies. Its process group then becomes
-    // orphaned, and the kernel sends SIGHUP to an orphaned group that has a stopped process.
+    // If `paxos` dies while the gate is suspended, the kernel wakes the gate with SIGHUP and
+    // SIGCONT. It sends these signals whenever a process group with a stopped member becomes
+    // orphaned.
     let parent = rustix::process::getppid();
     if kill_process(getpid(), Signal::STOP).is_err() || rustix::process::getppid() != parent {
         return NOT_RUNNABLE;

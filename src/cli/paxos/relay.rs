@@ -157,8 +157,8 @@ async fn send_request(
     search.errors.into_result(endpoints, search.started.elapsed())
 }
 
-/// Returns the result for a closed standard output. This is a success for `paxos list | head`, but
-/// an error for a backup, which would be incomplete.
+/// Returns the command's result if the reader of standard output has closed the pipe. This is a
+/// success for `paxos list | head`, but an error for a backup, which would be incomplete.
 fn closed_stdout_result(verb: &Verb) -> Result<u8, Failure> {
     if matches!(verb, Verb::Snapshot(SnapshotCommand::Save { .. })) {
         let message = "the backup is incomplete: standard output was closed";
@@ -234,9 +234,10 @@ impl<'a> Search<'a> {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
         (self.errors.is_over, self.waiting) = (true, self.endpoints.iter().collect());
         let has_skipped = std::mem::take(&mut self.has_skipped);
-        // After half the timeout, send the request even to a node that has no quorum. That node can
-        // hold the request until a leader is elected, or return an error that explains the outage.
-        // A batch is sent to such a node after only one round, because the batch may consist of
+        // After half the timeout, stop skipping nodes that have no quorum. Such a node can hold the
+        // request until a leader is elected, or return an error that explains the outage.
+        //
+        // For `paxos batch`, stop skipping them after the first round. The batch may consist of
         // local reads, which need no quorum.
         if has_skipped && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
             self.wants_quorum = false;

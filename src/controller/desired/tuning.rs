@@ -27,8 +27,8 @@ pub(super) const SETTINGS: &str = "paxos_settings";
 pub(super) const QUOTAS: &str = "paxos_quotas";
 pub(super) const LIMITS: &str = "paxos_limits";
 
-/// The settings whose values are YAML mappings. Each is paired with an inventory variable that can
-/// be used instead of the entry in `paxos_settings`.
+/// The settings whose values are YAML mappings, as (setting, inventory variable). An inventory may
+/// set either the variable or the entry in `paxos_settings`, but not both.
 const MAPPINGS: [(&str, &str); 2] = [("quotas", QUOTAS), ("limits", LIMITS)];
 
 /// A setting that can also be set with the variable `paxos_connections_max`.
@@ -38,8 +38,8 @@ const CONNECTIONS: &str = "connections_max";
 /// file only if the variable is true.
 pub(super) const DIALS_OUT: (&str, &str) = ("dials_out", "paxos_dials_out");
 
-/// The setting that lists every node's zone. A node needs this list if it has either of the two
-/// settings below.
+/// The setting that lists every node's zone. A node needs this list if it sets `autopilot.mode` or
+/// `leader.zone`.
 const ZONES: &str = "autopilot.zones";
 const AUTOPILOT: &str = "autopilot.mode";
 const LEADER_ZONE: &str = "leader.zone";

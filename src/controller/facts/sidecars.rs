@@ -161,9 +161,9 @@ impl Sidecar {
         if found.settings.is_some() || self.wanted.is_none() {
             return Ok(found);
         }
-        // An older `paxos` binary on the host reports settings and users only if the request has a
-        // `Setup`, so retry with an empty one. The first request omits the `Setup` for speed: with
-        // a `Setup`, the host also has to hash the sidecar's binary.
+        // The host may run an older `paxos` binary, which reports settings and users only if the
+        // request has a `Setup`. Retry with an empty `Setup`. This is slower than the first
+        // request, because it also makes the host hash the sidecar's binary.
         self.execute(cluster, Some(keys), Task::Look(Some(Setup::default())))
     }
 

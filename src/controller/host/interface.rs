@@ -64,8 +64,8 @@ pub(crate) trait Host: Send + Sync {
         None
     }
 
-    /// Returns the addresses in `paths.listen` that the running node does not use yet, and that are
-    /// not assigned to its host. The node could not bind them after a restart.
+    /// Returns the addresses in `paths.listen` that are not assigned to the host, so the node could
+    /// not bind them after a restart. Addresses that the running node already uses are not checked.
     fn missing_addresses(&self, _paths: &NodePaths) -> Result<Vec<String>, HostError> {
         Ok(Vec::new())
     }

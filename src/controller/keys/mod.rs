@@ -78,14 +78,15 @@ pub const OPERATOR: &str = "operator";
 pub(super) const KNOWN_HOSTS: &str = "known_hosts";
 pub(super) const SERIAL: &str = "serial";
 
-/// Returns the default keys directory for an inventory in the directory `DIR`.
+/// Returns the default keys directory for an inventory in the directory `DIR`. The first rule that
+/// applies decides:
 ///
-/// If `DIR/../keys/CLUSTER` exists and is writable, it is always the result. It is also the default
-/// for a new directory, except that `DIR/keys/CLUSTER` is used in these cases:
-///
-/// * `DIR` is the home directory.
-/// * `DIR` is writable, but `DIR/../keys/CLUSTER` could not be created.
-/// * `DIR` is directly under `/`, and `/keys` does not exist.
+/// 1. `DIR/../keys/CLUSTER`, if it exists and is writable.
+/// 2. `DIR/keys/CLUSTER`, in any of these cases:
+///    * `DIR` is the home directory.
+///    * `DIR` is writable, but `DIR/../keys/CLUSTER` cannot be created.
+///    * `DIR` is directly under `/`, and `/keys` does not exist.
+/// 3. `DIR/../keys/CLUSTER` otherwise.
 pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
     let folder = inventory.parent().unwrap_or(Path::new(""));
     let home = std::env::var_os("HOME").map(PathBuf::from);

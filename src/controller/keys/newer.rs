@@ -84,8 +84,8 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     (there > here || is_other || revokes_more).then_some(Newer::Bundle { there, here })
 }
 
-/// Clears every `Newer::Root` in `nodes`, unless more than half of the nodes have one. An unknown
-/// root key cannot be verified, so a compromised node could have made it up.
+/// Clears every `Newer::Root` in `nodes`, unless a majority of the nodes report an unknown root
+/// key. Such a report cannot be verified, and a single compromised node could fake it.
 pub(crate) fn ignore_minority_roots<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
     let nodes: Vec<_> = nodes.collect();
     let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();

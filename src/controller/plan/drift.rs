@@ -47,9 +47,8 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
 /// Returns an error that blocks the deployment if the inventory's quorum sizes differ from the
 /// cluster's.
 ///
-/// A size that the inventory does not set defaults to a majority of the inventory's acceptors. If
-/// the cluster has a different number of acceptors, that default is meaningless, so only explicitly
-/// set sizes are compared.
+/// An unset size defaults to a majority of the inventory's acceptors. Such a default is compared
+/// only if the inventory and the cluster have the same number of acceptors.
 pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option<Blocker> {
     let formed = state.quorums();
     let all_there = topology.quorums.acceptors() == state.acceptors().count();

@@ -72,8 +72,8 @@ pub(crate) async fn copy_from_any(
 }
 
 /// Notifies the nodes of a successful backup, so that they update their last-backup metric. It is
-/// harmless if a node misses the notification. The monitoring alert for overdue backups uses the
-/// newest time that any node reports.
+/// harmless if one node misses the notification, because the alert for overdue backups uses the
+/// newest timestamp that any node reports.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
     let requests = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_TIMEOUT));

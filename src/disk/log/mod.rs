@@ -63,9 +63,8 @@ use writer::Writer;
 
 /// The default segment size. One segment holds about 40,000 writes of 256 bytes.
 ///
-/// Larger segments would have two costs. They would waste disk space, because the log can occupy up
-/// to three segments more than its entries need. They would also slow down startup, which reads two
-/// of those extra segments.
+/// The log can have up to three more segments than its entries need, and startup reads two of them.
+/// Larger segments would therefore waste disk space and slow down startup.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The maximum segment size. Offsets within a segment must fit in 32 bits. The size also affects
@@ -74,9 +73,8 @@ const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// The node should reject proposals while more than this many bytes are queued for writing.
 ///
-/// A slow disk (30 MB/s) needs two seconds to write this much, which is longer than an election
-/// timeout. Electing another leader would therefore serve further requests sooner than queueing
-/// them here.
+/// A slow disk (30 MB/s) needs two seconds to write this much. A longer queue would not help
+/// clients, because the cluster can elect another leader in less time.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const LOCK_NAME: &str = "LOCK";

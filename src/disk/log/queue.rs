@@ -54,7 +54,8 @@ struct QueueState {
     stopping: bool,
     locations: LocationIndex,
     extent: Extent,
-    /// The newest segment that is damaged and still needed.
+    /// The number of the newest damaged segment that the log still needs, and details of the
+    /// damage.
     damage: Option<(u64, LogDamage)>,
     /// Whether `damage` has changed since the writer last checked it.
     is_damage_new: bool,
@@ -240,8 +241,9 @@ impl SharedLog {
         state.damage.map(|(_, damage)| damage).or(state.is_directory_missing.then_some(missing))
     }
 
-    /// Records whether the log's directory is missing. A missing directory is reported as damage.
-    /// No repair is started, because a repair would have to create a new segment in that directory.
+    /// Records whether the log's directory is missing. `damage` reports a missing directory, but
+    /// the writer is not asked to repair it. A repair would have to create a new segment in that
+    /// directory.
     pub(crate) fn set_directory_missing(&self, is_missing: bool) {
         let was_missing = std::mem::replace(&mut self.state().is_directory_missing, is_missing);
         if is_missing && !was_missing {

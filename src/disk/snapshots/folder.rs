@@ -83,10 +83,9 @@ impl SnapshotFolder {
 
     /// Renames the synced file `name` to be the snapshot for `slot`, and syncs the directory.
     ///
-    /// Set `may_replace` if a snapshot for `slot` may already exist. The flag matters only if the
-    /// directory sync fails. Without the flag, the new file is then deleted. With the flag, it is
-    /// kept: the rename may have overwritten the old snapshot, and the log may depend on having a
-    /// snapshot for this slot.
+    /// If the directory sync fails, the new snapshot is deleted, unless `may_replace` is set. Set
+    /// that flag if a snapshot for `slot` may already exist. The rename overwrites such a snapshot,
+    /// so deleting the new file would leave the log without a snapshot that it may depend on.
     pub(crate) fn commit(
         &self,
         name: &str,

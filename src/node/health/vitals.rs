@@ -9,12 +9,12 @@ use std::time::Duration;
 const SYNCS: usize = 5;
 
 /// Syncs that are older than this are left out of the median. The period is long enough to contain
-/// `SYNCS` syncs even without client writes, because the leader keeps appending entries as long as
-/// any session is open.
+/// `SYNCS` syncs even if clients write nothing. As long as any client session is open, the leader
+/// appends a log entry every few seconds.
 const SYNC_SAMPLE_TTL: Duration = Duration::from_secs(20);
 
-/// If two ticks are at least this far apart, the event loop's thread counts as *delayed* for that
-/// time. No iteration of the loop takes this long, so the thread must have been kept from running.
+/// A gap of at least this length between two ticks of the event loop counts as a *delay*. No
+/// iteration of the loop takes this long, so its thread must have been kept from running.
 const STALL_MIN: Duration = Duration::from_millis(50);
 
 const WINDOW: Duration = Duration::from_secs(1);

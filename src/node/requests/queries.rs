@@ -1,19 +1,20 @@
 //! Routes the queries that are served from a store: reads that use the history, transaction
 //! results, watches, lease renewals, and checks of writes.
 //!
-//! A node without a store forwards these queries to a peer, and this module handles them on both
-//! nodes. A query may first have to wait for a read index.
+//! A node without a store forwards these queries to a peer. This module runs both on the forwarding
+//! node and on the peer. A query may first have to wait for a read index.
 //!
 //! A query's result is delivered to a reply callback, which cannot access the node's event loop
 //! (the driver). If more work is needed, the callback puts the next step in a mailbox, and the
 //! driver runs it later.
 //!
-//! **Checks.** In two cases, a node with a store must check a write before the write is proposed:
+//! **Checks.** In two cases, a write is sent to a node with a store for validation before it is
+//! proposed:
 //!
-//! * This node does not know whether the cluster version supports the write.
+//! * The node that received the write does not know whether the cluster version supports it.
 //! * The cluster version is below 5, and the write might exceed the cost limits for transactions,
-//!   or use a lease without permission. From version 5 on, the store rejects such a write when it
-//!   applies it, so no earlier check is needed.
+//!   or use a lease without permission. From version 5 on, such a write is rejected when it is
+//!   applied, so no earlier check is needed.
 
 use super::job::{Job, client_result};
 use super::reads::Reads;
@@ -38,8 +39,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The longest time that a forwarded watch poll may wait for events on the peer that serves it. The
-/// peer does not respond while it waits. After a longer wait, this node would conclude that the
-/// peer is stuck, and fail over.
+/// peer sends no response during the wait. If the wait were longer, this node would conclude that
+/// the peer is stuck, and switch to another peer.
 const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A forwarded request has a token (a number) that matches it with its response. The tokens of this
@@ -128,9 +129,8 @@ impl Subject {
         }
     }
 
-    /// Returns whether the caller may write all keys that are attached to the lease. If `lease`
-    /// lists only some of those keys, returns true only for a caller who may write every key in the
-    /// store.
+    /// Returns whether the caller may write all keys that are attached to the lease. If the list of
+    /// keys in `lease` is truncated, the caller needs permission to write every key in the store.
     fn may_use(&self, lease: &LeaseInfo) -> bool {
         let Some(scope) = &self.caller().requester().scope else { return true };
         !lease.more_keys && lease.keys.iter().all(|key| scope.contains(key))
@@ -203,9 +203,9 @@ impl Check {
     }
 }
 
-/// A client's write that is waiting to be applied. The outcome of a transaction may not be enough
-/// to build the response. In that case the results of its operations are then read from the store's
-/// history.
+/// A client's write that is waiting to be applied. If the write is a transaction, its `Outcome` may
+/// lack the results of the individual operations. Those results are then read from the store's
+/// history to build the response.
 struct PendingWrite {
     mailbox: Mailbox,
     caller: Caller,
@@ -335,9 +335,9 @@ impl Queries {
     ) {
         let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
         let is_linearizable = match job.query.request.properties().effect {
-            // If the local store permits the renewal, accept that result even though the store may
-            // be stale, as the `renewals` module does. Waiting for a read index could delay the
-            // renewal until an expensive write has been applied.
+            // If the local store shows that the caller may renew the lease, skip the read index,
+            // even though the store may be stale. The `renewals` module does the same. With a read
+            // index, the renewal might have to wait until an expensive write has been applied.
             Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
                 Consistency::Local
             }

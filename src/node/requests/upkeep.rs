@@ -3,13 +3,13 @@
 //!
 //! * **Tick entries.** Leases and sessions expire according to *replicated time*, which is the
 //!   timestamp of the latest log entry. A tick entry advances this time when clients write nothing.
-//!   A restarted node continues counting from the last timestamp in its log. Without tick entries,
-//!   the time between the last write and a rolling restart would therefore not count towards any
-//!   expiry.
-//! * **The cluster version.** The store (a node's copy of the data) decides whether a request to
-//!   raise the cluster version succeeds, so a node without a store does not see the result. To
-//!   inform such nodes, the nodes with a store propose an entry that states the current version.
-//!   They repeat the proposal until such an entry is chosen.
+//!   This also matters for restarts, because a restarted node resumes its clock at the last
+//!   timestamp in its log. Without tick entries, a rolling restart would set the time back to the
+//!   last write.
+//! * **The cluster version.** A request to raise the cluster version succeeds or fails when it is
+//!   applied to the store (a node's copy of the data). A node without a store therefore does not
+//!   see the result. To inform such nodes, the nodes with a store propose an entry that states the
+//!   current version. They repeat the proposal until such an entry is chosen.
 //! * **Old request ids**, which the store keeps to detect retried writes, are dropped when a node
 //!   is short of memory.
 //! * **Lease expiry.** While leases exist, there is a tick entry twice a second, and another as
@@ -22,13 +22,14 @@ use crate::store::upkeep::Upkeep;
 use crate::wire::log::marks::encode_upkeep;
 use std::time::Duration;
 
-/// The interval between tick entries while the store holds anything that can expire. A restart can
-/// delay an expiry by up to this interval, because the time since the last entry is not counted.
+/// The interval between tick entries while the store has sessions but no leases. A restart can
+/// delay a session's expiry by up to this interval, because the node's clock resumes at the last
+/// entry's timestamp.
 const TICK_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The interval between tick entries while leases exist. From one log entry to the next, the store
-/// ages a lease by at most two seconds, even if more time has passed. An interval above two seconds
-/// would therefore make leases expire late.
+/// The interval between tick entries while leases exist. Each log entry reduces a lease's remaining
+/// time by at most two seconds, even if more time has passed since the previous entry. An interval
+/// above two seconds would therefore make leases expire late.
 const LEASE_TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The interval between tick entries if the leader has no store. Such a leader does not know

@@ -115,9 +115,9 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         {
             Lane::Bulk
         }
-        // A lease may expire if its renewal waits behind large responses. So the next two arms use
-        // the consensus lane for the result of the permission check that precedes a renewal, and
-        // for the response to the renewal itself.
+        // A lease may expire if its renewal waits behind large responses. The next two arms
+        // therefore use the consensus lane. The first matches the result of the permission check
+        // that precedes a renewal, and the second matches the response to the renewal.
         PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
             Lane::Consensus
         }

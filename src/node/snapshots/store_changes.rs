@@ -12,8 +12,8 @@ use std::time::Duration;
 use tracing::info;
 
 /// If the store has at least this size, the node drops it before loading a peer's snapshot. A
-/// smaller store is kept until the new store is ready, because the memory that the node reserves
-/// for buffers can hold both stores.
+/// smaller store is kept until the new store is ready. The node's memory reserve for buffers is
+/// large enough to cover that overlap.
 const LARGE_STORE_BYTES: u64 = 64 << 20;
 
 /// How long the download of a peer's snapshot may stall after the node has dropped its store. After
@@ -54,9 +54,9 @@ pub(super) struct StoreChanges {
     early_drop: EarlyDrop,
     /// Whether the snapshots on disk come from a store that was discarded as corrupted.
     is_damaged: bool,
-    /// Whether the disk thread may still assume that this node needs a store. Under that
-    /// assumption, the thread rejects any snapshot that has only a header and no data. The flag is
-    /// cleared when `follow_role` reports that no store is needed.
+    /// Whether the disk thread may still be rejecting header-only snapshots (those without data),
+    /// as it does while this node needs a store. The flag is cleared when `follow_role` reports
+    /// that no store is needed.
     wants_rows: bool,
 }
 
@@ -130,10 +130,10 @@ impl StoreChanges {
 
     /// Starts or cancels a rebuild, depending on whether this node is a learner without a store.
     pub(super) fn follow_role(&mut self, node: &mut Node<impl World>) -> Option<RoleChange> {
-        // Every node has a store when it joins the cluster. If the node is not a learner, it
-        // normally drops the store when the configuration that adds the node takes effect. But a
-        // member without any role (a client) stops following the log, and may never reach that
-        // point. Its store is therefore dropped here.
+        // Every joining node starts with a store. A node that is not a learner normally drops its
+        // store when it reaches the slot at which its membership takes effect. The exception is a
+        // client (a member without any role), which stops following the log and may never reach
+        // that slot. Drop a client's store here instead.
         let is_client = node.replica().is_some_and(|now| now.is_client() && !now.is_outdated());
         if is_client && node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
             node.applied.drop_store();

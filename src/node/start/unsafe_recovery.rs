@@ -49,10 +49,9 @@ pub fn take_up(
 
 /// Returns the log records that apply the recovery.
 ///
-/// The recovery may list this node as a voter although the node cannot vote at present, because it
-/// has lost promises from its log or was never a voter. The result then starts with records that
-/// make the node a voter. They use the voter generation (log ID) that the recovery assigns to the
-/// node.
+/// This node may be unable to vote, because its log has lost promises or because it was never a
+/// voter. If the recovery lists such a node as a voter, the first records make it a voter. These
+/// records contain the voter generation (log ID) that the recovery assigns to the node.
 fn records(
     recovered: &Recovered<Bytes>,
     me: NodeId,

@@ -178,8 +178,8 @@ impl<V: Value> Replica<V> {
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);
         effects.append(Record::Voter(generation));
         self.acceptor = Some(Acceptor::with_new_generation(generation, effects.end(), seen));
-        // The `Voter` record precedes this promise and all later promises and votes in the log.
-        // Those are sent only once they are durable, so by then the `Voter` record is durable too.
+        // The `Voter` record needs no sync of its own. It precedes every promise and vote of the
+        // new acceptor in the log, so it is durable before any of them is sent.
         effects.append(Record::Promised(seen));
         self.settle(effects);
     }
@@ -219,9 +219,9 @@ impl<V: Value> Replica<V> {
             self.start_campaign(effects);
             return;
         }
-        // The change removed this node's proposer role, so transfer leadership now. A leader never
-        // starts such a change itself. But an earlier leader may have proposed the change, and this
-        // node then had to complete it after finding it in phase 1.
+        // The change removed this node's proposer role, so transfer leadership now.
+        // `propose_configuration` refuses such a change, so it must have come from an earlier
+        // leader. This node found it in phase 1 and had to complete it.
         let ballot = proposer.leading();
         let successor = ballot.and_then(|ballot| Some((ballot, self.successor()?)));
         self.step_down(StepDown::Transferred, effects);

@@ -12,19 +12,18 @@
 //!
 //! The normal protocol then resumes, and the other survivors fetch these entries through catch-up.
 //!
-//! Step 1 must also use chosen values that only another survivor knows. A survivor can hold such
-//! values above its own chosen prefix, if it fetched them from a peer and stopped before it could
-//! extend the prefix. The caller passes each such value as a [`known_chosen`] vote, whose ballot is
-//! higher than all others.
+//! Step 1 must also use chosen values that only another survivor knows. For example, that survivor
+//! may have fetched a chosen value from a peer, and stopped before adding it to its chosen prefix.
+//! The caller passes each such value as a [`known_chosen`] vote, whose ballot is higher than all
+//! others.
 //!
 //! The procedure amounts to running Paxos phase 1 with only the surviving acceptors ("Paxos Made
-//! Simple" §2.2, P2c). Every chosen value has votes from a phase-2 quorum. If the lost acceptors
-//! are fewer than a phase-2 quorum, at least one survivor has therefore voted for each chosen
-//! value. No write is then lost, provided that all survivors kept their votes. Otherwise, values
-//! that no survivor knows may have been chosen.
+//! Simple" §2.2, P2c). No write is lost if two conditions hold: the lost acceptors are too few to
+//! form a phase-2 quorum, and all survivors kept their votes. At least one survivor then holds a
+//! vote for each chosen value. If either condition fails, chosen values may be lost.
 //!
 //! Recovery must never be applied to two logs of one cluster, or while the lost nodes could still
-//! choose values. This module cannot verify either condition; [`recovery_records`] rejects only the
+//! choose values. This module cannot enforce these rules; [`recovery_records`] rejects only the
 //! mistakes that are visible in the log. Repeating a recovery on the same log, for example after a
 //! crash, gives the same result.
 
@@ -48,8 +47,9 @@ pub struct UnsafeRecovery<V> {
     pub configuration: Configuration,
     /// The highest slot for which any survivor holds a vote or a value.
     pub last: Slot,
-    /// The votes collected from the other survivors. They include votes with a higher ballot than
-    /// the vote in the log that is being recovered, and values that are known to be chosen.
+    /// The votes collected from the other survivors. Each replaces this node's vote for the same
+    /// slot if it has a higher ballot. Values that are known to be chosen are also passed as votes
+    /// (see `known_chosen`).
     pub votes: Vec<Vote<V>>,
 }
 

@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Returns the entries that a new leader proposes from slot `start` onwards: the values of the
-/// votes in `found`, a no-op for each slot between them that has no vote, and one final no-op.
+/// votes in `found`, a no-op for each *gap* (a slot without a vote) before or between them, and one
+/// final no-op.
 ///
-/// At most `window` slots are filled with no-ops in this way. Otherwise one vote with a huge slot
-/// number could exhaust memory. A vote that has more empty slots than that before it is invalid. It
-/// is not proposed, and stays in `found`.
+/// At most `window` gaps are filled, so that one vote with a huge slot number cannot exhaust
+/// memory. A vote with more than `window` gaps before it is not proposed, and stays in `found`.
 ///
-/// The limit never excludes a valid vote:
+/// A correct leader cannot have caused such a vote:
 ///
-/// * Only a slot that is not chosen can be empty. Quorums intersect, so phase 1 finds at least one
-///   vote for every chosen slot.
-/// * At most `window` slots before a valid vote are not chosen, because a leader never proposes
-///   further than that beyond the chosen slots.
+/// * A leader proposes at most `window` slots beyond the chosen prefix. So at most `window`
+///   unchosen slots precede any of its proposals.
+/// * Only an unchosen slot can be a gap. Quorums intersect, so phase 1 finds at least one vote for
+///   every chosen slot.
 pub(super) fn fill_gaps<V: Value>(
     start: Slot,
     found: &mut BTreeMap<Slot, (NodeId, Vote<V>)>,

@@ -32,17 +32,15 @@ const BYTES_MAX: usize = 32 << 20;
 const URGENT_ENTRIES_MAX: usize = 256;
 const URGENT_BYTES_MAX: usize = 4 << 20;
 
-/// Used to estimate the time from proposing a command until its client has the response. The
-/// estimate is the time that the last batch took to be chosen, plus `1 / RETURN_PART` of that time
-/// for delivering the response.
+/// The time to deliver a response to its client is estimated as `commit_ticks / RETURN_DIVISOR`,
+/// where `commit_ticks` is the time that the last batch took to be chosen.
 const RETURN_DIVISOR: u64 = 4;
 
-/// During overload, a command is overtaken once it has waited for `1 / PASSED_AFTER_PART` of its
-/// slack. The commands that are proposed first therefore still have most of their slack left.
+/// During overload, a command is overtaken once it has waited for `1 / SLACK_DIVISOR` of its slack.
 ///
-/// That margin is needed because this node may overestimate how long a client will wait, for
-/// example if the node's clock is slow. The margin is chosen so that the response still arrives in
-/// time if the client waits only half as long as estimated.
+/// The commands that overtake it thus have most of their slack left. This is a safety margin,
+/// because the node may overestimate how long a client will wait, for example if the node's clock
+/// is slow. The margin allows for an estimate that is twice the real time.
 const SLACK_DIVISOR: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -88,8 +86,8 @@ pub(crate) struct CommandQueue<V> {
     /// How many ticks passed between proposing the last chosen batch and learning that it was
     /// chosen.
     commit_ticks: u64,
-    /// Set when a late command is dropped. Cleared when the queue is empty or has nothing to
-    /// propose.
+    /// Set when a late command is dropped, unless that command is expensive. Cleared when the queue
+    /// is empty or has nothing to propose.
     is_overloaded: bool,
     /// The slot of the last expensive command.
     last_expensive: Slot,
@@ -189,13 +187,13 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
-    /// Returns whether `next` may overtake the commands in `overtaken`. Urgent and expensive
-    /// commands always may.
+    /// Returns whether `next` may be proposed before the commands in `overtaken`. Urgent and
+    /// expensive commands always may.
     ///
-    /// An ordinary command may overtake only if it has a deadline and has waited for no more than
-    /// `wait_max`. That limit is computed from the last command in `overtaken`. If it were computed
-    /// from `next`, a long timeout would give `next` a high limit, and clients with long timeouts
-    /// would starve all others.
+    /// Any other command must have a deadline, and must have waited for no more than `wait_max`.
+    /// `wait_max` is a quarter of the slack of the last command in `overtaken`. It deliberately
+    /// does not depend on the timeout of `next`, or clients with long timeouts would starve all
+    /// others.
     fn may_overtake(&self, next: &QueuedCommand<V>) -> bool {
         let Some(ticks) = self.overtaken.back().and_then(|it| it.ticks) else { return true };
         let wait_max = self.overtaken_after(ticks);

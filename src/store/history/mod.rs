@@ -1,8 +1,8 @@
 //! The history: every change to a key since the last compaction, in order.
 //!
 //! The history is a single append-only list. Each change refers to the key's old and new *row* (its
-//! encoded value). Rows are reference-counted and shared with the store's current keys and with
-//! other changes, so recording a write appends one element and copies no value.
+//! encoded value). Rows are reference-counted, and the history shares them with the store's table
+//! of current values. Recording a write therefore appends one element and copies no value.
 //!
 //! The list is replicated state, and is included in snapshots. Recording starts when the cluster
 //! reaches version 4. See `docs/decisions/0023-history.md`.
@@ -32,15 +32,16 @@ pub(crate) const CHANGE_OVERHEAD: u64 = 128;
 /// The maximum number of chunks freed in one step, which takes less than a millisecond.
 pub(super) const CHUNKS_FREED_MAX: usize = 32;
 
-/// How many bytes `push` adds to the history before it frees some garbage (the memory of changes
-/// that have been compacted). It then frees twice as many bytes as it has added. This keeps garbage
-/// from accumulating during log replay, when no periodic cleanup runs.
+/// Each time `push` has added this many bytes to the history, it frees twice the added amount of
+/// *garbage* (memory that compacted changes still hold). This keeps garbage from accumulating
+/// during log replay, when no periodic cleanup runs.
 const FREED_AFTER_BYTES: u64 = 64 << 10;
 
 /// The flag that is set in an encoded change if the change includes a login name.
 const HAS_LOGIN: u8 = 2;
 
-/// When the history exceeds its memory limit, compaction frees `1 / FREED_PART` of the limit.
+/// When the history exceeds its memory limit, compaction shrinks it until `1 / FREED_DIVISOR` of
+/// the limit is free.
 pub(crate) const FREED_DIVISOR: u64 = 8;
 
 /// Checks that `revision` is within the readable range `oldest..=newest`.
@@ -82,8 +83,8 @@ type Counted = (u64, KeyChange);
 #[derive(Debug, Clone)]
 pub(crate) struct History {
     chunks: Arc<VecDeque<Arc<Vec<Counted>>>>,
-    /// The number of compacted changes at the front of `chunks`. Their memory is released later.
-    /// `freed` is the number of these changes whose memory has already been released.
+    /// `compacted` is the number of compacted changes that are still at the front of `chunks`. The
+    /// first `freed` of them have already released their keys and rows.
     compacted: usize,
     freed: usize,
     /// The number of changes in `chunks`, including compacted changes.

@@ -63,8 +63,8 @@ pub(super) async fn race<T, A, B>(
     }
 }
 
-/// If `is_offered` is true, waits until `peer` offers call-backs. If it is false, waits until
-/// `peer` does not offer them.
+/// Waits until `peer` offers call-backs or, if `is_offered` is false, until it stops offering them.
+/// Returns at once if that is already the case.
 pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, is_offered: bool) {
     let mut offers = call_backs.offers.subscribe();
     while call_backs.ticket_queue(peer).is_some() != is_offered && offers.changed().await.is_ok() {}

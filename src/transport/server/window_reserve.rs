@@ -30,14 +30,17 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Once only the reserve is left, the server waits this long and then sends one *early byte*,
 /// before the regular probes start.
 ///
-/// A client whose reader has exited delays its window adjustment until another packet arrives. The
-/// early byte triggers that adjustment. Without it, the server would have to wait for
-/// `PROBE_INTERVAL` each time it had used up the window.
+/// If the reader has exited, the client may have a window adjustment pending, which it sends only
+/// when the next packet arrives. The early byte is that packet. Without it, the output would stall
+/// for `PROBE_INTERVAL` each time the window ran down to the reserve.
 const PROMPT_AFTER: Duration = Duration::from_millis(10);
 
-/// After this many probes, the window is compared with its size before the probes. If it is
-/// unchanged, the reader has exited. This cannot be confused with a reader that has resumed: that
-/// reader would free at least one memory page of its pipe, and the window would grow by as much.
+/// After this many probes, the window is compared with its size before the probes:
+///
+/// * If it has shrunk, the reader is still paused.
+/// * If it is unchanged, the reader has exited.
+/// * If it has grown, the reader has resumed. Reading frees at least one memory page of the pipe,
+///   which is far more than the probes have used.
 const PROBES_COMPARED: u32 = 6;
 
 /// The window counts as unchanged if it differs by at most this many bytes. This tolerance is
@@ -58,7 +61,8 @@ pub(super) struct WindowReserve {
     packet: usize,
     /// The window size before the current series of probes, and the number of probes sent since.
     probed: Option<(usize, u32)>,
-    /// Whether the early byte (see `PROMPT_AFTER`) has been sent since the window ran out.
+    /// Whether the early byte (see `PROMPT_AFTER`) has been sent since the window ran down to the
+    /// reserve.
     has_prompted: bool,
 }
 

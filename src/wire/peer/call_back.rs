@@ -61,14 +61,15 @@ impl Ticket {
     }
 }
 
-/// Announces that some peers cannot connect to the sender directly.
+/// A node's offer to make call-backs, which it sends because some peers cannot connect to it
+/// directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
     /// Whether the receiver may request call-backs by sending tickets on this link. False if this
     /// link was itself established through a call-back.
     pub calls_back: bool,
-    /// Other nodes that offer call-backs, but that the sender could dial directly, each with the
-    /// address that worked. For example, such a node may be behind the same NAT as the sender.
+    /// The nodes that the sender has dialled directly although they too offer call-backs, each with
+    /// the address that worked. For example, such a node may be behind the same NAT as the sender.
     pub dialled: Vec<(NodeId, String)>,
 }
 

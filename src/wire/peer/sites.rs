@@ -105,8 +105,7 @@ pub struct Placed {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,
-    /// The number of writes since the previous survey. The next field, `reads`, is the number of
-    /// linearizable reads in the same period.
+    /// `writes` and `reads` count the writes and the linearizable reads since the previous survey.
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     /// Whether the node stepped down as leader because of slow links, and has not measured an

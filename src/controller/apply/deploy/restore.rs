@@ -80,7 +80,8 @@ pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
     responses.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
 }
 
-/// Returns whether every node's binary supports starting at a higher revision than the backup's.
+/// Returns whether every node's binary can start the restored store at a higher revision than the
+/// one recorded in the backup.
 pub(crate) fn can_jump_revision(cluster: &Cluster) -> bool {
     let programs = cluster.topology.nodes.iter().map(|node| cluster.executable(None, node));
     programs.collect::<BTreeSet<_>>().iter().all(|program| supports_version_4(cluster, program))

@@ -158,9 +158,9 @@ pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
             continue;
         }
         unfinished.notes.push(unfinished_note(cluster, &run));
-        // A failed key operation does not count as interrupted if no rotation is in progress. In
-        // that case, the operation only failed to reach some hosts, and the deployment plan
-        // delivers the keys to those hosts.
+        // Count the run as an unfinished key operation, with one exception: a run that failed while
+        // no rotation is in progress. Such a run only has keys left to deliver to some hosts, and
+        // the deployment delivers them.
         unfinished.has_key_operation |=
             run.verb.starts_with(PREFIX) && !(run.has_failed() && left.rotations.is_empty());
     }
@@ -173,11 +173,12 @@ fn is_own(run: &Run) -> bool {
     user(&run.by) == user(&journal::user_at_host())
 }
 
-/// Chooses the run for a `resume` without arguments. This is the newest run that has work left.
+/// Chooses the run for a `resume` without arguments. This is normally the newest run that has work
+/// left.
 ///
-/// If no run has work left but the last run failed, that run is chosen, because scripts use
-/// `resume` to retry a command that was refused. If another user started the failed run, this
-/// function returns an error instead. Retrying such a run requires `resume RUN_ID`.
+/// If there is no such run, the last run is chosen if it failed. Scripts can thus use `resume` to
+/// retry a command that was refused before it changed anything. Retrying another user's run
+/// requires `resume RUN_ID`, so this function returns an error for such a run.
 fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure> {
     if let Some(newest) = with_work_left(cluster, &runs, &leftovers(cluster)?).into_iter().next() {
         return Ok(Some(newest));

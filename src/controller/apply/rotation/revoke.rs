@@ -70,8 +70,8 @@ impl KeyManager<'_> {
         // certificate look expired, which would leave it unrevoked. So check expiry against the
         // earlier of two times: the nodes' time and this machine's time.
         let earliest = now.min(SystemTime::now());
-        // Validate the target before locking the hosts. Otherwise, with `take_over`, a mistyped
-        // name would take the locks from another `paxos-ctl` and then fail anyway.
+        // Validate the target before locking the hosts. Otherwise, a command with a mistyped name
+        // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
         let is_person = issuer.keys().person_in(target)?.is_some();
         let cause = cause.into();
         let earlier = issuer.keys().signed_for(target, cause)?;
@@ -80,9 +80,10 @@ impl KeyManager<'_> {
             // to be delivered, so the root key is not needed.
             _ if earlier.as_ref().is_some_and(|it| !it.misses_other_copies) => {}
             Ok(true) if earlier.is_none() => issuer.prepare(Signing::Bundle)?,
-            // Newer cluster versions can revoke the person's name itself, which requires signing a
-            // new bundle. The cluster version is not known yet. So load the root key in case it is
-            // needed, but do not fail if it is unavailable.
+            // From cluster version 7 on, a bundle can revoke a person by name, which also covers
+            // certificates that this keys directory has no record of. Signing that bundle requires
+            // the root key. The cluster version is not known yet, so try to load the key, but do
+            // not fail if it is unavailable.
             _ if is_person => defer_key_error(issuer.prepare(Signing::Bundle))?,
             Ok(_) => {}
             Err(error) => return Err(refusal(error, target, is_person)),

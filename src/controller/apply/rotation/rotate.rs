@@ -310,9 +310,9 @@ impl KeyManager<'_> {
         let responses = manager.client.query(&nodes, QUERY_TIMEOUT);
         let leader = leader(&responses);
         if leader.is_none() && phase == Phase::DroppingNew {
-            // This is a rollback, so no node depends on the CA that is being dropped. Without a
-            // leader, there is also no service to interrupt. Return an empty list, which makes all
-            // nodes drop the CA at once in the `Deliver` step.
+            // As an exception, all nodes may drop the CA at once. This is a rollback, so no node
+            // depends on the CA. Without a leader, there is also no service to interrupt. An empty
+            // list skips the per-node steps, and the `Deliver` step then updates all nodes.
             return Ok(Vec::new());
         }
         let epoch = keys.trust_bundle().epoch;
@@ -329,8 +329,8 @@ impl KeyManager<'_> {
     /// Makes each node in `names` drop a CA: delivers the new trust bundle, and waits until the
     /// node has reconnected to its peers.
     ///
-    /// This is allowed even if the cluster has no quorum without the node. Unlike during a restart,
-    /// the node keeps running and reconnects immediately.
+    /// This is allowed even if the node is needed for a quorum, because the node keeps running and
+    /// reconnects immediately.
     fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
         for node in self.cluster.named_nodes(names)? {
             // If the node does not confirm that it uses the new bundle, it may have lost its peer
@@ -343,8 +343,8 @@ impl KeyManager<'_> {
             })?;
             if reached == DeliveryState::Active {
                 // The node has activated the bundle, and has closed the connections that relied on
-                // the dropped CA. Peer messages from before this moment may have used those
-                // connections, so wait for newer messages as proof that the node has reconnected.
+                // the dropped CA. Only peer messages that arrive from now on prove that it has
+                // reconnected.
                 let (since, nodes) = (Instant::now(), self.nodes_not_left_out());
                 self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
             }

@@ -43,8 +43,8 @@ pub(super) fn new_port_conflicts(listen: &[String], now: &[String], node: &str) 
     port_conflicts(&other_ports.cloned().collect::<Vec<_>>(), node)
 }
 
-/// Returns the addresses in `listen` that this machine does not have. The node's current addresses
-/// (`now`) are not checked.
+/// Returns the addresses in `listen` that are not assigned to this machine. The node's current
+/// addresses (`now`) are not checked.
 pub(super) fn missing(listen: &[String], now: &[String]) -> Vec<String> {
     let is_missing = |address: &SocketAddr| {
         let bound = TcpListener::bind((address.ip(), 0));

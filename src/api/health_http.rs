@@ -52,8 +52,8 @@ pub fn probe_page(report: &ProbeReport, request: &Request) -> Response {
     let status = if report.passed() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let parameters = request.uri().query().unwrap_or_default().split('&');
     let mut parameters = parameters.map(|part| part.split_once('=').unwrap_or((part, "")));
-    // Any value other than a valid "false" enables verbose output, even `?verbose=xyz`. Rejecting
-    // an invalid value would make a healthy node fail the probe.
+    // An invalid value such as `?verbose=xyz` counts as true, because an error response would make
+    // a healthy node fail the probe.
     let is_verbose = parameters
         .any(|(name, value)| name == "verbose" && parse_bool(value.as_bytes()) != Some(false));
     let body = if is_verbose { report.lines() } else { format!("{}\n", report.word()) };

@@ -25,11 +25,12 @@ use tokio::sync::{Mutex, mpsc};
 /// The timeout for connecting to a node.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The timeout for one node's report. To build a report, the node queries its peers and its store.
-/// This timeout is more than twice the node's own timeout for those queries.
+/// The timeout for one node's report. It is more than twice as long as the node itself waits for
+/// its peers and its store while building the report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The size limit for a report. It allows for the maximum number of members and rows.
+/// The size limit for a report. It is large enough for a report with the maximum number of members
+/// and rows.
 const REPORT_BYTES_MAX: usize = 16 << 20;
 
 /// The error code used when a node's version is too old to understand the query.
@@ -68,9 +69,8 @@ impl Nodes {
             let name = self.endpoints[*index].name();
             let mut report = report_of(&name, open, query).await;
             if query.key.is_some() && report.as_ref().is_err_and(|it| it.code == TOO_OLD) {
-                // The node's version is too old to report the details of the selected key. Request
-                // the report again without those details. The view then shows only what the
-                // report's key list contains about that key.
+                // The user has selected a key, but the node's version is too old to report details
+                // about a single key. Request the report again without those details.
                 let without_key = TopQuery { key: None, ..query.clone() };
                 if open.is_none() {
                     (*index, *open) =

@@ -1,6 +1,5 @@
 //! Client methods for transactions, prefix operations, export and import, and reading history. They
-//! all require cluster version 4 or later. The cluster version determines which features are
-//! enabled.
+//! all require cluster version 4 or later.
 
 use super::error::Error;
 use super::kv::{Client, Entry, copy, mismatch};

@@ -110,8 +110,8 @@ impl Kind {
         }
     }
 
-    /// Returns whether the setting is a list, so that the string in an environment variable has to
-    /// be split into items.
+    /// Returns whether the setting is a list. A list that is set through an environment variable
+    /// has to be split into items.
     pub(super) fn is_list(&self) -> bool {
         matches!(self, Kind::Addresses(_) | Kind::Nodes(_) | Kind::Zones(_))
     }
@@ -443,7 +443,7 @@ pub(super) fn number(text: &str) -> Option<u64> {
     (number.fract() == 0.0 && number < 9e15).then_some(number as u64)
 }
 
-/// The maximum length of a duration string that older versions accept.
+/// The maximum length of a duration string that older releases accept.
 const OLD_TIME_CHARS_MAX: usize = 20;
 
 fn time(text: &str) -> Result<Duration, Option<String>> {
@@ -457,7 +457,7 @@ fn time_text(time: Duration) -> String {
     humantime::format_duration(time).to_string()
 }
 
-/// The units in which sizes are shown, largest first. Older versions accept only these units, with
+/// The units in which sizes are shown, largest first. Older releases accept only these units, with
 /// or without the final `B`.
 const UNITS: [(&str, usize); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 

@@ -1,12 +1,12 @@
 //! Terminates the process after Ctrl-C in the way that a shell expects.
 //!
-//! A shell aborts a script only if the running command was killed by SIGINT. If the command exits
-//! normally, even with status 130, the script continues. A process that catches SIGINT in order to
-//! clean up must therefore raise the signal again when it has finished.
+//! On Ctrl-C, a shell aborts a script only if the running command was killed by SIGINT. If the
+//! command exits normally, even with status 130, the script continues. A process that catches
+//! SIGINT in order to clean up must therefore raise the signal again when it has finished.
 //!
-//! A SIGINT counts as Ctrl-C in two cases: it comes from the terminal, or this process was started
-//! by `paxos lock`, which has forwarded the signal. After any other SIGINT, such as one from
-//! `kill`, this process exits normally.
+//! A SIGINT counts as Ctrl-C if it comes from the terminal, or is forwarded by the `paxos lock`
+//! that this process runs under. After any other SIGINT, such as one from `kill`, this process
+//! exits normally.
 
 use rustix::process::{Pid, Signal, getpid, kill_current_process_group};
 use signal_hook::consts::SIGINT;
@@ -32,9 +32,8 @@ pub(crate) fn enclosing_lock() -> Option<Pid> {
 
 /// Starts recording SIGINT signals and their senders.
 ///
-/// Code that installs its own SIGINT handler must also call this function. Do not call it anywhere
-/// else: recording disables the default action of SIGINT, so without another handler, Ctrl-C would
-/// not stop the process.
+/// Call this function if and only if you also install a SIGINT handler. Recording disables the
+/// default action of SIGINT, so without a handler, Ctrl-C would not stop the process.
 pub(crate) fn listen() {
     let mut interrupts = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner);
     if interrupts.is_none() {

@@ -6,7 +6,7 @@ use crate::paxos::ballot::{NodeId, Slot};
 /// The maximum length of an address in bytes: the longest host name, a colon and a port.
 pub const ADDRESS_BYTES_MAX: usize = 259;
 
-/// The maximum length of a software version in bytes. Real versions take about a dozen.
+/// The maximum length of a software version string in bytes. A typical one has about 12 bytes.
 pub const PROGRAM_BYTES_MAX: usize = 64;
 
 /// A node's health.
@@ -14,8 +14,7 @@ pub const PROGRAM_BYTES_MAX: usize = 64;
 pub enum Health {
     /// The node has no problems.
     Healthy,
-    /// The node serves requests, but has a problem that needs attention, such as an unreachable
-    /// member.
+    /// The node serves requests, but there is a problem that needs attention.
     Degraded,
     /// The node cannot serve writes.
     NoQuorum,
@@ -24,8 +23,8 @@ pub enum Health {
 /// A node's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The health of the node itself. In this field, an unreachable peer does not make the node
-    /// `Degraded`.
+    /// The health of the node itself. Unlike `paxos health`, this does not report `Degraded` merely
+    /// because another member is unreachable.
     pub health: Health,
     /// The `host:port` at which the node listens.
     pub address: String,
@@ -77,8 +76,8 @@ pub enum State {
 }
 
 /// The failure detection timeouts: after how many seconds of silence a node becomes `Suspect`, and
-/// after how many it becomes `Unknown`. They depend only on the size of the cluster (one record per
-/// node), so all nodes use the same timeouts.
+/// after how many it becomes `Unknown`. They depend only on the number of nodes, so all nodes use
+/// the same timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     suspect: u64,
@@ -89,13 +88,13 @@ pub struct Patience {
 /// a node is alive reaches all other nodes in a third of this time.
 const SUSPECT_ROUNDS: u64 = 30;
 
-/// The `Suspect` timeout grows by one round for every `RECORDS_PER_ROUND` records. A message has a
-/// size limit, so in a large cluster it covers only some of the nodes, and liveness information
-/// spreads more slowly.
+/// The `Suspect` timeout grows by one round for every `RECORDS_PER_ROUND` nodes. Information
+/// spreads more slowly in a large cluster, because a gossip message has space for only some of the
+/// nodes.
 const RECORDS_PER_ROUND: u64 = 4;
 
 impl Patience {
-    /// Returns the timeouts for a cluster with the given number of records.
+    /// Returns the timeouts for a cluster with the given number of records, one per node.
     pub fn with(records: usize) -> Patience {
         let rounds = SUSPECT_ROUNDS + records as u64 / RECORDS_PER_ROUND;
         let suspect = rounds * ROUND_SECONDS;
@@ -111,9 +110,9 @@ impl Patience {
         }
     }
 
-    /// Returns the number of seconds per unit of silence in a gossip message. A message encodes how
-    /// long a node has been silent as one byte that counts these units. The unit is just large
-    /// enough for that byte to represent the `unknown` timeout.
+    /// Returns the resolution, in seconds, with which a gossip message encodes how long a node has
+    /// been silent. That duration is sent as one byte, so this is the finest resolution at which
+    /// the `unknown` timeout fits in a byte.
     pub(super) fn unit(self) -> u64 {
         self.unknown / u64::from(u8::MAX - 1) + 1
     }

@@ -1,8 +1,9 @@
 //! Validates each incoming message and passes it to the replica's roles.
 //!
-//! Invalid messages are rejected and reported. Examples are a ballot of another proposer, an
-//! implausibly high ballot, a slot range that overflows, and a vote with the wrong voter generation
-//! (the ID of an acceptor's log). No message may cause a panic, or change state before validation.
+//! Invalid messages are rejected and reported as `Note::Refused`. Examples are a ballot that does
+//! not belong to its sender, an implausibly high ballot, a slot range that overflows, and a vote
+//! with the wrong voter generation (the ID of an acceptor's log). No message may cause a panic, or
+//! change state before validation.
 
 use super::acceptor::{Acceptor, ProposedBatch};
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
@@ -17,7 +18,8 @@ use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
 use std::sync::Arc;
 
-/// A large promise is sent in parts. This many are ample for a full window of the largest values.
+/// The maximum number of messages into which a large promise may be split. It is enough even if
+/// every slot in flight holds a value of the maximum size.
 const PROMISE_PARTS_MAX: u32 = 64 * 1024;
 
 /// The maximum number of relays between the node that holds a request and the leader.
@@ -25,9 +27,9 @@ pub(super) const RELAY_HOPS_MAX: u8 = 1;
 
 impl<V: Value> Replica<V> {
     pub(super) fn deliver(&mut self, from: NodeId, message: Message<V>, effects: &mut Effects<V>) {
-        // Allow fetch messages even from a node that is not a known member, since it has a peer
-        // certificate of this cluster. A node that missed membership changes does not know the
-        // current members, and could otherwise never catch up.
+        // Allow fetch messages even from an unknown node. Otherwise, a node that has missed
+        // membership changes could never catch up from the new members. The sender is still
+        // authenticated by its peer certificate.
         let is_about_chosen = matches!(
             message,
             Message::Statement(Statement::Fetch { .. } | Statement::Fetched { .. })
@@ -269,15 +271,14 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Reacts when acceptors have promised a higher ballot to a candidate that is not leader yet.
+    /// Called on the leader when acceptors have promised a higher ballot to a candidate. Those
+    /// acceptors now reject this leader's proposals, even if the candidate dies. The leader then:
     ///
-    /// Those acceptors now reject this leader's proposals, even if the candidate dies. So an
-    /// established leader (one that has committed an entry of its own) campaigns at once with a
-    /// higher ballot. A new leader steps down instead, or two rivals could outbid each other
-    /// forever. A leader that is transferring leadership also steps down.
-    ///
-    /// If too few acceptors respond for a campaign to succeed, an established leader keeps its
-    /// ballot. Phase 2 may need fewer acceptors than phase 1, so writes may still succeed.
+    /// * Steps down if it is transferring leadership or has not yet committed an entry. If new
+    ///   leaders fought back, two rivals could outbid each other forever.
+    /// * Otherwise campaigns at once with a higher ballot, if enough acceptors respond for phase 1.
+    /// * Otherwise keeps its ballot. Writes may still succeed, because phase 2 may need fewer
+    ///   acceptors than phase 1.
     fn defend(&mut self, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let electable = self.is_election_possible();
@@ -354,7 +355,8 @@ impl<V: Value> Replica<V> {
         let is_governed = first > known && last.0 - known.0 <= self.configurations.window();
         let counts =
             |slot| self.configurations.governing(slot).is_voter(self.id, acceptor.generation());
-        // Cast invalid votes anyway if a test has planted a bug that would wrongly count them.
+        // Tests can enable deliberate bugs that count invalid votes. Send such votes in that case,
+        // so that the bugs have an effect.
         let is_miscounted = planted!(StaleGenerationCounts)
             || planted!(VotesCountedByName)
             || planted!(AnyVoteCounts);
@@ -395,7 +397,8 @@ impl<V: Value> Replica<V> {
             round,
             generation: self.acceptor.as_ref().and_then(|a| a.durable_generation(self.durable)),
             promised: self.promised(),
-            // For a member without a role, echoing the leader's ballot requests fewer heartbeats.
+            // A member without a role always reports which ballot it follows. Once it reports the
+            // leader's ballot, the leader sends it fewer heartbeats.
             hears: self.live_ballot().filter(|heard| *heard > ballot || self.is_client()),
             disk: self.disk,
             chosen: self.learner.chosen(),
@@ -434,13 +437,13 @@ impl<V: Value> Replica<V> {
             self.on_client_ack(from, ballot, hears);
             return Ok(());
         }
-        // Stop here for an acceptor that has lost its log or has the wrong voter generation. A
-        // member that is not an acceptor is tracked below, because it may be the next leader.
+        // Do not track an acceptor as a follower if it has lost its log or has the wrong voter
+        // generation. Members that are not acceptors are tracked, since one may be the next leader.
         let is_voter = generation.is_some_and(|it| self.governing().is_voter(from, it));
         if !is_voter && self.is_acceptor(from) && !planted!(StaleGenerationCounts) {
             return if generation.is_some() { Err(Offence::StaleGeneration) } else { Ok(()) };
         }
-        // A higher promise normally triggers a new campaign. Ignore it if the sender cannot vote.
+        // Ignore the promise of a sender that cannot vote, so that it does not trigger a campaign.
         let promised = if is_voter { promised } else { Ballot::ZERO };
         if promised > ballot {
             self.mark_responsive(from);
@@ -503,9 +506,9 @@ impl<V: Value> Replica<V> {
         self.outbox(effects).send(from, report);
     }
 
-    /// Returns whether this node tells a pre-vote candidate that it can write a promise to disk. A
-    /// stalled disk normally qualifies, because the candidate can wait. It does not while this node
-    /// is transferring leadership, because the successor must be able to win without that disk.
+    /// Returns whether this node should report, in a pre-vote response, that it can write a promise
+    /// to disk. It normally does so even if its disk is stalled, because the candidate can wait.
+    /// The exception is a leadership transfer: the successor must be able to win without this disk.
     fn can_promise(&self) -> bool {
         let transfers = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         match self.disk {

@@ -10,14 +10,14 @@
 //! before sending one. Competing candidates use exponential backoff with full jitter. The backoff
 //! is reset when a leader is elected.
 //!
-//! A campaign that is waiting for slow disks should not be interrupted. So while an acceptor is
-//! writing its promise to disk, it responds to pre-votes as if the candidate were already the
-//! leader. The candidate responds in the same way. Another node can then campaign only if the
-//! remaining acceptors form a quorum.
+//! A campaign that is waiting for slow disks should not be interrupted. So in pre-vote responses, a
+//! candidate reports itself as the leader. Acceptors that are still writing their promises to disk
+//! also report that candidate as the leader. A rival can then campaign only if the other acceptors
+//! form a quorum.
 //!
-//! A *client* is a member without a Paxos role. It receives fewer heartbeats, so its timeout is
-//! longer. It never campaigns, but it still sends pre-votes when it loses the leader. The responses
-//! let it find a *relay*: an acceptor that can forward the client's requests to the leader.
+//! In this file, a *client* is a member without a Paxos role. It receives fewer heartbeats, so its
+//! timeout is longer. It never campaigns, but it still sends pre-votes when it loses the leader.
+//! The responses let it find a *relay*: an acceptor that can forward requests to the leader.
 
 use super::ballot::{Ballot, NodeId, VoterGeneration};
 use super::configuration::Configuration;
@@ -91,8 +91,8 @@ const SLOW_PROMISE_DOUBLINGS_MAX: u32 = 4;
 
 /// A relay is forgotten if it has not reported a leader for this many election timeouts.
 ///
-/// A working relay never expires. A node without a leader repeats its pre-vote, so the relay
-/// reports again within one election timeout plus the response time.
+/// That is long enough to keep a working relay. The relay reports its leader in each pre-vote
+/// response, and a node without a leader sends a pre-vote about once per election timeout.
 const RELAY_ELECTIONS: u32 = 2;
 
 /// The number of elections that a node skips if it would be a poor leader, because it needs a
@@ -204,8 +204,8 @@ impl Election {
         }
         self.leader = None;
         // Clients wait longer than other members before their pre-vote, because hundreds of them
-        // may lose the leader at once. In that time, the acceptors can elect a new leader, whose
-        // announcement makes those pre-votes unnecessary.
+        // may lose the leader at once. If a new leader is elected during the wait, they need not
+        // send any pre-votes.
         self.phase = Phase::Waiting(if self.is_client {
             self.long_wait()
         } else {
@@ -325,10 +325,10 @@ impl Election {
                 if any_has_leader || self.is_client {
                     self.phase = Phase::Waiting(self.long_wait());
                 } else {
-                    // No acceptor reported a leader, so retry soon. A backoff would grow during an
-                    // outage, and delay the election afterwards. Frequent pre-votes are harmless:
-                    // they do not disrupt a leader, and cost only a few small messages per acceptor
-                    // per second.
+                    // No acceptor reported a leader, so retry soon. Do not back off: the wait would
+                    // grow during an outage, and delay the election when the outage ends. Frequent
+                    // pre-votes are harmless. They do not disrupt a leader, and cost only a few
+                    // small messages per acceptor per second.
                     let wait = self.jitter.up_to(self.timing.request).max(1);
                     self.phase = Phase::Waiting(wait);
                 }
@@ -339,9 +339,9 @@ impl Election {
 
     /// Records that node `other` can reach the leader of `ballot`.
     ///
-    /// If this node has no leader, `other` becomes its relay. However, a current relay that still
-    /// responds is kept, unless `is_better` is set or `other` reports a newer leader. The reason is
-    /// that switching relays means resending all pending requests.
+    /// If this node has no leader, `other` may become its relay. Switching relays means resending
+    /// all pending requests. So an existing relay is replaced only if it has stopped responding, if
+    /// `other` reports a newer leader, or if `is_better` is set.
     pub(super) fn offer_relay(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
         let interval = self.timing.election + self.timing.request;
         let stays = self.relay.is_some_and(|(relay, known, silent)| {

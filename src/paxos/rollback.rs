@@ -1,10 +1,10 @@
 //! Rollback detection: finds an acceptor whose log has lost a *pledge* (a promise or a vote).
 //!
 //! If an acceptor loses a pledge, two values can be chosen for one slot ("Paxos Made Simple" §2.5).
-//! The acceptor cannot detect this alone: a log restored from an old backup, or from a disk that
-//! ignored a sync, looks valid. Each node therefore remembers the highest pledge that it has
-//! received from every acceptor. It reports that pledge back to the acceptor when they connect, and
-//! when the acceptor pledges under a new ballot.
+//! The acceptor cannot detect the loss alone. Its log looks valid even if it was restored from an
+//! old backup, or if the disk ignored a sync. Each node therefore remembers the highest pledge that
+//! it has received from every acceptor. It reports that pledge back to the acceptor when they
+//! connect, and when the acceptor pledges under a new ballot.
 //!
 //! Pledges are sent only once they are durable. So if the log is intact, a reported pledge was
 //! either in the log when the acceptor's process started, or has been made since. This holds even
@@ -14,9 +14,8 @@
 //!
 //! A fenced node keeps its proposer and learner roles, because the chosen entries that remain in
 //! its log are still valid. If the node is a candidate or the leader, it steps down, because its
-//! quorum may have depended on a promise from the fenced acceptor. The node also stops counting
-//! that acceptor's votes towards a quorum. Votes that other nodes have already counted cannot be
-//! withdrawn.
+//! quorum may have included its own promise. The node also stops counting its own votes towards a
+//! quorum. Votes that other nodes have already counted cannot be withdrawn.
 //!
 //! The check must never fence an acceptor whose log is complete. It can, however, miss a rollback
 //! in two cases:
@@ -159,7 +158,7 @@ impl Memory {
 
 impl<V: Value> Replica<V> {
     /// Fences this node's acceptor, because peer `by` reported a pledge that the acceptor has lost.
-    /// The caller must discard any pledges that are still waiting for the log.
+    /// The caller must discard any unsent pledges that are waiting for a log sync.
     pub fn fence(&mut self, by: NodeId, seen: HighestPledge, effects: &mut Effects<V>) {
         if self.acceptor.is_none() {
             return;

@@ -1,4 +1,4 @@
-//! Keeps code that was written against earlier releases of this crate compiling.
+//! Backward compatibility for code that was written against earlier releases of this crate.
 //!
 //! If a public module has moved, it is re-exported here under its old name. If a public type has
 //! changed, this module keeps the old definition, its conversions to the current type, and the

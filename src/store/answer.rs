@@ -31,15 +31,15 @@ use super::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use super::view::{KeyValue, View};
 
 /// A response is full once its keys and values reach this size. The last value is included whole,
-/// so a response can exceed the limit by one value. It still fits into a network frame.
+/// so a response can exceed the limit by one value. Even such a response fits into a network frame.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of leases in a response. This many take about a quarter of
 /// `RESPONSE_BYTES_MAX`.
 const LEASES_LISTED_MAX: usize = 100_000;
 
-/// The maximum total size of the information about lease holders in a list of leases. Once it is
-/// reached, the remaining leases are listed without that information.
+/// The maximum number of bytes that a list of leases may use to describe the leases' holders. Once
+/// the limit is reached, the remaining leases are listed without their holders.
 const HOLDERS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 4;
 
 /// A query for a node that stores data.
@@ -136,9 +136,9 @@ impl<S: ReadEngine> View<S> {
     /// Checks a write's lease permissions and cost limits before it is proposed. Does nothing at
     /// cluster version 5 and later, where the store makes these checks when it applies the write.
     ///
-    /// A retry of an applied write is exempt from the cost limits, because it normally only returns
-    /// the stored outcome. Its permissions must still be checked. The request ID could expire
-    /// before the retry is applied, and the store would then execute the retry as a new write.
+    /// If the store already knows `request_id`, the write is a retry, which normally only returns
+    /// the stored outcome. The cost limits are then skipped. The permissions are still checked,
+    /// because the store would execute the retry as a new write if the ID expired in the meantime.
     fn check(&self, query: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
         if self.cluster_version() >= BUDGET_VERSION {
             return Ok(());

@@ -1,9 +1,8 @@
 //! The storage engine interface: ordered maps (*spaces*), atomic batches and cheap snapshots.
 //!
-//! An engine stores *rows*, each of which has a byte string as its key and as its value. The engine
-//! knows nothing about sessions or revisions, and must be deterministic. A *batch* holds the
-//! changes made by one log slot. The engine must commit those changes atomically, together with the
-//! slot's number.
+//! An engine stores *rows*, which are key-value pairs of byte strings. It does not interpret the
+//! rows, and must be deterministic. A *batch* holds the changes made by one log slot. A durable
+//! engine must commit those changes atomically, together with the slot's number.
 //!
 //! After a restart, an in-memory engine is rebuilt from a snapshot and the log, while an on-disk
 //! engine resumes from [`Engine::applied`].
@@ -29,8 +28,8 @@ pub enum Space {
     Sessions = 2,
     /// Maps a session ID and a sequence number to the command's outcome.
     Outcomes = 3,
-    /// Maps a pair (owner, nonce) to a session ID. The nonce is a random number in the request that
-    /// opened the session.
+    /// Maps a session's owner and nonce to the session's ID. The nonce is a random number in the
+    /// request that opened the session.
     Nonces = 4,
     /// Indexes the sessions by expiry time. The values are empty.
     Expiries = 5,

@@ -10,9 +10,9 @@ pub(crate) const LOCAL: &str = "local";
 /// The prefix of the user names for other Unix accounts on a node's host.
 const ACCOUNT: &str = "unix:";
 
-/// Returns the tenant name of a person. A person called `local` becomes `person:local`, so as not
-/// to be confused with `LOCAL`. No other person can have that name, because a person's name cannot
-/// contain a colon.
+/// Returns the tenant name for a person who logs in over SSH. This is the person's own name, except
+/// that `local` becomes `person:local` to distinguish it from `LOCAL`. The result is unique,
+/// because people's names cannot contain a colon.
 pub(crate) fn person_name(name: &str) -> &str {
     if name == LOCAL { "person:local" } else { name }
 }
@@ -33,8 +33,9 @@ impl Tenant {
         Tenant { certificate: name.into(), user: None }
     }
 
-    /// Returns a client's tenant. `login` identifies a sidecar's user. It is ignored for clients of
-    /// a node's local socket, which send their Unix login name only for display.
+    /// Returns the tenant of a client that authenticated as `user`. If the client is a sidecar,
+    /// `login` names the sidecar's user. Clients of a node's local socket also send a `login`, but
+    /// only for display, so it is ignored for them.
     pub(crate) fn of(user: &Arc<str>, login: Option<&LoginName>) -> Tenant {
         let is_on_host = **user == *LOCAL || user.starts_with(ACCOUNT);
         Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
@@ -90,7 +91,7 @@ impl Tenant {
     }
 }
 
-/// A tenant's usage of a replicated table with limited capacity, such as the sessions.
+/// A tenant's usage of a replicated table with limited capacity, such as the session table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TableUsage {
     pub(crate) own: u64,
@@ -110,10 +111,12 @@ impl TableUsage {
     }
 
     /// Returns whether the tenant may use more of the table, whose remaining capacity is `free`.
-    /// The mean of `own` and `of_certificate` must be below `times × free`.
     ///
-    /// This threshold falls as the table fills. The heaviest users therefore reach it first, which
-    /// leaves capacity for other users and certificates.
+    /// The tenant's usage must be below `times × free`. This threshold falls as the table fills, so
+    /// the heaviest users reach it first and leave capacity for the others.
+    ///
+    /// Usage is measured as the mean of `own` and `of_certificate`, so that the limit also
+    /// restrains a certificate with many users.
     pub(crate) fn is_below(self, times: u64, free: u64) -> bool {
         self.own.midpoint(self.of_certificate) < free.saturating_mul(times)
     }

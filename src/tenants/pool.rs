@@ -1,4 +1,5 @@
-//! A pool of non-revocable permits that no single tenant (client identity) can exhaust.
+//! A pool of permits that no single tenant (client identity) can exhaust. The pool never takes a
+//! permit back from its holder.
 //!
 //! One tenant can take at most `limit` permits, and the pool holds 25% more than `limit`. For
 //! example, a pool with a limit of 400 has 500 permits, in two parts:
@@ -106,8 +107,8 @@ impl Pool {
     /// Waits for one permit. Waiting tenants are served in round-robin order. The caller must apply
     /// a timeout.
     ///
-    /// The first poll puts this future in the queue. From then on, the pool may hand it a permit at
-    /// any time. A future that is kept without being polled can therefore tie up a permit.
+    /// After the first poll, the caller must keep polling the future or drop it. Otherwise the pool
+    /// may assign it a permit, which is then unavailable to other waiters.
     pub(crate) async fn wait(self: &Arc<Pool>, tenant: &Tenant) -> Permit {
         if !self.has_waiters.load(SeqCst)
             && let Some(permit) = self.try_take(tenant, 1)

@@ -52,9 +52,9 @@ pub(super) fn wrapped(mut text: &str, columns: usize) -> Vec<&str> {
 /// the end. If several names then look identical, each of them instead shows the text around the
 /// first character at which they differ.
 pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
-    // Each round of the loop below shortens identical-looking names again, but some may still look
-    // identical afterwards. This many rounds are enough unless the keys were crafted to be
-    // confusing.
+    // The maximum number of attempts to make identical-looking names differ. One attempt may split
+    // a group of such names only into smaller groups. Four are enough unless the keys were crafted
+    // to look alike.
     const ROUNDS_MAX: usize = 4;
     let (front, available) = (columns / 3, columns.saturating_sub(1));
     let without_middle = |name: &&str| match width(name) <= columns {

@@ -1,5 +1,5 @@
-//! The state that a node's SSH server and its outgoing connections (links) share to implement
-//! call-backs.
+//! The state of call-backs. It is shared between a node's SSH server and its outgoing connections
+//! (*links*).
 //!
 //! A *call-back* lets node A connect to a node B that cannot be dialled, for example because B is
 //! behind a NAT:
@@ -9,9 +9,9 @@
 //! 3. B opens a TCP connection to A, sends the ticket, and then acts as the SSH server on that
 //!    connection.
 //!
-//! On A, the offer and the TCP connection arrive at the SSH server, which passes them to A's
-//! outgoing link through this module. On B, the outgoing link opens the TCP connection and passes
-//! it to B's SSH server.
+//! On A, the SSH server receives the offer and the TCP connection, and this module passes both to
+//! the task that is dialling B. On B, the task that maintains the link opens the TCP connection,
+//! and this module passes it to the SSH server.
 //!
 //! Tickets do not authenticate a peer. The SSH handshake does, as on any other connection.
 
@@ -37,7 +37,7 @@ pub(super) type Replies = mpsc::Sender<Bytes>;
 pub(super) struct OutgoingCallBack {
     pub(super) stream: tokio::net::TcpStream,
     pub(super) peer: SocketAddr,
-    /// The runtime that polls `stream`, which is the runtime of the links.
+    /// The runtime that polls `stream`. The outgoing links run on the same runtime.
     pub(super) runtime: Handle,
     /// Counts this call-back against the per-peer limit until the peer has logged in.
     pub(super) unfinished: OwnedSemaphorePermit,
@@ -115,8 +115,8 @@ pub(super) struct OfferRecorder {
 
 impl OfferRecorder {
     /// Records this link's offer again if it has been overwritten or removed. That can happen when
-    /// a clone of the peer's machine connects with the same node ID. The real peer would not send
-    /// its offer again, because it does so only when the offer changes.
+    /// a clone of the peer's machine connects with the same node ID. The offer has to be restored
+    /// here, because the real peer resends an offer only when its contents change.
     pub(super) fn restore(&self, offer: &Offer) {
         let is_held = |queue: Replies| queue.same_channel(&self.replies);
         if offer.calls_back && !self.call_backs.ticket_queue(self.peer).is_some_and(is_held) {

@@ -1,8 +1,8 @@
 //! The encoding of a page of watch events in the binary client protocol (`paxos-rpc`).
 //!
-//! One change to a key is encoded again for each client that watches the key, so this encoding is
-//! optimised for speed. It stores an event's key only once, and both the encoder and the decoder
-//! borrow keys and values.
+//! Each event is encoded separately for every client that watches the key, so this encoding is
+//! optimised for speed. The key is not repeated in the event's new and previous state, and both the
+//! encoder and the decoder borrow keys and values.
 
 use super::flat::flat_struct;
 use super::share;

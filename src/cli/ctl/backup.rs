@@ -35,9 +35,10 @@ use std::time::SystemTime;
 pub(super) const LOCKS_UNKNOWN: &str =
     "the cluster has no record of locks acquired in lost writes: stop their holders\n";
 
-/// The message shown if the nodes' binary is too old to skip revisions during a restore. The
-/// original cluster may have issued more revisions after the backup was taken. To avoid issuing the
-/// same numbers again, a restored cluster normally continues at a much higher revision.
+/// The message shown if the nodes' binary is too old to skip revisions during a restore.
+///
+/// A restored cluster normally skips to a revision far above that of the backup. Otherwise it would
+/// reuse the revision numbers that the original cluster issued after the backup.
 const CANNOT_JUMP: &str = "the version in paxos_binary is too old to skip revisions";
 
 /// A backup's file, and the inventory unless it is given otherwise.

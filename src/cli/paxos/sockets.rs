@@ -36,8 +36,8 @@ pub(super) fn claim_own_login() {
 pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let is_wanted = |found: &Found| wanted.is_none_or(|wanted| found.cluster == wanted);
     let mut clusters: Vec<Found> = in_data_directories().into_iter().filter(is_wanted).collect();
-    // Private sockets take precedence, for backward compatibility. If none was found, search the
-    // public sockets. Their location is fixed, so this also finds nodes that have a custom data
+    // Add the public sockets only if no private socket was found, for backward compatibility.
+    // Public sockets have a fixed location, so this also finds nodes that have a custom data
     // directory.
     if clusters.iter().all(|found| found.sockets[0].starts_with(ACCOUNTS_ROOT)) {
         let mut public = directories(Path::new(ACCOUNTS_ROOT));

@@ -1,10 +1,12 @@
 //! Reads a cluster's nodes from an ssh_config file, such as the output of `paxos-ctl ssh-config`.
 //!
 //! The parser supports `Host` and the options for a node's address, host key verification and
-//! client credentials. Other options are ignored, with a warning if they affect trust or the route.
-//! Hosts that are not nodes are ignored too. `Include` and `Match` are errors, because they could
-//! change the connection's destination. The only exception is a `Match` on the host alias `any`,
-//! which lets `ssh` users connect to any available node.
+//! client credentials. It ignores other options, but warns about those that affect which hosts are
+//! trusted or how they are reached. It also ignores hosts that are not nodes.
+//!
+//! `Include` and `Match` are errors, because they could change the connection's destination. As an
+//! exception, `Match host any` is allowed. Generated files contain such blocks so that `ssh any`
+//! connects to an available node.
 //!
 //! Quotes, tokens and variables have the same meaning as in OpenSSH; see
 //! [`config_text`](crate::transport::client::config_text).
@@ -31,7 +33,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// The name that this function had in earlier releases, kept for compatibility.
+/// Earlier releases exported `resolved` here as `expanded`. The alias is kept for compatibility.
 #[doc(hidden)]
 pub use crate::files::home_path::resolved as expanded;
 
@@ -39,7 +41,7 @@ pub use crate::files::home_path::resolved as expanded;
 /// make `ssh` spawn itself for ever.
 const JUMPS_MAX: usize = 16;
 
-/// The text with which error messages and warnings describe the option that marks a host as a node.
+/// The option that marks a host as a node, as worded in error messages and warnings.
 const NODE_ALIAS: &str = "HostKeyAlias of the form NODE.CLUSTER.paxos";
 
 /// The address and credentials needed to connect to a node.
@@ -278,7 +280,7 @@ pub struct SshConfig {
     pub hosts: Vec<HostBlock>,
     /// The names of the hosts that are neither nodes nor bastions.
     others: Vec<String>,
-    /// Warnings about lines that have no effect here, although the user probably expects them to
+    /// Warnings about lines that this client ignores, although the user probably expects them to
     /// apply.
     pub(crate) warnings: Vec<String>,
 }
@@ -415,8 +417,8 @@ fn default_keys() -> Vec<PathBuf> {
     keys
 }
 
-/// Returns whether the host's `HostKeyAlias` has the form `NODE.CLUSTER.paxos`. No other name can
-/// match a node's host certificate.
+/// Returns whether the host's `HostKeyAlias` has the form `NODE.CLUSTER.paxos`, like the principal
+/// in a node's host certificate.
 fn has_alias_of_node(name: &str, sections: &[Section<'_>]) -> bool {
     let alias = options_of(name, sections).find(|(_, keyword, _)| keyword == "hostkeyalias");
     alias.is_some_and(|(_, _, rest)| Value::of(rest).one.rsplit('.').next() == Some("paxos"))
@@ -536,8 +538,8 @@ impl HostBlock {
             'i' => Some(rustix::process::getuid().as_raw().to_string()),
             letter => self.token(letter),
         };
-        // Expand variables first, and escape `%` in their values, so that nothing is expanded
-        // twice.
+        // Expand variables before tokens. Escape `%` in a variable's value, so that it is not
+        // mistaken for a token.
         let variable = |name: &str| env::var(name).ok().map(|value| escape_tokens(&value));
         let text = expand_variables(text, variable)
             .map_err(|name| format!("{name} has no value; set it, or write the path in full"))?;

@@ -66,8 +66,8 @@ use values::FileLine;
 /// The default port of a node's SSH server.
 pub const PORT_DEFAULT: u16 = 7022;
 
-/// The inventory variables for nodes. Any other `paxos_*` name, except for the sidecar variables,
-/// is an error.
+/// The inventory variables for nodes. A `paxos_*` variable that is neither in this list nor a
+/// sidecar variable is an error.
 const VARIABLES: [&str; 20] = [
     "paxos_cluster",
     "paxos_id",
@@ -144,8 +144,8 @@ impl NodeSpec {
         host_port(&self.host, self.port)
     }
 
-    /// Returns the names of the node's roles, as shown in its status. The list is empty for a
-    /// client node.
+    /// Returns the names of the node's roles, as shown in its status. The list is empty for a node
+    /// that is only in the group `paxos_clients`.
     pub fn roles(&self) -> Vec<String> {
         role_names(self.role_set())
     }
@@ -255,7 +255,7 @@ pub fn state_directory() -> PathBuf {
     absolute("XDG_STATE_HOME").unwrap_or_else(|| home().join(".local/state"))
 }
 
-/// A node, with the file and line of its IDs, address and directory, for errors about duplicates.
+/// A node, and where its IDs, address and directory are defined. Used to report duplicates.
 struct LocatedNode {
     node: NodeSpec,
     id_at: FileLine,
@@ -284,9 +284,9 @@ impl Checker {
     /// Reports unknown or misspelt variable names and group names.
     fn check_spelling(&mut self, tree: &Tree) {
         let ansibles: Vec<&str> = access::used_variables().collect();
-        // Only the names for nodes are checked for misspellings. Near matches of sidecar names,
-        // such as `paxos-sidecars`, were valid in earlier releases, so inventories may use them for
-        // other purposes.
+        // These lists include the names for sidecars, but `misspelt` below is deliberately not
+        // given those names. Otherwise it would reject a name such as `paxos-sidecars`, which
+        // earlier releases accepted and an existing inventory may use for another purpose.
         let variables = [&VARIABLES[..], &sidecars::VARIABLES, &etcd_port::VARIABLES].concat();
         let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
@@ -493,8 +493,8 @@ impl Checker {
                 let fault = Fault::AddressTwice { address, first, second: second.clone() };
                 self.problem(address_at.clone(), fault);
             }
-            // For system-wide installations, compare the settings file's path. Two such nodes of
-            // one cluster on one host would share that file, even with different data directories.
+            // For a system-wide installation, the settings file must be unique on its host. Two
+            // nodes of one cluster would share that file, even with different data directories.
             let directory = match &node.layout {
                 Layout::Own | Layout::Image => node.data_dir.clone(),
                 Layout::System { cluster } => settings_path(cluster),
@@ -575,10 +575,10 @@ impl Checker {
     }
 }
 
-/// Returns whether a host is a node, meaning that it has a node variable or is in a role group.
+/// Returns whether a host is a node: it is in a role group, or has any of the `VARIABLES`.
 ///
-/// A host that runs only a sidecar still inherits node variables such as `paxos_cluster` from the
-/// group `all`. So `paxos_id` is the only variable that makes a sidecar's host a node.
+/// For a host with a sidecar, only the variable `paxos_id` counts. Such a host inherits variables
+/// like `paxos_cluster` from the group `all` even if it runs no node.
 fn is_node(host: &Host) -> bool {
     let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
     host.variables.keys().any(|name| counting.contains(&name.as_str()))

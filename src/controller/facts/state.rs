@@ -3,11 +3,11 @@
 //! A new node initialises its log from a *genesis* file, which holds the initial configuration and
 //! the node's *voter generation* (a random ID of its log).
 //!
-//! A node that may have voted must never get the same genesis again. If the node had lost its log,
-//! it would create an empty log with the same ID, and could then break the promises that it has
-//! forgotten. To prevent this, the state is saved durably before any genesis is delivered, and each
-//! delivery is recorded before the node first starts. A node that joins later or has lost its log
-//! gets a new voter generation.
+//! A node that may have voted must never get the same genesis again. Otherwise, a node that has
+//! lost its log would create an empty log with the same ID. The cluster would still count its
+//! votes, although it has forgotten its Paxos promises. To prevent this, the state is saved durably
+//! before any genesis is delivered, and each delivery is recorded before the node first starts. A
+//! node that joins later or has lost its log gets a new voter generation.
 //!
 //! Once the cluster exists, its replicated log is the authority on members and quorums. The state
 //! only caches the last reported membership. A deployment uses this copy if no node is running.
@@ -33,15 +33,15 @@ use thiserror::Error;
 pub const STATE: &str = "state.yaml";
 
 /// The file that lists the IDs of removed members, one per line. It is separate from [`STATE`],
-/// because older controllers reject unknown keys in that file.
+/// because older controllers reject a state file with unknown fields.
 pub(crate) const REMOVED: &str = "removed-ids";
 
 /// The name of a temporary file that holds the backup during a restore. It is needed if the backup
 /// is compressed or is read from a pipe, and is kept until the restore is complete.
 pub(crate) const UNPACKED_BACKUP: &str = "restore.snapshot";
 
-/// Marks a line in [`REMOVED`] that holds a name instead of an ID. These lines list the members
-/// that the latest membership change removed.
+/// The prefix of additional lines in [`REMOVED`]. Each holds the name of a member that was removed
+/// by the latest membership change.
 const LAST_REMOVED: &str = "last ";
 
 /// The version of the file format.
@@ -189,9 +189,11 @@ pub struct ClusterState {
     /// Whether the last change of binary was a rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_back: bool,
-    /// The cluster version to which the first deployment must still raise the cluster. (The cluster
-    /// version determines which data formats the nodes may write.) The key is then removed from the
-    /// file, because older controllers reject a state file with unknown keys.
+    /// The cluster version that the first deployment still has to set. The cluster version
+    /// determines which data formats the nodes may write.
+    ///
+    /// Once that version is reached, this field is omitted from the file, so that older controllers
+    /// can read the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_to: Option<u16>,
     /// The backup that the cluster was restored from, if any.
@@ -201,15 +203,16 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryRecord>,
     /// The last reported membership, if it has changed since the cluster was created or recovered.
-    /// Older controllers reject a state file with this key. That is acceptable, because they cannot
-    /// manage a cluster whose membership has changed anyway.
+    /// Older controllers reject a state file with this field. That is acceptable, because they do
+    /// not support membership changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<KnownMembers>,
-    /// The number of voters, if set with `paxos-ctl scale`. Older controllers reject this key.
+    /// The number of voters, if set with `paxos-ctl scale`. Older controllers reject a state file
+    /// with this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<u16>,
-    /// The initial revision of a cluster that is restored from a backup. It is set only if the
-    /// binaries of all nodes support starting at a higher revision than the backup's.
+    /// The revision at which a restored cluster starts, which is higher than the backup's revision.
+    /// `None` if the cluster was not restored, or if a node's binary was too old to skip revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
     /// The ids of members that were removed; see [`REMOVED`].

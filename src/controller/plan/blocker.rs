@@ -66,8 +66,9 @@ pub enum Blocker {
     NoAddress { node: String, address: String },
     /// A host has newer keys than the local keys directory.
     OldKeys(String, Newer),
-    /// The binary to install does not support the cluster version, or does not support nodes that
-    /// accept no inbound connections. Holds the node's name and the reason.
+    /// The binary to install is incompatible with the cluster: it lacks support for the cluster
+    /// version or for outbound-only nodes (`paxos_dials_out`). Holds the node's name and the
+    /// reason.
     Unfit(String, String),
     /// Nodes already have logs, but the controller has no state file for their cluster.
     FormedElsewhere(Vec<String>),
@@ -131,7 +132,7 @@ impl Blocker {
         )
     }
 
-    /// Returns the error code. An unreachable host does not count as a configuration error.
+    /// Returns the error code with which the command fails.
     pub(crate) fn failure_code(&self) -> Code {
         match self {
             Blocker::OutOfReach { .. } => Code::Internal,
@@ -275,7 +276,7 @@ pub(super) fn merge_lost_log_blockers(blockers: &mut Vec<Blocker>, facts: &Facts
     }
 }
 
-/// Returns the hint for a cluster version at which members cannot change.
+/// Returns the hint shown if the cluster version is too old to support membership changes.
 fn raise_first() -> String {
     ctl_hint!("upgrade all nodes and raise the cluster version ({})", "upgrade --raise")
 }

@@ -7,7 +7,8 @@ use crate::node::state::world::World;
 use crate::paxos::message::{Message, Statement};
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Passes the entries to the peer that requested them, or to this node's store rebuild.
+    /// Sends the entries to the peer that requested them. If this node requested them itself, uses
+    /// them to rebuild its key-value store.
     pub(super) fn on_read_back(&mut self, read: ReadBack) {
         if read.to == self.node.id() {
             let Some(rebuild) = self.snapshots.rebuild() else { return };

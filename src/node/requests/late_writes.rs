@@ -4,14 +4,14 @@
 //! client's deadline. The leader considers itself overloaded if that time runs out while the write
 //! is still in the leader's queue.
 //!
-//! If the network latency is high or the leader's clock is slow, the leader overestimates the
-//! remaining time. It may then keep committing writes just after their clients have timed out, and
-//! never detect the overload.
+//! The leader can overestimate the remaining time, because part of it has passed in transit or
+//! because the leader's clock is slow. The leader may then keep committing writes just after their
+//! clients have timed out, and never detect the overload.
 //!
 //! This node notices when a write is applied after its client has timed out. It then deliberately
-//! understates the remaining time of its next write. If the leader is overloaded, that write
-//! expires in the leader's queue, and the leader detects the overload. The write is not lost,
-//! because this node resends it with the true remaining time.
+//! understates the remaining time of the next write that it forwards. If the leader is overloaded,
+//! that write expires in the leader's queue, and the leader detects the overload. The write is not
+//! lost, because this node resends it with the true remaining time.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use std::time::Duration;
 pub(super) struct LateWrites {
     /// The sequence number and timeout of the last write that timed out while in flight.
     timed_out: Option<(u64, Duration)>,
-    /// How much to subtract from the next write's remaining time: half the timeout of the write
-    /// that was applied late. If that write was late only because its timeout was very short, the
-    /// margin is small, and hardly affects other clients.
+    /// How much to subtract from the next write's remaining time. This is half the timeout of the
+    /// write that was applied late, so a client with a very short timeout has little effect on
+    /// other clients' writes.
     margin: Duration,
 }
 

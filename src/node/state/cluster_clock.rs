@@ -3,14 +3,14 @@
 //! highest timestamp in the log, plus the local time that has elapsed since.
 //!
 //! Replicated time must never run faster than real time. So whenever the node applies a timestamp
-//! from another leader, it resets its estimate to that timestamp, even if the estimate moves
+//! that another node wrote, it resets its estimate to that timestamp, even if the estimate moves
 //! backwards. For example, suppose that the last timestamp is 7 s, and the leader restarts 30 s
-//! later. It resumes at 7 s, while its followers estimate 37 s. Without the reset, replicated time
-//! would jump forward by 30 s when one of those followers became leader.
+//! later. Its timestamps continue from 7 s, while its followers estimate 37 s. Without the reset,
+//! replicated time would jump forward by 30 s when one of those followers became leader.
 //!
 //! A leader does not reset its estimate when it applies its own timestamps. A timestamp is already
 //! old when its entry is applied, so each reset would set the clock back by the commit latency.
-//! Under constant load, replicated time would then stand still.
+//! Under constant load, these resets would keep replicated time from advancing at all.
 //!
 //! All local times are readings of [`World::steady`](super::world::World::steady).
 

@@ -1,6 +1,8 @@
 //! Reads keys and leases from etcd for an import, page by page, and reauthenticates when the auth
-//! token expires. An import never writes to etcd. `paxos export --to-etcd` reuses the connection
-//! code in this module, and does write to etcd through [`Source::request`].
+//! token expires. An import never writes to etcd.
+//!
+//! `paxos export --to-etcd` also uses this module to connect, and sends its writes through
+//! [`Source::request`].
 
 use crate::etcd::client::{Client, PORT_CLOSED, TlsFiles};
 use crate::etcd::frames::Message;
@@ -100,8 +102,8 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
     TlsFiles { authorities: plan.authorities.clone(), identity: plan.identity.clone() }
 }
 
-/// Connects to etcd, retrying while a restart keeps the port closed. There is no need to wait for a
-/// leader, because etcd delays calls until it has elected one.
+/// Connects to etcd. Retries if the port is closed, because etcd may be restarting. There is no
+/// need to wait for etcd to elect a leader, because etcd holds calls until it has one.
 async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, Status> {
     let (files, started, mut has_notified) = (files(plan), Instant::now(), false);
     loop {

@@ -1,6 +1,6 @@
 //! Backward-compatible versions of a deployment plan and of its input, the facts collected from the
-//! hosts. These types omit the fields that were added later: permissions, sidecars, and missing
-//! listen addresses.
+//! hosts. These types omit the fields that later releases added, such as those for permissions and
+//! sidecars.
 //!
 //! A node's *genesis* is the file with the cluster's id and initial members. The *trust bundle* is
 //! the signed list of trusted CAs, and its *epoch* is its version number. The *cluster version*
@@ -147,7 +147,7 @@ pub enum Action {
     SetQuorums(u16, u16),
     /// Removes a member from the cluster.
     RemoveMember,
-    /// Stops a node that is no longer a member.
+    /// Stops a node that has been removed from the cluster.
     Retire {
         /// Whether to delete the node's data.
         purge: bool,
@@ -263,9 +263,9 @@ impl From<&HostState> for NodeFacts {
 }
 
 impl NodeFacts {
-    /// Converts from the current `facts::NodeFacts`. Its field `missing_addresses` (listen
-    /// addresses that the host does not have) has no counterpart here. Those addresses are added to
-    /// `held` instead, as if a process with pid 0 were using them.
+    /// Converts from the current `facts::NodeFacts`. This type has no field for listen addresses
+    /// that do not exist on the host (`missing_addresses`). Those addresses are added to `held`
+    /// instead, as if a process with pid 0 were using them.
     fn of(found: facts::NodeFacts) -> NodeFacts {
         let process = || Some((0, "no such address".to_owned()));
         let missing = found.missing_addresses.into_iter();

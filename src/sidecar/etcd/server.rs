@@ -31,11 +31,9 @@ const STREAMS_MAX: u32 = 16_384;
 
 /// The HTTP/2 flow-control windows for one call and for a connection.
 ///
-/// The connection window is much larger because of a check in the h2 crate. h2 counts up to 256
-/// bytes for each unread frame, even for a tiny frame. It closes the connection if the total
-/// exceeds half of the connection window. A client can fill one call's window with 13,107 frames
-/// that each hold a five-byte message. h2 counts those frames as over 3 MiB, which must stay below
-/// half of the connection window.
+/// The connection window is large because the h2 crate closes a connection whose unread frames
+/// exceed half of that window. In this check, even a tiny frame counts as up to 256 bytes. One
+/// call's window can hold 13,107 five-byte frames, which therefore count as over 3 MiB.
 const STREAM_WINDOW: u32 = 65_535;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
@@ -61,9 +59,9 @@ pub(super) struct ListenerState {
     pub(super) auth: Option<Arc<Authenticator>>,
     pub(super) waits: WaitPermits,
     pub(super) connections: Arc<Connections>,
-    /// Permits that divide the listener's connections fairly among users. A connection beyond its
-    /// user's share gets no permit. It is still served, but is closed when a new client has to wait
-    /// for a free connection.
+    /// Permits that divide the listener's connections fairly among users. If a user exceeds their
+    /// share, the extra connections get no permit. Those connections are still served, but are
+    /// closed when the listener is full and a new client is waiting.
     pub(super) user_permits: Arc<RevocablePool>,
 }
 
@@ -108,9 +106,9 @@ impl Connection {
         self.listener.auth.is_none() || *has_certificate || login.load().is_some()
     }
 
-    /// Counts the memory of an unauthenticated call against `anonymous`, or fails if the limit
-    /// has been reached. The amount includes headers of the maximum size, because the call keeps
-    /// its headers in memory while it waits for authentication.
+    /// Charges the memory of an unauthenticated call to the account `anonymous`. Fails if that
+    /// account is at its limit. The charge includes `HEAD_BYTES_MAX`, because the call's headers
+    /// stay in memory while it waits for authentication.
     pub(super) fn charge_anonymous(&self) -> Result<Charge, Status> {
         let charge = || self.anonymous.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
         self.anonymous.has_capacity().then(charge).ok_or(Status::TOO_MANY_REQUESTS)

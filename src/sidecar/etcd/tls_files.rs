@@ -34,8 +34,8 @@ struct Contents {
     identity: (Pem, Pem),
     authorities: Option<Pem>,
     revocations: Option<Pem>,
-    /// The number of client CAs that were valid at the last reload. When a CA expires, the file
-    /// stays the same but this number changes, which causes the TLS configuration to be rebuilt.
+    /// The number of client CAs that were valid at the last reload. It is used to rebuild the TLS
+    /// configuration when a CA expires, even though the file has not changed.
     signers: usize,
 }
 
@@ -47,9 +47,8 @@ fn optional(file: Option<&Path>) -> Result<Option<Pem>, String> {
     file.map(Pem::read).transpose()
 }
 
-/// Replaces `used`, the content in use, with `read`, the content that was just read from the file.
-/// This happens only if the two differ and `check(old, new)` succeeds. Returns whether `used` was
-/// replaced.
+/// Replaces the content in use (`used`) with the file's current content (`read`), if they differ
+/// and `check(old, new)` succeeds. Returns whether `used` was replaced.
 fn replace<T: PartialEq, U>(
     used: &mut T,
     read: Result<T, String>,

@@ -2,29 +2,30 @@
 //!
 //! A client that may write all keys of a lease may also renew the lease, attach keys to it and
 //! revoke it. To check this, the store counts the lease's keys within each key range that the
-//! client may write, and compares the sum with the lease's total. Counting does not read the keys,
-//! so its cost does not depend on the lease's size.
+//! client may write, and compares the sum with the lease's total. The storage engine can count a
+//! range without visiting its keys, so the check is cheap even for a large lease.
 //!
 //! At cluster version 5 and later, a lease also records its *holder*, the client to which it was
 //! granted:
 //!
 //! * The holder may always renew the lease and attach keys to it.
-//! * A lease without keys may be used only by its holder, and by clients that may write every key
-//!   that the holder may write.
+//! * A lease without keys may be used only by its holder, and by clients that have at least the
+//!   holder's write permissions.
 //!
-//! The holder's row has the following key and value. Each `start` and `end` pair is a key range
-//! that the holder may write.
+//! The holder is stored in a row with the following layout. Each `start` and `end` pair is a key
+//! range that the holder may write.
 //!
 //! ```text
-//! 4 | id    ends when empty u8 | replicated time u64 | user | start | end | start | end | …
+//! key:   HOLDER (4) | lease id
+//! value: flags u8 | replicated time of the grant u64 | user | start | end | start | end | …
 //! ```
 //!
-//! Names and keys are prefixed with their length as a `u32`. An empty `end` means that the range is
-//! unbounded.
+//! The lowest bit of `flags` is `ends_when_empty`. Names and keys are prefixed with their length as
+//! a `u32`. An empty `end` means that the range is unbounded.
 //!
-//! At cluster version 6 and later, the first byte may also have the flag [`HAS_LOGIN`]. In that
-//! case `user` names a sidecar (a proxy), and an extra field after `user` names the user on whose
-//! behalf the sidecar acted.
+//! At cluster version 6 and later, `flags` may also include [`HAS_LOGIN`]. In that case `user`
+//! names a sidecar (a proxy), and an extra field after `user` names the user on whose behalf the
+//! sidecar acted.
 
 use super::scope::{LoginName, Requester, Scope};
 use super::shares::{Charge, LeaseShares};
@@ -60,13 +61,13 @@ pub(crate) const NOTE_MEMORY: u64 = ROW_MEMORY + NOTE_BYTES_MAX as u64;
 pub struct LeaseHolder {
     /// The time since the lease was granted, excluding cluster outages.
     pub age_seconds: u64,
-    /// The holder's user name, as authenticated by the node. It is shown only to admins and, if the
-    /// lease has keys, to clients that may read all of them.
+    /// The holder's user name, as authenticated by the node. Admins always see it. Another client
+    /// sees it only if the lease has keys and the client may read all of them.
     pub user: Option<String>,
     /// The holder's unverified description of itself. It is shown to the same clients as `user`.
     pub note: Option<String>,
-    /// If `user` is a sidecar's certificate, the user on whose behalf the sidecar acted. This field
-    /// is not sent in binary responses.
+    /// If `user` names a sidecar, the user on whose behalf the sidecar acted. This field is not
+    /// sent in binary responses.
     pub(crate) login: Option<String>,
 }
 
@@ -202,9 +203,9 @@ fn with_holder<T>(
 
 /// Returns whether this lease was created to keep a lock held after its holder exits.
 ///
-/// To keep a lock, the holder puts the lock's key again with a TTL. That put creates a new lease,
-/// which inherits the old lease's note. No other put creates a lease with a note, so the note
-/// identifies this case.
+/// Before it exits, the holder writes the lock's key again with `put --ttl`. That creates a new
+/// lease, which inherits the old lease's note. This is the only way for a lease created by
+/// `put --ttl` to have a note, so the function tests for that combination.
 pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
     with_holder(rows, id, |holder| holder.ends_when_empty) == Some(true)
         && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
@@ -275,9 +276,9 @@ pub(crate) fn may_use(
     {
         return false;
     }
-    // All users of a sidecar have the same `user`, so that name alone does not identify the holder.
-    // A sidecar's user counts as the holder only if it also has all of the holder's write
-    // permissions.
+    // All clients behind a sidecar have the sidecar's name in `user`, so that name alone does not
+    // identify the holder. Such a client counts as the holder only if it also has all of the
+    // holder's write permissions.
     let is_holder = with_holder(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);

@@ -9,9 +9,9 @@
 //! is refused, this task tells the node's event loop that the peer is dead. The cluster can then
 //! elect a new leader without waiting for a timeout.
 //!
-//! The kernel may close the listening socket slightly later than the connections. A dial in between
-//! fails without being refused, which is inconclusive. Such a dial is repeated on the schedule in
-//! [`PROBES`].
+//! The peer's kernel may close the listening socket slightly later than the connections. During
+//! that time, a dial fails with an error other than "connection refused", which proves nothing. The
+//! dial is then repeated on the schedule in [`PROBES`].
 //!
 //! A peer that cannot be dialled can *offer* to open the TCP connection itself. Such a connection
 //! is a *call-back*. If the broken link was a call-back, a refused dial does not show that the peer
@@ -57,13 +57,13 @@ const UNSTEADY_MAX: u32 = 3;
 
 /// The watchdog reports a link's task as stalled if one operation takes longer than this.
 ///
-/// The limit exceeds the timeouts of a dial and the hello exchange combined, so a slow dial is not
-/// reported. It is shorter than the write timeout, so the watchdog reports a peer that stops
-/// reading before that timeout closes the link.
+/// The limit is longer than the timeouts for opening a link, so a slow dial is not reported. It is
+/// shorter than `send_timeout`, so if a peer stops reading, the stall is reported before the link
+/// is closed.
 const LINK_STEP_MAX: Duration = Duration::from_secs(15);
 
-/// The minimum interval between call-back offers on a link. An offer lists the peers that this node
-/// has dialled, so it changes whenever such a link comes up. The pause combines many changes into
+/// The minimum interval between call-back offers on a link. An offer also lists the peers that this
+/// node has dialled, and is resent whenever that list changes. The pause combines many changes into
 /// one message.
 const OFFER_PAUSE: Duration = Duration::from_millis(100);
 
@@ -87,8 +87,8 @@ pub(crate) struct LinkTask {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
     pub(crate) address: watch::Receiver<PeerAddress>,
-    /// The peer's configured address at the time when the last link was opened, and the address
-    /// that this link actually used. They differ if the peer was found at another address.
+    /// Two addresses for the most recent link: the peer's configured address at that time, and the
+    /// address that the link actually used.
     pub(crate) last: Option<(String, String)>,
     /// A link that is already open, and that `open` returns next instead of dialling.
     ///
@@ -195,8 +195,9 @@ impl LinkTask {
                         let error = &failure.text;
                         warn!(peer = %name, ?lane, error, "no link to the peer");
                         last_text = failure.text.clone();
-                        // Report `refused: false` whatever the error was. A refusal indicates that
-                        // the peer has died only if it directly follows a working link.
+                        // Report `refused: false` even for a refused connection, because `true`
+                        // would declare the peer dead. Only `probe` may do so, right after a
+                        // working link has broken.
                         let down = LinkDown { refused: false, error: failure.text };
                         self.context.events.link_down(peer, lane, down);
                     }
@@ -333,8 +334,8 @@ impl LinkTask {
         }
     }
 
-    /// Dials the peer's known addresses. If they are slow or fail, also tries the IP address from
-    /// which the peer last logged in to this node.
+    /// Dials the peer's known addresses. If those dials are slow or fail, also tries the IP address
+    /// from which the peer last logged in to this node.
     async fn open(&mut self, dial: Dial) -> Result<OpenLink, LinkFailure> {
         if let Some(link) = self.replacement.take() {
             return Ok(link);
@@ -405,8 +406,8 @@ impl LinkTask {
     }
 
     /// Returns the addresses to try first. This is normally just the address that the last link
-    /// used. If the peer's configured address has changed since then, the new address comes before
-    /// it.
+    /// used. If the peer's configured address has changed since then, the list starts with the new
+    /// address.
     fn likely_addresses(&mut self) -> Vec<String> {
         let own = self.address.borrow_and_update().address.clone();
         match self.last.clone() {

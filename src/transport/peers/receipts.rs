@@ -11,9 +11,9 @@ const ROUND_TRIPS: u32 = 2;
 
 /// Extra time that a receipt may take because of scheduling delays.
 ///
-/// The leader does not resend a proposal to a peer whose receipt is overdue, because the proposal
-/// is probably still queued. This value is less than the leader's shortest resend timeout, so that
-/// a queue is detected before the first resend.
+/// This must be less than the leader's shortest timeout for resending a proposal. On a congested
+/// connection, the receipt is then already overdue when that timeout expires. The leader skips the
+/// resend in that case, because the first copy is probably still queued.
 const SLACK: Duration = Duration::from_millis(40);
 
 #[derive(Debug, Default)]

@@ -79,9 +79,9 @@ pub(crate) struct Routes {
     called_back: Mutex<BTreeSet<NodeId>>,
     /// When each trial login finished and whether it succeeded, or `None` while it is running.
     trials: Mutex<Trials>,
-    /// The IP address from which each peer last logged in. This node has a separate connection to
-    /// the peer for each lane (class of traffic), and each should try the address once. The address
-    /// is therefore stored per lane, and cleared when that lane has tried it.
+    /// The IP address from which each peer last logged in, with one copy per lane. A lane is a
+    /// class of traffic with its own connection. Each lane dials the address once, and then clears
+    /// its copy.
     sources: Mutex<BTreeMap<NodeId, [Option<IpAddr>; Lane::ALL.len()]>>,
 }
 
@@ -206,8 +206,8 @@ pub(super) async fn at_source(
     Some((link.ok()?, there.address))
 }
 
-/// Retries [`at_source`] until it succeeds. The caller runs this in parallel with the regular dial,
-/// in case that dial is slow.
+/// Polls [`at_source`] until it succeeds, so that a new login by the peer is noticed. The caller
+/// runs this in parallel with the regular dial, in case that dial is slow.
 pub(super) async fn until_at_source(
     context: &LinkContext,
     peer: &PeerAddress,

@@ -14,14 +14,13 @@
 //!
 //! # The saved bundle
 //!
-//! Saving only the epoch would be enough to detect an outdated keys directory. But the node would
-//! then have no current bundle, and could not start. It therefore saves the whole bundle.
+//! The node saves the whole bundle, and not just the epoch, so that it can start even if its keys
+//! directory is outdated.
 //!
-//! A bundle is saved before it is activated, so a crash cannot lose an active bundle. If the node
-//! crashes before saving a delivered bundle, it finds that bundle in the keys directory again. A
-//! saved bundle that is damaged or has no valid signature is ignored with a warning. If the disk is
-//! too full to save a bundle, the node logs a warning and activates the bundle anyway, so
-//! revocations still take effect.
+//! A bundle is saved before it is activated, so a crash cannot lose an active bundle. As an
+//! exception, if saving fails (for example on a full disk), the node logs a warning and activates
+//! the bundle anyway, so that revocations still take effect. At startup, a saved bundle that is
+//! damaged or has no valid signature is ignored with a warning.
 //!
 //! # Trusted root keys
 //!
@@ -33,8 +32,8 @@
 //! * The saved bundle is verified with the root keys listed in the saved bundle itself. This
 //!   detects corruption, but not forgery. That is enough, because an attacker who could replace the
 //!   file could also replace the node's keys.
-//! * A root key that the newest bundle revokes is never trusted. If such a key reappears in the
-//!   keys directory, it was delivered from an outdated copy of the cluster's keys.
+//! * A root key that the newest bundle revokes is never trusted, even if it reappears in the keys
+//!   directory. That can happen if an operator deploys from an outdated copy of the cluster's keys.
 
 use super::bundle::{Replay, fingerprint};
 use super::certify::write_file;
@@ -75,7 +74,7 @@ pub enum ReloadError {
         /// Why the bundle is refused.
         source: Replay,
     },
-    /// The root key in the directory has been replaced and revoked.
+    /// The directory contains a former root key, which has been revoked.
     #[error(
         "{path} contains a root key that was replaced and revoked, so these files come from an \
          old copy of the cluster's keys; deliver the newest keys: `paxos-ctl keys resume`"

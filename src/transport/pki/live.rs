@@ -6,21 +6,19 @@
 //! [`LiveTrust::replace`] is the only way to change the `Trust`, and it always wakes these tasks.
 //!
 //! A connection stays open if the same login would succeed under the new `Trust`, with the same
-//! principal and permissions. The check is made for two points in time, and passing either is
-//! enough:
+//! principal and permissions. The certificate must be valid at one of two times:
 //!
-//! * The original login time. A connection therefore survives the expiry of a certificate that the
-//!   cluster issued.
-//! * The current time. This is needed because a cluster member whose certificate has expired can
-//!   log in with its plain key. This node checks such a login against its own copy of the member's
-//!   certificate. If that certificate is renewed later, the new copy is valid now, but fails the
-//!   check for the original login time.
+//! * The time of the login. An open connection therefore survives the expiry of its certificate.
+//! * The current time. This matters for a member that logged in with its plain key because its
+//!   certificate had expired. Such a login is checked against this node's copy of the member's
+//!   certificate. After a renewal, that copy is valid now, but was not yet valid at the time of the
+//!   login.
 //!
-//! A connection that uses a certificate from an external CA is closed when the certificate expires,
+//! Certificates from an external CA are an exception. Their connections are closed on expiry,
 //! because companies rely on expiry to remove access.
 //!
-//! Each connection keeps a copy of its key or certificate for these checks. They cost little,
-//! because the `Trust` rarely changes and each change needs at most two checks per connection.
+//! Each connection keeps a copy of its key or certificate for these checks. The checks cost little,
+//! because the `Trust` rarely changes.
 
 use super::identity::{Principal, Refusal, Trust, is_person_name};
 use arc_swap::ArcSwap;

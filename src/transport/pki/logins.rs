@@ -1,9 +1,9 @@
 //! Grants permissions to identities that users already have: Unix accounts on the node's host, and
 //! certificates from external CAs.
 //!
-//! Each kind of identity is configured in its own file in the keys directory. Older versions ignore
-//! both files. An external CA must never be able to certify a cluster member, or to choose the
-//! permissions that its certificates get.
+//! Each kind of identity is configured in its own file in the keys directory. Older releases ignore
+//! both files. Permissions must come only from these files, and never from claims in an external
+//! certificate. Nor may such a certificate ever identify a cluster member.
 
 use super::checks::{PERSON_ALGORITHMS, check_algorithm};
 use super::rights::Rights;

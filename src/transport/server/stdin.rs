@@ -9,9 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Backpressure starts when more than this much input is unread. This is far more than
-/// `paxos batch` reads at a time, so that command does not run out of input while the client is
-/// paused.
+/// Backpressure starts when more than this much input is unread. The amount is large enough to keep
+/// `paxos batch` busy until the client resumes sending.
 pub(super) const STDIN_HIGH_WATER_BYTES: usize = 256 << 10;
 
 /// The hard limit on unread input. It leaves space for all data that a client may still send after
@@ -208,7 +207,7 @@ impl StdinFeed {
     pub(super) fn end_unless_closed(&self, life: Lifecycle) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
-            // If the channel closes in time, do nothing here. EOF is then signalled when the
+            // If the channel closes before the timeout, EOF is signalled later, when the
             // `StdinFeed` is dropped. The session is already marked as closed by then, so the
             // reader can tell that its input is incomplete.
             if tokio::time::timeout(CLOSE_AFTER_EOF, life.closed()).await.is_err() {

@@ -30,9 +30,8 @@ pub(super) const LEARNER: RoleSet = RoleSet { learner: true, acceptor: false, pr
 /// Timeout for a membership change, including any elections and leadership transfers.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long to keep retrying a change that the leader rejects. The leader may reject a change only
-/// because its information is outdated: it takes a few heartbeats to notice that a node is up and
-/// has caught up.
+/// How long to keep retrying a change that the leader rejects. A rejection can be temporary,
+/// because the leader needs a few heartbeats to notice that a node is up and has caught up.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for a node that is catching up, if its status shows no progress. The limit is
@@ -40,8 +39,9 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// several gigabytes.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A removed node's data is deleted only after the remaining learners have caught up. If they show
-/// no progress for this long, the command fails and keeps the data.
+/// How long to wait for the remaining learners to make progress after a node is removed. They must
+/// catch up before the removed node's data is deleted. On timeout, the command fails and keeps the
+/// data.
 ///
 /// A learner that is loading a large snapshot can exceed this limit. That does no harm, because the
 /// operator can resume the command later.
@@ -89,12 +89,12 @@ struct LearnerShortage {
     dropped: u64,
     holding: usize,
     needed: usize,
-    /// A value that changes whenever a learner makes progress, which is used to detect a stall. The
+    /// A value that changes whenever a learner makes progress. It is used to detect a stall. The
     /// fields are:
     ///
     /// 1. The number of learners that have applied the slot `dropped`.
-    /// 2. The sum of the other learners' applied slot numbers.
-    /// 3. The total snapshot bytes that those other learners have received.
+    /// 2. The sum of the applied slot numbers of the learners that are still behind.
+    /// 3. The total snapshot bytes received by the learners that are still behind.
     progress: (usize, u64, u64),
 }
 
@@ -102,9 +102,9 @@ struct LearnerShortage {
 /// `None` if so, and otherwise describes the shortage.
 ///
 /// A learner holds the data if it has durably applied all entries that were truncated from the
-/// logs. The required number of such learners is the size of a write (phase-2) quorum. If fewer
-/// learners remain, all of them must hold the data. If no log has been truncated, one learner with
-/// a store is enough.
+/// logs. The required number of such learners is the size of a write (phase-2) quorum, capped at
+/// the number of remaining learners. As an exception, one learner is enough if no log has been
+/// truncated.
 fn learner_shortage(
     members: &Membership,
     responses: &BTreeMap<String, NodeResponse>,
@@ -269,8 +269,9 @@ impl NodeManager<'_> {
         if restart.as_ref() != Some(&node.name) {
             return Ok(());
         }
-        // The node must be restarted to open a store. At startup, it does so only if its own log
-        // lists it as a learner. So wait until the promotion has reached the node's log.
+        // A new learner needs a restart, because a node opens its store only at startup, and only
+        // if its own log lists it as a learner. So wait until the promotion has reached the node's
+        // log before restarting it.
         self.wait_with_progress(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;

@@ -7,11 +7,11 @@
 //!
 //! * All entries are compared as soon as the hosts are locked. The only step that may run before
 //!   this comparison is the upload of binaries.
-//! * Permissions are compared a second time, just before a step overwrites them. The locks may have
-//!   expired since the first comparison, if the `paxos-ctl` process was suspended.
+//! * Entries that grant access are compared a second time, just before a step overwrites them. This
+//!   is needed because the locks can expire, for example while `paxos-ctl` is suspended.
 //!
-//! Each operator may have a separate copy of the cluster's keys directory. The entries are read
-//! from the hosts, so a change is detected whichever copy it was made with.
+//! The entries are read from the hosts, so this also works if the colleague uses a separate copy of
+//! the cluster's keys directory.
 
 use super::{Deployer, has_settings_too_new, stale_plan_error};
 use crate::controller::apply::rotation::commands::KeyManager;
@@ -86,15 +86,15 @@ impl Deployer<'_> {
             SidecarAction::Certify(_) | SidecarAction::Install { .. } if !planned.lacks_program => {
                 compare_certificate(&host, planned, &read()?)
             }
-            // Skip the comparison if the planner could not read the sidecar's settings. In that
-            // case the plan showed every user as new, so the operator has approved the complete
-            // list of users that will be written.
+            // Compare only if the planner could read the sidecar's settings. Otherwise the plan
+            // listed every user as new, so the operator has already approved the complete list of
+            // users.
             SidecarAction::SetUsers(_) | SidecarAction::Start { .. }
                 if planned.settings.is_some() =>
             {
                 let (mut expected, now) = (planned.clone(), read()?);
-                // Accept a changed list of users if a step of this plan writes exactly that list,
-                // because the step may have run already.
+                // An earlier step of this plan may already have changed the users. So accept the
+                // current list of users if one of the steps writes exactly that list.
                 let written = SidecarAction::SetUsers(now.users.clone().unwrap_or_default());
                 let mut actions = steps.iter().filter_map(Step::of_sidecar);
                 if actions.any(|(of, action)| of.name() == name && *action == written) {
@@ -141,8 +141,8 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
     compare_lists(name, &planned.lists, &now.lists)?;
     let keys = |node: &NodeFacts| (node.keys, node.revoked, node.newer_bundle);
     unchanged(name, "keys or trust bundle", &keys(planned), &keys(now))?;
-    // If the new binary might not support the node's settings, this deployment has already replaced
-    // the settings, just before it uploaded the binary. A difference is then expected.
+    // Skip the settings if this deployment has changed them itself. The step that uploads the
+    // binary also replaces any settings file that the uploaded binary might not support.
     if has_settings_too_new(planned) {
         return Ok(());
     }

@@ -1,15 +1,15 @@
 //! Decides which runs (invocations of `paxos-ctl`) still have work left. The decision is based on
 //! the journal that each run writes.
 //!
-//! An interrupted run stays unfinished until it is superseded, which means that a later run has
-//! taken over its work. A later run that was refused, or that did unrelated work, does not
-//! supersede it.
+//! An interrupted run stays unfinished until it is *superseded*, which means that a later run has
+//! taken over its work. It is not superseded by a run that did unrelated work, or by a run that was
+//! *refused* (failed before it changed anything).
 
 use super::operation::{DeployOptions, Operation};
 use crate::controller::apply::rotation::operation::{KeyOperation, PREFIX};
 use crate::controller::facts::journal::Run;
 
-/// Signs of unfinished work that are found in the keys directory, in files other than the journals.
+/// Unfinished work according to the files in the keys directory, not counting the journals.
 #[derive(Default)]
 pub(super) struct Leftovers {
     /// Descriptions of the CAs and node keys that are being rotated.
@@ -31,9 +31,9 @@ impl Work {
     /// Returns `None` if the run cannot be resumed, or was refused before it changed anything.
     fn of(run: &Run) -> Option<Work> {
         let work = if run.verb.starts_with(PREFIX) {
-            // `completing` returns the work that remains, and detects progress by an increase in
-            // the epoch (version) of the trust bundle. Passing epoch 0 makes it detect no progress,
-            // so it returns the operation that was originally requested.
+            // Recover the operation as it was originally requested. `completing` normally omits the
+            // part that is already done, but omits nothing if it is given 0 as the current epoch
+            // (version) of the trust bundle.
             Work::Keys(KeyOperation::completing(run, 0).ok()?)
         } else {
             match Operation::of(run).ok()? {
@@ -48,7 +48,7 @@ impl Work {
             // An interrupted certificate renewal need not be resumed. The next renewal handles the
             // certificates that this one missed.
             Work::Keys(KeyOperation::Renew(_)) => return None,
-            // These commands can still be refused during their first step, so a failure in that
+            // These commands still check preconditions in their first step, so a failure in that
             // step also counts as a refusal.
             Work::Nodes(Operation::Restart(_) | Operation::Raise(_))
             | Work::Keys(KeyOperation::Revoke { .. }) => 1,
@@ -65,9 +65,9 @@ impl Work {
 /// are sorted newest first.
 pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
     let begun: Vec<_> = runs.iter().filter_map(|run| Some((run, Work::of(run)?))).collect();
-    // For each run, find the index of the oldest run with the same work. A resumed run thus gets
-    // the index of the run that originally requested the work. The list is sorted newest first, so
-    // a higher index means an older request.
+    // For each run, find the index of the run that first requested the same work. For a resumed
+    // run, that is the original run. `begun` is sorted newest first, so a higher index means an
+    // older request.
     let ages: Vec<_> =
         begun.iter().map(|(_, work)| begun.iter().rposition(|(_, first)| first == work)).collect();
     let unfinished = begun.iter().enumerate().filter(|(at, earlier)| {
@@ -114,15 +114,16 @@ fn supersedes(
         )
         | (Work::Keys(RotateNode(_)), Work::Keys(Resume(_))) => true,
         (Work::Deployment(_), _) => false,
-        // An operation such as a restart is superseded by a later run of the same command. It also
-        // counts as abandoned if the operator has since deployed changes to all hosts.
+        // An operation on nodes, such as a restart, is superseded by a later run of the same
+        // command. It is also superseded by a completed deployment of changes to all hosts, on the
+        // assumption that the operator has abandoned the operation.
         (Work::Nodes(_), _) => {
             later.verb == earlier.verb || (deploys_all && later.is_done() && later.steps > 0)
         }
         (Work::Keys(Revoke { target, .. }), Work::Keys(Revoke { target: again, .. })) => {
-            // Another revocation of the same target supersedes this one only if it was requested
-            // later. An older revocation that was merely resumed later does not cover the
-            // certificates that were issued between the two requests.
+            // For two revocations of the same target, `later` must also be the newer request. If it
+            // only resumes an older request, it misses the certificates that were issued between
+            // the two requests.
             (target == again && is_newer_request) || is_delivered
         }
         (Work::Keys(Revoke { .. }), _) => is_delivered,

@@ -1,17 +1,16 @@
 //! Upgrades a cluster to another binary, or rolls it back.
 //!
-//! The target binary is first recorded in the state file. An ordinary deployment then sends it to
-//! all hosts and restarts the nodes one by one, the leader last. If the controller is killed, any
-//! later deployment finishes the work.
+//! The target binary is first recorded in the state file of `paxos-ctl`. An ordinary deployment
+//! then sends the binary to all hosts and restarts the nodes one by one, the leader last. If
+//! `paxos-ctl` is killed, any later deployment finishes the work.
 //!
 //! The *cluster version* determines which data formats the nodes may write. It is stored in the log
 //! and raised separately (see [`raise`](super::raise)). A binary that does not support the cluster
 //! version must never be sent to the hosts, so a rollback is possible only until the version is
 //! raised.
 //!
-//! The state file also records whether the last change was an upgrade or a rollback. If a
-//! `rollback` fails and is run again, it therefore keeps its target instead of switching back to
-//! the newer binary.
+//! The state file also records whether the last change was an upgrade or a rollback. Without that
+//! record, repeating a failed `rollback` would undo the rollback and return to the newer binary.
 
 use super::operation::Operation;
 use super::raise::reported_or_stored_version;
@@ -69,9 +68,9 @@ impl ProgramChange {
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
 
-    /// Downloads the binary that the hosts have now, to keep it for a later rollback. `facts` must
-    /// have been gathered for the target binary, so that they show which hosts have a different
-    /// one.
+    /// Downloads the old binary from the hosts, to keep it for a later rollback. `facts` must have
+    /// been gathered for the target binary, so that they show on which hosts the installed binary
+    /// differs from the target.
     pub(crate) fn fetch_replaced(
         &mut self,
         cluster: &Cluster,
@@ -93,7 +92,7 @@ impl ProgramChange {
     pub(crate) fn commit(&self, cluster: &Cluster, facts: &mut Facts) -> Result<(), Failure> {
         let (program, file, keys_dir) = (&self.program, &self.binary, &cluster.keys_dir);
         let replaced = self.replaced.as_ref().and_then(|fetched| fetched.as_ref().ok());
-        // Keeps another controller from writing the state at the same time.
+        // Keeps another `paxos-ctl` process from writing the state at the same time.
         let _lock = cluster.open_or_make_keys()?;
         let now = cluster.deployed_state()?;
         let state =
@@ -102,9 +101,9 @@ impl ProgramChange {
             return program.store_copy(file, keys_dir);
         }
         program.store_copy(file, keys_dir)?;
-        // Choose the binary that a later rollback returns to. In order of preference, it is the
-        // target of the last upgrade, the binary just downloaded from the hosts, or the binary that
-        // an earlier deployment saved.
+        // Record the binary that is being replaced, for a later rollback. Use the first of these
+        // that exists: the previously recorded target, the binary just downloaded from the hosts,
+        // or the binary that an earlier deployment saved.
         let replaced =
             replaced.map(|fetched| fetched.keep(cluster, program)).transpose()?.flatten();
         state.previous = state.program.take().or(replaced).or(state.previous.take());
@@ -129,8 +128,8 @@ impl ProgramChange {
     }
 }
 
-/// Returns the binary that the cluster ran before its last upgrade. A rollback does not change the
-/// result, so a second rollback never undoes the first.
+/// Returns the binary that the cluster ran before its last upgrade. After a rollback this is still
+/// the same binary, so a second rollback never undoes the first.
 pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let state = cluster.deployed_state()?;
     let previous = if state.is_back { state.program } else { state.previous };

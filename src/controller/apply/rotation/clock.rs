@@ -1,10 +1,11 @@
 //! Checks for clock skew between this machine, which issues certificates, and the nodes.
 //!
 //! If this machine's clock is wrong, it signs certificates that the nodes consider expired or not
-//! yet valid. Before signing, a command therefore determines the time on each running node. It
-//! queries the node's local socket, which needs no certificate. The node reports the remaining
-//! lifetime of its certificate, so the node's current time is the certificate's expiry time minus
-//! that lifetime.
+//! yet valid. Before signing, a command therefore determines the time on each running node.
+//!
+//! The command reads the node's status through the Unix socket on the node's host, which works even
+//! if certificates are invalid. The status contains the remaining lifetime of the node's
+//! certificate. The node's current time is the certificate's expiry time minus that lifetime.
 //!
 //! This check is impossible if no node is running. As a second safeguard, hosts and nodes validate
 //! the certificates that they receive.

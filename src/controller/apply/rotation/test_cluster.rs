@@ -76,8 +76,8 @@ fn serial_in(host: &TestHost, name: &str) -> u64 {
     certificate_in(host, name).map_or(0, |certificate| certificate.serial())
 }
 
-/// Returns the key in use. Like a real host, switches to the new key once the host certificate
-/// matches it.
+/// Returns the node key in use. As on a real host, this is `next` if the host certificate was
+/// issued for `next`, and `key` otherwise.
 fn in_use(host: &TestHost) -> Option<String> {
     let certificate = certificate_in(host, identity::HOST_CERTIFICATE);
     let is_for = |line: &String| {

@@ -37,9 +37,9 @@ pub(crate) enum SshExit {
 impl SshExit {
     /// Classifies `stderr`, the standard error of `ssh`.
     ///
-    /// `responded` is true if the host has already responded, which shows that the login succeeded.
-    /// A message such as "Permission denied" must then come from a remote command and not from
-    /// `ssh`.
+    /// `responded` is true if the remote command has already sent a response, so the login
+    /// succeeded. In that case, a message such as "Permission denied" comes from the remote command
+    /// and not from `ssh`.
     pub(crate) fn of(stderr: &str, responded: bool) -> SshExit {
         let Some(last) = last_line(stderr) else { return SshExit::Silent };
         let no_client = format!("{}{SSH}", child::NOT_FOUND);

@@ -46,8 +46,8 @@ const MANDATORY_OPTIONS: [&str; 10] = [
 const CONNECT_TIMEOUT: &str = "ConnectTimeout=5";
 
 /// The timeout for testing whether a host's sshd allows port forwarding, including the login. The
-/// test connects to the node's port. If the node's process is suspended, it never closes that
-/// connection, so the test would hang without a timeout.
+/// test forwards a connection to the node's port and waits for it to close. Without a timeout, the
+/// test would hang if the node's process is suspended.
 const FORWARDING_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How to reach a host's own sshd.
@@ -116,12 +116,12 @@ impl Login {
         shell_words::join(args)
     }
 
-    /// Returns a `ProxyCommand` with which an outer `ssh` can reach its target through this host.
-    /// The command runs an inner `ssh -W %h:%p`, which logs in to this host.
+    /// Returns a `ProxyCommand` that uses this host as a jump host. The command is `ssh -W %h:%p`,
+    /// followed by the arguments for logging in to this host.
     ///
-    /// The inventory's arguments for the inner `ssh` may contain tokens too, such as `%h` in a
-    /// bastion's `ProxyCommand`. That `%h` must expand to this host. It is therefore escaped as
-    /// `%%h`, so that the outer `ssh` does not replace it with its own target.
+    /// Each `%` in those arguments is escaped as `%%`. Otherwise, the SSH client that runs the
+    /// `ProxyCommand` would expand a `%h` in them to its own destination, although the inventory
+    /// means this host.
     pub fn proxy_command(&self) -> Vec<String> {
         self.forwarding(&[])
     }
@@ -135,9 +135,9 @@ impl Login {
         }
     }
 
-    /// Like [`Login::shared_proxy_command`], but connects to the loopback address if the node
-    /// listens on `0.0.0.0`. The node's advertised address may belong to a NAT router and be
-    /// unreachable from the host itself.
+    /// Like [`Login::shared_proxy_command`], but forwards to the host's loopback address if the
+    /// node on that host listens on `0.0.0.0`. The node's advertised address may belong to a NAT
+    /// router and be unreachable from the host itself.
     pub(crate) fn loopback_proxy_command(&self, listen: &[String]) -> Vec<String> {
         let mut args = self.shared_proxy_command();
         if listen.iter().any(|address| address.starts_with("0.0.0.0:"))

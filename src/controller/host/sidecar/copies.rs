@@ -139,8 +139,8 @@ pub(super) fn replace(paths: &SidecarPaths, setup: &Setup, contents: &Contents) 
     if setup.copies.is_empty() {
         return Ok(());
     }
-    // Unlike the other files, the list of sources must not belong to the sidecar's account. A
-    // refresh runs as root, and copies every listed file to where the sidecar can read it. If the
+    // Unlike the other files, the list of sources must not belong to the sidecar's account. When
+    // the copies are refreshed, root copies every listed file into the sidecar's directory. If the
     // sidecar could edit the list, it could obtain any file, such as `/etc/shadow`.
     Confined::open_own(&paths.settings_directory())?.write(
         SOURCES,

@@ -1,10 +1,9 @@
-//! The SSH transport for `paxos-ctl verify`. It can run a command, such as `leader resign`, while
-//! streams of requests flow to other nodes.
+//! The SSH transport for `paxos-ctl verify`. It can run a command, such as `leader resign`, on one
+//! node while it sends streams of reads and writes to other nodes.
 //!
-//! Each stream is one `paxos batch` connection that always has requests in flight. Two measures
-//! ensure that some requests are pending while the command runs. First, the command's own
-//! connection is opened in advance. Second, each stream sends a burst of extra requests just before
-//! the command is sent.
+//! Each stream is one `paxos batch` connection. Two measures ensure that some of its requests
+//! overlap with the command. First, the command's own connection is opened in advance. Second, each
+//! stream sends a burst of extra requests just before the command is sent.
 
 use super::transfer::Timed;
 use super::verdict::{NodeCommand, Verdict};
@@ -38,9 +37,9 @@ const IN_FLIGHT_MAX: usize = 2;
 /// Maximum requests per stream, enough to last through a leadership transfer.
 const REQUESTS_MAX: usize = 20_000;
 
-/// The number of requests in the burst that a stream sends just before the command. These requests
-/// reach the leader through a follower, whereas the command goes to the leader directly. The burst
-/// is long enough that the command reaches the leader before the burst's last requests do.
+/// The number of extra requests that a stream sends just before the command. The burst is long
+/// enough for the command to overtake its last requests. That is possible because the requests pass
+/// through a follower, whereas the command goes to the leader directly.
 const BURST_REQUESTS: usize = 8;
 
 /// The limit on concurrent requests that is passed to `paxos batch --window`. It allows for the
@@ -179,9 +178,9 @@ impl Nodes for SshNodes {
         drop((began, burst_sent));
         let command = async {
             let stream = self.open(&request.node, limit).await;
-            // Wait for all streams to start. Each stream drops its sender for `beginnings` when it
-            // receives its first response, so `recv` returns `None` once all have started. Below,
-            // `bursts` signals in the same way that all bursts have been sent.
+            // Wait until every stream has received its first response. A stream signals this by
+            // dropping its sender, so `recv` returns `None` once all have done so. The `bursts`
+            // channel below works in the same way.
             let all = async { while beginnings.recv().await.is_some() {} };
             let _without_the_others = timeout(START_TIMEOUT, all).await;
             // Sending fails only if all streams have already ended.
@@ -355,8 +354,9 @@ impl Flow {
         let _gone = input.end().await;
     }
 
-    /// Waits until the next request may be sent. `more` is true while part of the burst is still
-    /// unsent. The burst and the final request do not wait.
+    /// Waits until fewer than `IN_FLIGHT_MAX` requests are in flight, and returns the current
+    /// stage. Returns at once for a request of the burst and for the final request. `more` is true
+    /// while part of the burst is still unsent.
     async fn wait_to_send(&self, more: bool) -> CommandStage {
         let mut stages = self.stages.clone();
         loop {

@@ -2,10 +2,9 @@
 //! in a buffer called the *recorder*. The checks cover elections, both Paxos phases, acceptors and
 //! learners. Like the checks in [`super::verdict`], they are pure functions.
 //!
-//! A promise or vote counts towards a quorum only if it appears in a recorder. This also applies to
-//! the leader, which is usually an acceptor too. The leader's requests to its own acceptor (Prepare
-//! and Accept) are function calls and are not recorded. That acceptor's responses (Promise and
-//! Accepted) are recorded once they are durable, and are counted like those of any other acceptor.
+//! These checks count a promise or vote only if a node has recorded it. The leader is usually an
+//! acceptor too, and records its own Promise and Accepted once they are durable. It does not record
+//! a Prepare or Accept to itself, because those are only function calls.
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
@@ -34,9 +33,8 @@ fn covers(event: &ProtocolEvent, slot: u64) -> bool {
 #[derive(Debug, Clone, Default)]
 pub struct Campaigns {
     pub before: Option<String>,
-    /// Each proposer's events since `verify` made the leader resign in order to trigger an
-    /// election. If the cluster has only one proposer, this holds all of that proposer's recorded
-    /// events.
+    /// Each proposer's events since `verify` made the leader resign. If the cluster has only one
+    /// proposer, this holds all of that proposer's recorded events instead.
     pub recordings: BTreeMap<String, Recording>,
     /// Each node's status after the election.
     pub statuses: BTreeMap<String, NodeResponse>,
@@ -185,8 +183,7 @@ pub struct Probe {
     /// For each node, all events about phase 1 and leadership changes that are still in its
     /// recorder.
     pub history: BTreeMap<String, Recording>,
-    /// The recent events of each node. Each list goes back far enough to include the event that
-    /// `marks` identifies for that node.
+    /// The recent events of each node, going back at least to the last event before the test write.
     pub recordings: BTreeMap<String, Recording>,
     /// For each node, the position of the last event that it recorded before the test write. The
     /// value is `None` if the node's events could not be read at that time.
@@ -195,8 +192,8 @@ pub struct Probe {
     pub statuses: BTreeMap<String, NodeResponse>,
     /// The result of reading the key locally on each learner.
     pub reads: BTreeMap<String, NodeCommand>,
-    /// Whether `verify` has just triggered an election. If so, the election's events cannot have
-    /// been overwritten yet, so a missing event is a failure.
+    /// Whether `verify` has just triggered an election. If so, the recorders must still hold the
+    /// election's events, so a missing event fails the check.
     pub elected: bool,
 }
 

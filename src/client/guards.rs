@@ -282,9 +282,10 @@ impl Client {
             let _may_be_dropped =
                 held_tx.send((Arc::clone(&holder.lease), key, holder.entry.token));
             lost_tx.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
-            // Do not release the lock until the guard is dropped, even if the lock was reported as
-            // lost. The cluster may still consider the lock held. Releasing it would let the next
-            // holder start while this application may still be working.
+            // Do not release the lock until the guard is dropped, even after reporting the lock as
+            // lost. A loss can be reported before the lease expires, which gives the application
+            // time to stop working. Releasing the lock now would let the next holder start during
+            // that time.
             stopped.cancelled().await;
             holder.release(&client, Duration::ZERO).await
         });

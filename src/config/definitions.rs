@@ -45,9 +45,9 @@ impl Definition {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Returns whether this setting states an expected value without changing the node's behaviour.
-    /// This is true only for the quorum sizes. A node always uses the sizes in the replicated log,
-    /// and reports a mismatch if its settings specify different sizes.
+    /// Returns whether the node only compares this setting with the value in the replicated log.
+    /// This is true only for the quorum sizes. A node always uses the sizes in the log, and reports
+    /// a mismatch if its settings differ.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }

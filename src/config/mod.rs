@@ -84,7 +84,8 @@ pub struct Timeouts {
     pub election: TimeoutBounds,
     /// A leader sends a heartbeat at least this often.
     pub heartbeat: Duration,
-    /// The timeout of Paxos phase 1, which is also the interval between retries of peer requests.
+    /// The timeout of Paxos phase 1. The same value is used as the interval between retries of
+    /// requests to peers.
     pub request: TimeoutBounds,
 }
 

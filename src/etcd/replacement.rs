@@ -7,8 +7,8 @@ use super::x509::CertFields;
 use sha2::{Digest, Sha256};
 use tokio_rustls::rustls::pki_types::UnixTime;
 
-/// Returns the first 48 bits of a file's SHA-256 digest. The checksum is exported as a Prometheus
-/// metric, and a longer one might be rounded when stored as a float.
+/// Returns the first 48 bits of a file's SHA-256 digest, for export as a Prometheus metric.
+/// Prometheus stores values as floats, so it might round a longer checksum.
 pub(crate) fn checksum(file: &Pem) -> i64 {
     Sha256::digest(file.bytes()).iter().take(6).fold(0, |sum, byte| (sum << 8) | i64::from(*byte))
 }

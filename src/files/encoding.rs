@@ -167,15 +167,16 @@ pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
     })
 }
 
-/// Decodes a whole file, replacing each invalid sequence with U+FFFD. The caller can then parse the
-/// text and reject only the values that contain U+FFFD, so that invalid bytes in a comment do no
-/// harm.
+/// Decodes a whole file, replacing each invalid sequence with U+FFFD. This lets the caller tolerate
+/// invalid bytes in the file's comments: it can parse the text first, and then reject any parsed
+/// value that contains U+FFFD.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
 }
 
-/// Decodes a password or token file, and trims surrounding whitespace. Text in a legacy code page
-/// is accepted here, and its bytes are not converted. An error message never contains the secret.
+/// Decodes a password or token file, and trims surrounding whitespace. Unlike `decode`, this
+/// function accepts text in a legacy code page, and returns its bytes unconverted. An error message
+/// never contains the secret.
 pub(crate) fn decode_secret(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let text = to_utf8(bytes);
     let is_utf16 = matches!(recognise(bytes, true), Some((TextEncoding::Utf16 { .. }, _)));

@@ -29,10 +29,10 @@ const DEBOUNCE_SECONDS: u64 = 10;
 /// record in which only the applied slot has changed.
 const PROGRESS_INTERVAL: u64 = 30;
 
-/// The target interval, in seconds, between progress reports across the whole cluster. To get its
-/// own interval, a node multiplies this by the number of data-storing nodes in its table. For
-/// example, with 100 such nodes, each reports every 400 seconds. A node's interval is never shorter
-/// than `PROGRESS_INTERVAL`.
+/// Scales the interval between a node's progress reports with the size of the cluster. The interval
+/// is this many seconds per data-storing node in the table, but at least `PROGRESS_INTERVAL`. For
+/// example, 100 such nodes each report every 400 seconds, so the cluster as a whole produces one
+/// report every 4 seconds.
 const PROGRESS_INTERVAL_PER_STORE: u64 = 4;
 
 /// This node's view of a non-voting node.
@@ -180,7 +180,8 @@ impl Gossip {
         })
     }
 
-    /// Returns whether the table stores records of node `id`, which must be a non-voting member.
+    /// Returns whether the table accepts records of node `id`. This is true only for non-voting
+    /// members.
     fn tracks(&self, id: NodeId) -> bool {
         self.members.get(&id) == Some(&false)
     }
@@ -213,11 +214,13 @@ impl Gossip {
     /// Given the `age` that a partner reported for a node, returns the local time at which that
     /// node was last alive.
     ///
-    /// `now - age` would be too recent, because the partner measured the age before it sent the
-    /// message. So this also subtracts `waited`, the seconds that the response took to arrive. It
-    /// subtracts one more round because clocks advance only once per round. Without these
-    /// corrections, each exchange would move the time forward a little, and a dead node could keep
-    /// looking alive.
+    /// `now - age` would be too recent, so two corrections are subtracted:
+    ///
+    /// * `waited`, the number of seconds that the partner's response took to arrive;
+    /// * the length of one gossip round, because the nodes' clocks advance in steps of that size.
+    ///
+    /// Without them, a record would look slightly younger each time its age is passed on, and a
+    /// dead node could keep looking alive.
     fn last_alive_at(&self, age: u32, waited: u64) -> u64 {
         self.now - u64::from(age) - waited - ROUND_SECONDS
     }
@@ -304,9 +307,9 @@ impl Gossip {
             self.supersede_own_record(record.stamp);
         } else if self.tracks(record.id) {
             self.partners.add(record.id);
-            // Ignoring the transit time makes the result slightly too recent. This error cannot
-            // accumulate, because each record is received only once, whereas ages are exchanged
-            // repeatedly.
+            // Pass 0 as the message's transit time, although this makes the record look slightly
+            // too young. The error does not accumulate, because this node receives each full record
+            // only once.
             let then = self.last_alive_at(age, 0);
             self.table.learn(record, then);
         }

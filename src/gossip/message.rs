@@ -10,16 +10,16 @@ use super::table::BUCKETS;
 use crate::paxos::ballot::NodeId;
 use std::sync::Arc;
 
-/// The maximum number of `Version` entries in a message. A message lists the versions of whole
-/// buckets, and this limit is enough for two buckets even in the largest supported cluster.
+/// The maximum number of `Version` entries in a message. A bucket's entries are never split across
+/// messages. Even in the largest supported cluster, two whole buckets fit within this limit.
 pub const VERSIONS_MAX: usize = 256;
 
 /// The maximum number of records in a message. This keeps messages small, but a new node can still
 /// receive the records of 1,000 other nodes within a minute.
 pub const RECORDS_MAX: usize = 32;
 
-/// The maximum number of record ages in a message. It is chosen so that the ages take no more bytes
-/// than a digest. A message exceeds the limit only if a single bucket has more records than this.
+/// The soft limit on the number of record ages in a message. This many ages take the same space as
+/// a digest. A message exceeds the limit only if a single bucket has more records than this.
 pub(super) const AGES_MAX: usize = 128;
 
 /// A hash of each bucket of a table. Buckets that hold the same record versions have the same hash.

@@ -1,9 +1,9 @@
 //! Catch-up: a node that is missing chosen slots fetches them from a peer.
 //!
-//! The node first queries the peer that reported the highest chosen slot, and keeps using a peer
-//! for as long as it responds. After a timeout, the node tries the next peer with a doubled
-//! timeout. This is necessary even if the first peer is alive, because a peer can send heartbeats
-//! while it is unable to read old entries from its disk.
+//! The node first queries the peer that reported the highest chosen slot, and keeps using that peer
+//! while it responds quickly enough. After a timeout, the node tries the next peer with a doubled
+//! timeout. It does so even if the first peer still sends heartbeats, because that peer may be
+//! unable to read old entries from its disk.
 //!
 //! One request yields several chunks (`FetchedChunk`), each in its own message. With one request
 //! per chunk, the link would be idle for a round trip after every chunk. The number of chunks is
@@ -41,9 +41,11 @@ const DOUBLINGS_MAX: u32 = 3;
 const CHUNKS_MAX: u32 = 4;
 
 /// A fetch response is considered lost once this many large batches of newer proposals have arrived
-/// instead. Large messages arrive in the order in which they were sent, so a batch that was sent
-/// after the response proves the loss. The limit allows for the batches that the leader had already
-/// sent when it received the fetch request.
+/// while the node waits for it.
+///
+/// The first few batches prove nothing, because the leader may have sent them before it received
+/// the fetch request. Any further batch was sent after the response. Large messages arrive in
+/// order, so the response should have arrived by then.
 const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 
 /// The state of a node's catch-up.
@@ -77,8 +79,8 @@ pub(super) struct CatchUp {
     /// Whether the node has been fully caught up at some time since its last fetch request. If so,
     /// the entries that it lacks now are recent, and the leader may still be sending them.
     was_up_to_date: bool,
-    /// A slot, and the number of large batches received for higher slots. These batches have
-    /// overtaken the missing entries.
+    /// The pair `(slot, count)`. A large batch of proposals that starts after `slot` has overtaken
+    /// the missing entries, and `count` is the number of such batches received.
     overtaken: (Slot, usize),
     /// The last peer that reported having truncated the requested entries, and the first slot that
     /// its log still holds.
@@ -94,11 +96,11 @@ const CHUNK_TIMEOUT_FACTOR: u32 = 2;
 const CHUNK_TIMEOUTS_MAX: u32 = 16;
 
 /// When a chunk arrives sooner than `CatchUp::chunk_ticks` predicts, that estimate shrinks by at
-/// most the fraction `1 / PACE_DECAY`.
+/// most the fraction `1 / CHUNK_TICKS_DECAY`.
 const CHUNK_TICKS_DECAY: u32 = 8;
 
-/// The node switches from a slow peer to an already measured peer only if that peer was at least
-/// this many times as fast. It may always switch to a peer that it has not measured.
+/// How many times as fast as the current, slow peer another peer must be for the node to switch to
+/// it. This requirement does not apply to a peer whose speed has not been measured yet.
 const SPEEDUP_MIN: u32 = 4;
 
 /// A chunk of chosen entries in a peer's response.
@@ -145,7 +147,8 @@ impl<V: Value> Replica<V> {
         self.catch_up.left = self.catch_up.left.min(self.fetch_timeout());
         let is_gone = |from: NodeId| self.unreachable.contains(&from);
         if self.catch_up.requested.0 != 0 && self.catch_up.from.is_some_and(is_gone) {
-            // The peer is unreachable: retry now, and stop counting it among the peers tried.
+            // The peer is unreachable, so retry now. Also subtract it from the number of peers
+            // tried, because that number is compared with the number of reachable peers below.
             self.catch_up.left = 0;
             self.catch_up.sources = self.catch_up.sources.saturating_sub(1);
         }
@@ -195,9 +198,9 @@ impl<V: Value> Replica<V> {
 
     /// Records the end of a peer's chosen prefix, and the number of its newest configuration.
     ///
-    /// Heartbeats are not always enough for a node to learn that it is behind. The peer may have
-    /// joined in a configuration that this node has missed, and this node rejects heartbeats from
-    /// unknown members.
+    /// A node usually learns from heartbeats that it is behind. But it rejects heartbeats from
+    /// unknown members, such as a peer that was added by a configuration that this node has missed.
+    /// This function covers that case.
     pub(crate) fn on_peer_progress(
         &mut self,
         by: NodeId,
@@ -336,10 +339,10 @@ impl<V: Value> Replica<V> {
         }
         self.learner.on_fetched(first, &entries, self.configurations.window());
         if more && first > self.learner.first_missing() && self.relay() == Some(from) {
-            // The relay (the peer through which this node reaches the leader) sent this chunk
-            // without a request, and there is a gap before it. Count the chunk as having overtaken
-            // the missing entries. Its size does not matter, because small and large chunks all
-            // arrive in order.
+            // This chunk comes from the relay, the peer through which this node reaches the leader.
+            // The relay sent it without a request, and there is a gap before it, so it has
+            // overtaken the missing entries. Unlike a batch of proposals, a chunk counts even if it
+            // is small, because chunks of all sizes arrive in order.
             let (after, batches) = &mut self.catch_up.overtaken;
             *batches += usize::from(first > *after);
             return Ok(());
@@ -420,9 +423,9 @@ impl<V: Value> Replica<V> {
 
     /// Handles a late chunk that responds to an earlier request to the same peer.
     ///
-    /// The response to the latest request is queued behind this chunk, so the node keeps waiting
-    /// and sends no new request. A new request would only add duplicates to a saturated link. It
-    /// would also be based on what this chunk reports about the peer's log, which is outdated.
+    /// The response to the latest request is queued behind this chunk, so the node keeps waiting. A
+    /// new request would only add duplicates to a saturated link, and would rely on this chunk's
+    /// outdated information about the peer's log.
     fn on_stale_chunk(&mut self, missing: Slot) {
         self.record_chunk(self.catch_up.quiet);
         self.catch_up.requested = self.catch_up.requested.max(missing);

@@ -52,8 +52,8 @@ pub enum Record<V> {
     Installed(SnapshotPoint),
     /// Starts a new voter generation: the acceptor has a new ID, and no earlier promises or votes.
     Voter(VoterGeneration),
-    /// A peer has received a promise or vote from this acceptor that is missing from the log, which
-    /// shows that the log was rolled back. The acceptor stops promising and voting.
+    /// The log was found to have been rolled back: it lacks a promise or vote that a peer has
+    /// received from this acceptor. The acceptor stops promising and voting.
     Fenced,
 }
 

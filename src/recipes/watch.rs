@@ -15,13 +15,13 @@ use crate::wire::words::recipe::WatchPlan;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
-/// How long a node holds a poll open if there are no events. A hung node looks the same until then,
-/// so this is also about how long the client takes to fail over from it.
+/// How long a node holds a poll open if there are no events. During this time, the client cannot
+/// tell an idle node from a hung node. Failover from a hung node therefore takes about this long.
 const POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// A poll's timeout, as a multiple of its wait time. If a node has not responded after a third of a
-/// request's timeout, the client tries another node. This factor keeps that from happening while a
-/// poll is still waiting normally.
+/// A poll's timeout, as a multiple of its wait time. The client tries another node once a third of
+/// a request's timeout has passed without a response. With a factor of 3, that happens only after
+/// the poll's full wait time.
 const POLL_TIMEOUT_IN_WAITS: u32 = 3;
 
 /// How often an idle watch checks whether it now talks to a different cluster, such as one restored
@@ -90,10 +90,10 @@ impl WatchCursor {
         Ok(page.events)
     }
 
-    /// Checks whether the cluster was replaced, if the nodes report no cluster ID. Reads the
-    /// cluster's current revision, which never decreases within one cluster. If it is below the
-    /// cursor's position, the cluster must be a different one. A failed read is ignored, because
-    /// the check is repeated periodically.
+    /// Checks whether the cluster was replaced, for nodes that report no cluster ID. A cluster's
+    /// revision never decreases, so a current revision below the cursor's position must come from a
+    /// different cluster. A failure to read the revision is ignored, because the check is repeated
+    /// periodically.
     async fn verify_position(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
         self.verified = Instant::now();
         let result = txn(cluster, Txn::default()).await;

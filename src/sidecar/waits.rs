@@ -54,11 +54,11 @@ impl WaitPermits {
         self.count + self.reserved
     }
 
-    /// Returns how many connections all logged-in etcd users together are entitled to. Any further
-    /// connections of theirs are closed when a new client is waiting to connect.
+    /// Returns the number of connections that the logged-in users of the etcd API may keep open in
+    /// total. Connections beyond this number are closed when a new client is waiting to connect.
     ///
-    /// The result is the number of wait permits plus half of the reserved connections. These users
-    /// can therefore still send short requests when all permits are taken.
+    /// The number includes half of the reserved connections, so that these users can still send
+    /// short requests when all wait permits are taken.
     pub(super) fn connections_of_users(&self) -> usize {
         self.count + self.reserved / 2
     }

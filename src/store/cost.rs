@@ -36,8 +36,8 @@ pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 pub(crate) const BYTES_PER_UNIT: u64 = 1024;
 
 /// A log entry or a write that needs more work than this is *large*: applying it takes several
-/// milliseconds. An estimate may stop counting once it exceeds this value, so larger estimates are
-/// not exact.
+/// milliseconds. Estimates above this value may be inexact, because counting may stop once the
+/// value is exceeded.
 pub const LARGE_WORK: u64 = 4096;
 
 /// A [`Meter`] checks for cancellation after this many units of work: a few times per millisecond.
@@ -147,9 +147,9 @@ impl Txn {
 /// data, and so cannot count the actual work.
 const UNKNOWN_WORK: u64 = LARGE_WORK / 4;
 
-/// The work that is assumed for a transaction with more than `LARGE_WORK` comparisons and
-/// operations, if any of them has a range or a kept value. Counting its actual work would take too
-/// long.
+/// The work that is assumed for a transaction whose actual work would take too long to count. Such
+/// a transaction has more than `LARGE_WORK` comparisons and operations, and at least one of them
+/// has a range or a kept value.
 const UNCOUNTED_WORK: u64 = COMPARED_ROWS_MAX;
 
 fn range_work<R: ReadEngine>(rows: Option<&R>, keys: &KeyRange) -> u64 {
@@ -171,7 +171,7 @@ impl Request {
         }
     }
 
-    /// Estimates how much more work this write needs than a plain put. The estimate itself is
+    /// Estimates how much more work this write needs than a plain put. Computing the estimate is
     /// cheap: it takes fewer than [`LARGE_WORK`] steps. On a node that stores no data, `rows` is
     /// `None` and the result is a guess.
     pub(crate) fn work<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {

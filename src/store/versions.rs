@@ -20,8 +20,8 @@ pub(crate) const HISTORY_VERSION: u16 = 4;
 /// cluster's clock, which is replicated through the log, even when there are no writes.
 pub(crate) const COORDINATION_VERSION: u16 = 4;
 
-/// A forced recovery from quorum loss, which may lose writes, can skip revision numbers. New writes
-/// then do not reuse the revisions of the lost writes.
+/// A forced recovery from quorum loss can skip revision numbers. Such a recovery may lose writes,
+/// and skipping prevents new writes from reusing their revisions.
 pub(crate) const REVISION_JUMP_VERSION: u16 = 4;
 
 /// The state machine enforces transaction cost limits, lease permissions and the history's size

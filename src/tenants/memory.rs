@@ -50,11 +50,11 @@ pub(crate) struct Account {
     /// Below this usage, the account admits work even if its parent is full.
     reserve: usize,
     used: AtomicUsize,
-    /// The total number of bytes that have been sent to the client or freed. If it stops growing
-    /// while memory is in use, the client is stalled.
+    /// A running count of the bytes that have been sent to the client or freed. `Account::stalled`
+    /// uses its growth to measure the client's progress.
     released: AtomicUsize,
     capacity_freed: Notify,
-    /// A fair mutex that serves waiting reservations in arrival order.
+    /// A fair mutex that makes the callers of the method `reserve` wait in arrival order.
     queue: Mutex<()>,
 }
 
@@ -139,7 +139,7 @@ impl Account {
         charge
     }
 
-    /// Charges `bytes` if the account has free capacity and no earlier reservation is waiting.
+    /// Charges `bytes` if the account has free capacity and no other caller is waiting for it.
     pub(crate) fn try_reserve(self: &Arc<Account>, bytes: usize) -> Option<Charge> {
         let _guard = self.queue.try_lock().ok()?;
         self.has_capacity().then(|| self.charge(bytes))
@@ -165,7 +165,7 @@ impl Account {
         })
     }
 
-    /// Returns whether a reservation is waiting for free capacity.
+    /// Returns whether any caller of the method `reserve` is waiting for free capacity.
     pub(crate) fn is_waited_for(&self) -> bool {
         !self.has_capacity() && self.queue.try_lock().is_err()
     }
@@ -273,9 +273,9 @@ impl Drop for Charge {
     }
 }
 
-/// Buffers a request body. Once the body exceeds `SMALL_BYTES`, memory is reserved for its maximum
-/// size in one step. If memory were reserved gradually, several half-read bodies could use all of
-/// it, and none could finish.
+/// Buffers a request body. Once the body exceeds `SMALL_BYTES`, its maximum size is charged to the
+/// account in one step. If bodies were charged gradually, several half-read bodies could fill the
+/// account, and none could finish.
 pub(crate) struct RequestBuffer<'a> {
     /// The account to charge, or `None` if no memory limit applies.
     account: Option<&'a Arc<Account>>,

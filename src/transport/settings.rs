@@ -40,9 +40,9 @@ const LISTENER_REKEY_BYTES: usize = 80 << 30;
 /// Like sshd, the server has no time limit for re-keying.
 const LISTENER_REKEY_TIME: Duration = Duration::MAX;
 
-/// The maximum number of messages that russh's client queues for one channel. A command's output
-/// needs few of them, because russh merges consecutive data into one message, up to the window
-/// size. Most other messages are window adjustments.
+/// The maximum number of messages that russh's client queues for one channel. Most queued messages
+/// are window adjustments. A command's output adds only a few messages, because russh merges
+/// consecutive data into one message, up to the window size.
 const OUTPUT_MESSAGES_MAX: usize = 4096;
 
 /// The number of extra authentication attempts that are added to `auth_attempts_max`. OpenSSH
@@ -58,8 +58,8 @@ pub struct Settings {
     pub login_grace: Duration,
     /// The timeout for a dial, including name resolution, the handshake and authentication.
     pub dial_timeout: Duration,
-    /// The limit on unauthenticated connections. At the limit, the oldest one is closed. It is the
-    /// least likely to be legitimate, because a legitimate client authenticates within
+    /// The limit on unauthenticated connections. At the limit, the oldest of them is closed. That
+    /// connection is the least likely to be legitimate, because most clients authenticate within
     /// milliseconds.
     pub unauthenticated_max: usize,
     /// The limit on unauthenticated connections per IPv4 address or IPv6 /64 network.
@@ -227,8 +227,9 @@ impl Settings {
         // `connection.rs` enforces `channels_max` and logs refusals. russh's limit is higher,
         // because it also counts channels whose session has finished but that are not yet closed.
         config.max_channels = config.max_channels.max(self.channels_max.saturating_mul(2));
-        // All tasks that write to a connection share this russh queue. Keep it small: each writer
-        // limits the bytes in its own queue, but stops counting data that has moved into this one.
+        // Keep this russh queue small. Each task that writes to the connection limits how many
+        // bytes it buffers, but data that has moved into this shared queue is not covered by those
+        // limits.
         config.event_buffer_size = 16;
         config.preferred = preferred(people_keys(), Vec::new());
         config.max_auth_attempts = self.auth_attempts_max + ATTEMPTS_WITHOUT_KEY;
@@ -236,8 +237,8 @@ impl Settings {
         // login has a separate deadline.
         (config.inactivity_timeout, config.keepalive_interval) = (None, None);
         config.keepalive_max = 0;
-        // russh applies this option only if it accepts the connections itself. This server has its
-        // own accept loop, so it also sets `TCP_NODELAY` on each socket.
+        // russh applies this option only in its own accept loop, which the node does not use. The
+        // node's accept loop therefore sets `TCP_NODELAY` on each socket.
         config.nodelay = true;
         config
     }

@@ -32,9 +32,9 @@ pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
     text_with_steps(plan, &steps, cluster)
 }
 
-/// Formats a plan that is about to run, and whose steps will be printed as they start. Most steps
-/// are only counted. Steps that change permissions or settings are listed, because the progress
-/// lines do not show those changes.
+/// Formats a summary of a plan that is about to run. For most steps, the summary gives only a
+/// count, because a progress line is printed when each step starts. Steps that change permissions
+/// or settings are listed in full, because the progress lines do not show those changes.
 pub(super) fn plan_summary(plan: &Plan, cluster: &str) -> String {
     let (plain, detailed): (Vec<&Step>, Vec<&Step>) = plan
         .steps
@@ -174,8 +174,8 @@ fn settings_json(plan: &Plan) -> Vec<Value> {
     settings
 }
 
-/// Formats a permission change. The text is escaped, because the names may come from files on a
-/// remote host.
+/// Formats a change to a permission or a setting. The text is escaped, because the names may come
+/// from files on a remote host.
 pub(super) fn change_text(Change { who, before, after }: &Change) -> String {
     let line = match (before, after) {
         (Some(before), Some(after)) => format!("~ {who}: {before} -> {after}"),

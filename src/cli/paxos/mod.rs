@@ -177,7 +177,8 @@ fn version() -> CommandResult {
 }
 
 /// Extracts the connection flags that precede the subcommand, using environment variables as
-/// defaults. Returns the route, the flags quoted for use in hints, and the remaining arguments.
+/// defaults. Returns the route, the flags as shell-quoted text, and the remaining arguments. Error
+/// hints include that text in the commands that they suggest.
 fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
@@ -225,9 +226,9 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
 }
 
 impl Route {
-    /// Restricts the route to `node`, for `logs --node`. A route over a local socket is left as it
-    /// is, because it reaches only the local node. If that node is not `node`, it rejects the
-    /// request.
+    /// Restricts an SSH route to `node`, for `logs --node`. A route over a local socket is returned
+    /// unchanged, because it reaches only the local node. The local node itself rejects a request
+    /// for another node's logs.
     fn narrowed(self, node: &str) -> Result<Route, Failure> {
         match &self.to {
             Some(to) if to.split(',').all(|name| name.trim() != node) => Err(Failure::usage(

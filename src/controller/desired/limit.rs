@@ -27,7 +27,7 @@ impl Topology {
         let parts = || pattern.split([',', ':']).map(str::trim).filter(|part| !part.is_empty());
         let is_filter = |part: &&str| part.starts_with(['!', '&']);
         let mut chosen = BTreeSet::new();
-        // A pattern with only exclusions and intersections starts from all nodes.
+        // If every term has the prefix `!` or `&`, start with all hosts selected.
         if parts().all(|part| is_filter(&part)) {
             chosen.extend(self.matching_term(sidecars, ALL)?);
         }

@@ -28,9 +28,9 @@ const KINDS: [(u32, &str, MountKind); 16] = [
     (0x0000_3434, "nilfs2", MountKind::Disk),
 ];
 
-/// The type name of a container's root file system. It needs a different warning from the other
-/// [`MountKind::Disk`] entries in `KINDS`: its data is lost with the container, whereas the others
-/// are listed because they are copy-on-write.
+/// The type name of a container's root file system. Operators are warned about it because its data
+/// is lost when the container is removed. The other [`MountKind::Disk`] entries in `KINDS` get a
+/// warning about copy-on-write instead.
 pub(crate) const OVERLAY: &str = "overlayfs";
 
 /// Where a file system stores its data.

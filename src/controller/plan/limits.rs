@@ -98,8 +98,8 @@ impl<'a> KnownTenants<'a> {
         if !self.logins.contains(login) {
             return Some("neither the inventory nor the keys directory has such a certificate");
         }
-        // Only the inventory lists a sidecar's users. If `login` is not a sidecar in the inventory,
-        // the user cannot be checked, so report no problem.
+        // A tenant may be a user who connects through a sidecar. Such a user can be checked only if
+        // the sidecar is in the inventory, which lists its users. Otherwise, report no problem.
         let sidecar = self.desired.sidecars.iter().find(|it| key_name(&it.host.name) == login)?;
         let user = tenant.user.as_ref()?.as_str();
         users_of(sidecar).all(|it| it != user).then_some("paxos_sidecar_users has no such user")

@@ -39,22 +39,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A downstream node's poll subscribes it to the outcomes of its writes for this long. While it has
-/// pending writes, it polls twenty times per period, which renews the subscription.
+/// How long this node keeps sending write outcomes to a downstream node after that node's latest
+/// poll. A downstream node with pending writes polls twenty times within this time.
 const SUBSCRIPTION_TTL: Duration = Duration::from_secs(1);
 
 /// The maximum number of views pinned for paginated listings. It applies per downstream node, so
-/// that slow listings at one node cannot starve another. `disk::old_views` bounds the views'
-/// memory.
+/// that slow listings at one node cannot starve another node. `disk::engine::old_views` bounds the
+/// views' memory.
 const VIEWS_MAX: usize = 32;
 
 /// How long a view is kept after the last page request or keep-alive. While a client pauses between
 /// pages, the downstream node sends a keep-alive every 10 seconds.
 const VIEW_TTL: Duration = Duration::from_secs(30);
 
-/// How long a view is kept after the final page was sent, so that the page can be sent again if it
-/// is lost. The downstream node repeats its request every half second. Once it has the page, it
-/// tells this node to release the view.
+/// How long a view is kept after the final page was sent, in case that page is lost. The downstream
+/// node repeats its request every half second until it has the page. It then tells this node to
+/// release the view.
 const ENDED_VIEW_TTL: Duration = Duration::from_secs(5);
 
 /// How long this node remembers the token of a finished listing, in order to ignore retries that
@@ -276,7 +276,8 @@ impl Downstreams {
                     Some(self.serve_lookup(from, position, &query, &view, now))
                 }
             }
-            // The driver passes these queries to `Downstreams::start_query` instead.
+            // This arm is not reached: the event loop passes `Ask` to `Downstreams::start_query`
+            // instead.
             StoreCall::Ask { .. } => None,
             StoreCall::Keep { token } => {
                 if let Some(kept) = self.views.get_mut(&(from, token)) {
@@ -301,12 +302,12 @@ impl Downstreams {
         now: Duration,
     ) -> StoreAnswer {
         let principal = node_principal(from, &self.cluster);
-        // Look up the session by its nonce only if the downstream node does not know the session id
-        // yet. A nonce can be ambiguous, because a delayed duplicate of `OpenSession` may have
-        // opened a second session with the same nonce.
+        // If the downstream node knows its session id, use that id. Otherwise, look up the session
+        // by the nonce from its `OpenSession` command. The id is preferred because a delayed
+        // duplicate of that command may have opened a second session with the same nonce.
         //
-        // An id that the downstream node sent is not validated here. If that session has expired,
-        // the downstream node finds out when its next command fails.
+        // The id is not validated here. If the session has expired, the downstream node finds out
+        // when its next command fails.
         let session = match session {
             SessionId::NONE => store.session_of(&principal, nonce).unwrap_or(session),
             named => named,

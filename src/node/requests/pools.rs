@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The maximum number of pending writes of one user. The pool holds a quarter more than this for
-/// all users together.
+/// The maximum number of pending writes of one user. The limit for all users together is 25%
+/// higher.
 ///
-/// The node numbers the writes of all users consecutively. The store rejects a write whose number
-/// is too far ahead of the oldest pending write. The pool is smaller than the allowed gap, so that
-/// one slow write does not block the rest.
+/// The node gives each write a sequence number. The store accepts only the numbers within a fixed
+/// window, which starts at the node's oldest pending write. The limit for all users is smaller than
+/// that window, so that later writes can continue while one write is slow.
 pub(crate) const WRITES_MAX: usize = 4096;
 
 /// The number of permits reserved for lock releases. The queued writes of a rate-limited user may
@@ -28,9 +28,9 @@ const RELEASES_MAX: usize = 256;
 /// The maximum number of pending reads. Each takes a few hundred bytes.
 pub(crate) const READS_MAX: usize = 16 * 1024;
 
-/// The maximum number of watches. It is enforced by counting *polls*, the requests with which
-/// watches wait for events. A watch has at most one pending poll, and uses about half a kilobyte of
-/// memory plus the size of its keys.
+/// The maximum number of watches. The pool actually counts *polls*, the requests with which watches
+/// wait for events; a watch has at most one pending poll. Each watch uses about half a kilobyte of
+/// memory, plus the size of its keys.
 pub(crate) const WATCHES_MAX: usize = 100_000;
 
 /// The maximum number of pending lease renewals: several seconds' worth for 10,000 leases.

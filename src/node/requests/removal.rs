@@ -29,13 +29,13 @@ pub(crate) enum Removal {
 impl Removal {
     /// Derives the state from the log at startup.
     ///
-    /// A node counts as removed if the newest configuration in its log does not list it. This rule
-    /// does not apply to the cluster's first configuration: the log of every joining node starts
-    /// with that configuration, which does not list the node.
+    /// A node counts as removed if the newest configuration in its log does not list it. The
+    /// exception is a log that holds only the cluster's first configuration, because every joining
+    /// node starts with such a log.
     ///
-    /// While a joining node catches up, it may receive further configurations from before it was
-    /// added. If it restarts at that point, it wrongly considers itself removed. It then refuses
-    /// requests until it receives the configuration that adds it.
+    /// The result is temporarily wrong if a joining node restarts while it catches up, and its
+    /// newest configuration is one from before it was added. The node then considers itself
+    /// removed, and refuses requests until it receives the configuration that adds it.
     pub(crate) fn at_start(node: &Node<impl World>) -> Removal {
         match node.newest() {
             Some(newest) if newest.member(node.id()).is_some() => Removal::Member,

@@ -2,13 +2,14 @@
 //!
 //! A client polls for one page of events at a time, so nothing is buffered for a slow client. A
 //! watch with no unread events is *quiet*. The [`Matcher`] looks up the key of each new change in
-//! an index of the quiet watches, and wakes the watches that cover the key. All other quiet watches
-//! implicitly advance past the change, so they stay valid if the change is later compacted.
+//! an index of the quiet watches, and wakes the watches that cover the key. The other quiet watches
+//! count as having read that change, so removing it from the history later does not invalidate
+//! them.
 //!
 //! The work in one *turn* (iteration of the event loop) is limited. There is one [`Budget`] for
 //! matching changes, one for serving watches that are nearly current, and one for serving watches
-//! that are far behind. When a budget runs out, the remaining watches wait for the next turn, in
-//! queues that are served round-robin by tenant (client identity).
+//! that are far behind. When a budget runs out, the remaining watches stay queued for the next
+//! turn. The queues are served round-robin by tenant (client identity).
 
 use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
@@ -52,8 +53,8 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 /// deliberately higher than the real cost, so that the event loop has time left for writes.
 const RESPONSE_COST: Duration = Duration::from_micros(500);
 
-/// Responses are throttled only while `WatchThrottle::spent_until` is more than this far in the
-/// future.
+/// The size of a burst that is not throttled. Throttling starts once the assumed backlog of
+/// responses, at `RESPONSE_COST` each, exceeds this duration.
 const BURST: Duration = Duration::from_millis(8);
 
 /// The longest cooldown between two responses to one watch.
@@ -243,8 +244,8 @@ impl Default for WatchPools {
 /// All watches of a node.
 #[derive(Default)]
 pub(crate) struct Watches {
-    /// The cursors by watch id. About a third of the entries that a B-tree allocates stay unused.
-    /// With boxed cursors, an unused entry wastes the size of a pointer instead of a whole cursor.
+    /// The cursors by watch id. They are boxed to save memory: a B-tree leaves about a third of its
+    /// allocated entries unused, and each of those then takes only the size of a pointer.
     cursors: BTreeMap<u64, Box<Cursor>>,
     pools: WatchPools,
     matcher: Matcher,
@@ -255,8 +256,9 @@ pub(crate) struct Watches {
     /// The cursors that cannot be served yet, because their next events belong to a revision that
     /// the matcher has processed only in part.
     early: Vec<u64>,
-    /// The previous value of `Matcher::matched`. When that value changes, the `early` cursors are
-    /// moved back to `ready`.
+    /// The value of `Matcher::matched` (the last fully processed revision) when it was last
+    /// checked. When the matcher finishes another revision, the `early` cursors are moved back to
+    /// `ready`.
     early_after: u64,
     throttle: WatchThrottle,
     next_expiry: Duration,

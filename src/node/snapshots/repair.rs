@@ -84,9 +84,9 @@ impl LogRepair {
     /// damage.
     pub(super) fn wanted(&self, newest: Option<Newest>, node: &Node<impl World>) -> Option<Slot> {
         let target = self.0.filter(|_| node.applied.store().is_none())?.target(node)?;
-        // This node can truncate its log only once the nodes that store data have a newer snapshot
-        // than this node has. So request a slot after this node's newest snapshot, even if the
-        // damage is at an earlier slot.
+        // Even a node without a store has snapshots, which hold only metadata. To truncate its log
+        // further, it needs the nodes that store data to take a snapshot at a later slot than its
+        // own. So request such a slot, even if the damage is at an earlier slot.
         Some(target.max(newest.map_or(Slot(0), |newest| newest.slot.next())))
     }
 

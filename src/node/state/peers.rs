@@ -27,11 +27,11 @@ pub trait Peers {
     /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
     /// the transport cannot test that. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach>;
-    /// Returns the dial-out nodes to which `node` has successfully connected, with their addresses.
-    /// A *dial-out* node is configured to open its connections itself, because peers may be unable
-    /// to connect to it, for example behind NAT.
+    /// Reports on the connections between *dial-out* nodes. Such a node opens its connections
+    /// itself, because some peers cannot connect to it, for example through NAT.
     ///
-    /// Returns `None` unless `node` is itself a dial-out node. `node` may be the local node.
+    /// If `node` is a dial-out node, returns the other dial-out nodes that it has managed to
+    /// connect to, with their addresses. Otherwise returns `None`. `node` may be the local node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>>;
     /// Tells the transport whether this node is *fenced*: barred from voting because its log has
     /// lost data. Peers use this flag if two processes claim to be the same node. They then prefer

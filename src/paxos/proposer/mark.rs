@@ -23,7 +23,7 @@ pub struct Mark {
     /// The leader's term.
     pub leadership: Leadership,
     /// A slot that the leader had already applied when it proposed the entry. The leader guarantees
-    /// that no entry up to this slot comes from a newer leader. A node that has skipped those
-    /// entries can therefore take `leadership` as the latest term, without seeing their marks.
+    /// that no entry up to this slot comes from a newer leader. A node that has never seen those
+    /// entries therefore still knows that none of them has a later term than `leadership`.
     pub applied: Slot,
 }

@@ -54,9 +54,9 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let (own, has_port) = (source.client().await.peer, |url: &str, of: &SocketAddr| {
         url.ends_with(&format!(":{}", of.port()))
     });
-    // A probe can fail although etcd is serving, for example if we lack a certificate for that URL
-    // or can reach etcd only through a tunnel. So also count `own`, the address from which the data
-    // was imported, as live if its port appears in a member's advertised URL.
+    // `own` is the address from which the data was imported. Count it as live if any member
+    // advertises its port, even if all probes failed. A probe can fail while etcd is serving, for
+    // example if we lack a certificate for the URL or can reach etcd only through a tunnel.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
     let mut entries = vec![new_id()];
     entries.extend(own.iter().chain(&live).copied().map(format_entry));

@@ -61,9 +61,9 @@ impl Kind {
         kind.show(&mut holder)
     }
 
-    /// Converts to the current `Kind`. The result cannot read its value from `settings`, because it
-    /// expects the current type `config::Settings`. This method therefore also returns a temporary
-    /// `config::Settings` that contains a copy of the value.
+    /// Converts this `Kind` to a `config::kind::Kind`. That type reads its value from a
+    /// `config::Settings`, whereas `settings` has the old type. This method therefore also returns
+    /// a temporary `config::Settings` that contains a copy of the value.
     fn current(&self, settings: &mut Settings) -> (config::kind::Kind, config::Settings) {
         let mut holder = config::Settings::default();
         macro_rules! convert {

@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 const GRPC_BYTES_MAX: usize = 2 << 20;
 const JSON_BYTES_MAX: usize = 3 << 20;
 
-/// A stricter maximum size, which applies to requests that need no login and to requests on a
-/// stream. It is enough for the latter because a request on a stream contains at most two keys.
+/// A lower maximum size, for unauthenticated requests and for requests on a stream. A request on a
+/// stream contains at most two keys, so it fits within this size.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// How long a client may take to send the body of a unary request.
@@ -74,9 +74,9 @@ impl Input {
         self.charge.account()
     }
 
-    /// Returns the `Charge` that accounts for the request's memory. The memory then stays charged
-    /// until the caller drops the result, which is needed for work that continues after the call
-    /// has ended.
+    /// Transfers the `Charge` for the request's memory to the caller. The memory stays charged
+    /// until the caller drops the `Charge`. Use this for work that continues after the call has
+    /// ended.
     pub(super) fn take_charge(&mut self) -> Charge {
         let nothing = self.account().charge(0);
         std::mem::replace(&mut self.charge, nothing)
@@ -154,9 +154,10 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Creates a sink and the receiver of its queue. The stream shares the memory account `within`
-    /// with other streams. If `is_urgent` is set, it can always use `URGENT_BYTES`, even if unread
-    /// responses on the other streams have exhausted that account.
+    /// Creates a sink and the receiver of its queue. The stream shares the parent memory account,
+    /// `within`, with other streams. If `is_urgent` is set, the stream can always use
+    /// `URGENT_BYTES`, even if unread responses on the other streams have exhausted the parent
+    /// account.
     pub(super) fn new(
         format: Format,
         within: &Arc<Account>,

@@ -62,8 +62,8 @@ impl Stale {
         match self {
             Stale::Known(stale) if !sees_etcd => {
                 // An import by an older version has no unique ID, so it looks the same as a later
-                // import from the same addresses. Remove it from the stale list once it has been
-                // deleted from the store. Otherwise the later import would also count as stale.
+                // import from the same addresses. Forget such an import once it has been deleted
+                // from the store, so that the later import is not mistaken for it.
                 let kept = stale.iter().filter(|it| serving::has_id(it) || complete.contains(it));
                 Stale::Known(kept.cloned().collect())
             }
@@ -179,8 +179,8 @@ impl Etcd {
 
     /// Polls until the import is complete or the sidecar stops.
     ///
-    /// Afterwards, clients cannot see the state from before the import, even if a read goes to a
-    /// lagging node. The last poll returns a revision that includes the import, and the sidecar
+    /// Once the import is complete, every read includes it, even a read from a lagging node. This
+    /// holds because the last poll returns a revision that includes the import, and the sidecar
     /// never serves a revision older than one that it has already seen.
     pub(super) async fn await_import(
         self: Arc<Etcd>,

@@ -19,9 +19,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// A client counts as stalled if it reads less than 1 MiB in this time. Every connection is
-/// guaranteed a small amount of memory for unread responses. When the sidecar runs out of such
-/// memory, it disconnects the stalled clients that use more than that amount.
+/// A client counts as stalled if it reads less than 1 MiB in this time. When the sidecar runs out
+/// of memory for unread responses, it disconnects stalled clients. It spares a client whose unread
+/// responses fit in the small reserve that each connection has.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The gRPC status for a stream that is closed to free its permit for another user. Clients retry
@@ -40,8 +40,9 @@ pub(super) struct UserResources {
     pub(super) responses: Arc<Account>,
     /// The single wait permit that all of the user's long-lived calls on this connection share.
     waiting: Mutex<Weak<RevocablePermit>>,
-    /// A flag that tasks can wait for. The token is cancelled to signal that the user has renewed a
-    /// lease or requested a lock on this connection. The cancellation does not abort anything.
+    /// Signals that the user has renewed a lease or requested a lock on this connection. The token
+    /// serves only as a flag that tasks can wait for: cancelling it sets the flag, and aborts
+    /// nothing.
     protected: CancellationToken,
     _watched: DropGuard,
 }
@@ -90,9 +91,9 @@ impl UserResources {
             return Ok(permit);
         }
         let entered = waits.enter(&self.etcd.tenant).await.ok();
-        // Choose the error for the case that no permit became free. A logged-in user may be trying
-        // to reopen a stream that the sidecar closed earlier. Such a user gets `EVICTED`, so that
-        // the client keeps retrying.
+        // Choose the error to return if no permit became free. A logged-in user may be reopening a
+        // stream that the sidecar evicted earlier, and must keep retrying. Such a user therefore
+        // gets `EVICTED` again.
         let refusal = if self.etcd.user.is_some() { EVICTED } else { Status::TOO_MANY_REQUESTS };
         self.own_permit_or(|| entered).ok_or(refusal)
     }
@@ -118,8 +119,9 @@ impl UserResources {
 
 /// Holds a connection permit for `user`, and returns when the connection should be closed.
 ///
-/// If the user already has a fair share of the connections, this connection may get no permit. It
-/// is still served in that case, until a new client has to wait because of the connection limit.
+/// If the user already has a fair share of the connections, this connection may get no permit. A
+/// connection without a permit is still served. It is closed only when the listener is at its
+/// connection limit and a new client is waiting.
 async fn hold_permit(listener: Arc<ListenerState>, user: Arc<Etcd>, protected: CancellationToken) {
     let mut permit = listener.user_permits.try_take(&user.tenant, CancellationToken::new());
     loop {

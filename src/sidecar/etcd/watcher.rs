@@ -27,9 +27,9 @@ use std::time::{Duration, Instant};
 /// switches to another node after about this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(4);
 
-/// The total timeout of a poll, including retries. The sidecar tries another node if it gets no
-/// response within a third of a request's timeout. A healthy node may take `POLL_WAIT` to respond,
-/// so the timeout is three times as long.
+/// The total timeout of a poll, including retries. The sidecar tries another node once a third of
+/// this time has passed without a response. That third equals `POLL_WAIT`, which is how long a
+/// healthy node may take to respond.
 const POLL_TIMEOUT: Duration = POLL_WAIT.saturating_mul(3);
 
 /// How long a watch with `progress_notify` stays idle before it gets a progress notification.

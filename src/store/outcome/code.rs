@@ -29,13 +29,13 @@ const BUNDLE_EPOCH: u8 = 12;
 const REQUEST_IDS_FULL: u8 = 13;
 const TXN: u8 = 14;
 const GRANTED: u8 = 15;
-/// Refusals have their own kinds, which start at 1. This offset is added to them, so that they do
-/// not collide with the kinds above.
+/// From cluster version 5 on, a refusal is encoded as this offset plus the refusal's own kind (see
+/// `Refusal::numbers`). The offset avoids collisions with the kinds above.
 const REFUSED: u8 = 32;
 
 /// Before cluster version 5, a refusal's kind is stored in the top byte of `OutcomeCode::number`.
-/// That byte is free, because the largest numbers in such refusals are revisions, which stay below
-/// 2⁵³.
+/// The refusal's number never needs that byte, because the largest such numbers are revisions,
+/// which stay below 2⁵³.
 const REFUSAL_SHIFT: u32 = 56;
 
 /// An encoded outcome.

@@ -271,9 +271,10 @@ impl<'a> Writes<'a> {
 }
 
 impl Txn {
-    /// Builds a transaction that checks the permissions for `writes` without executing them. Its
-    /// condition on `key` (version < 0) is never true. Nodes check the permissions for both
-    /// branches in advance, so the transaction is still rejected if a write is forbidden.
+    /// Builds a transaction that checks the permissions for `writes` without executing them. The
+    /// writes depend on a condition that is never true: that the version of `key` is negative. A
+    /// node checks permissions before it evaluates conditions, so it still rejects the transaction
+    /// if a write is forbidden.
     pub(crate) fn permission_check(key: Bytes, writes: Vec<Op>) -> Txn {
         let keys = KeyRange::Key(key);
         let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };

@@ -4,9 +4,10 @@
 //! On a channel that runs a command, the client extends the SSH flow-control window only while the
 //! inbox has free space. A slow reader therefore applies backpressure to the node.
 //!
-//! Outgoing data passes through a short queue to a task that owns the channel's write half. Callers
-//! do not write directly, because their futures can be cancelled. A write that is cancelled partway
-//! may have reserved window space for data that is never sent, and that space is lost permanently.
+//! On an `ExecChannel`, outgoing data passes through a short queue to a task that owns the
+//! channel's write half. This makes sending cancel safe. A direct write is not: if it is cancelled
+//! partway, the window space that it has reserved may be lost permanently. `RawChannel` and
+//! `DirectChannel` have no such task.
 
 use crate::transport::settings::CLIENT_WINDOW_BYTES;
 use crate::transport::shortcut::Shortcut;
@@ -25,9 +26,8 @@ pub const INBOX_BYTES_MAX: usize = 64 << 20;
 /// The client stops extending the SSH window once this much of a command's output is unread. The
 /// value is large because the caller may send all of its input before it starts to read.
 ///
-/// After that point, the node can still send up to twice the window size: one window of data may be
-/// in flight, and the client may have just granted another. The value leaves room for that data
-/// below `INBOX_BYTES_MAX`.
+/// The value is two windows less than `INBOX_BYTES_MAX`, because that much data can still arrive
+/// afterwards: one window may be in flight, and the client may have just granted another.
 pub(super) const UNREAD_BYTES_MAX: usize = INBOX_BYTES_MAX - 2 * CLIENT_WINDOW_BYTES as usize;
 
 /// A lower alternative to `UNREAD_BYTES_MAX`, for callers that read output while they send input.

@@ -144,9 +144,9 @@ struct ScopedRequest<'a>(
 
 /// Encodes a command to be proposed.
 ///
-/// `left` is the time until the client's deadline. Callers must pass `None` below cluster version
-/// 4. This function therefore takes `Some` as proof of version 4 or later, and then encodes puts
-/// and deletes in the newer formats that record the user.
+/// `left` is the time until the client's deadline. It also selects the format: with `Some`, puts
+/// and deletes use the newer formats that record the user. Callers must pass `None` below cluster
+/// version 4, which introduced those formats.
 pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
@@ -203,8 +203,9 @@ fn encode_request(
     is_new_cluster: bool,
     out: &mut Vec<u8>,
 ) {
-    // The dedicated put and delete formats still enforce the size limits of cluster version 1. A
-    // request that needs a newer version, such as a put with a larger value, uses `ANY_REQUEST`.
+    // A *plain* request is one that cluster version 1 already supported. Only plain requests can
+    // use the dedicated put and delete formats, which have that version's size limits. Other
+    // requests, such as a put with a larger value, use `ANY_REQUEST`.
     let is_plain = request.properties().cluster_version == 1;
     match request {
         Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
@@ -245,7 +246,8 @@ pub fn refuses_request_id(input: &Bytes) -> bool {
     decode_command(input).is_ok_and(|command| command.operation == Operation::RefuseId)
 }
 
-/// Returns the key of a plain put or delete command, without checking limits.
+/// Returns the key of a command that has one of the dedicated put or delete formats. Does not check
+/// size limits.
 pub fn written_key(input: &[u8]) -> Option<&[u8]> {
     match split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()? {
         (PUT, fields) => decode(COMMAND, fields).ok().map(|Put(_, key, ..)| key),
@@ -260,8 +262,8 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
 /// Returns a command's session id and sequence number without decoding the rest, or `None` if the
 /// input is not a command.
 ///
-/// A command that opens a session has neither yet. For such a command, the result is
-/// `SessionId::NONE` and the XOR of the two halves of its 128-bit nonce.
+/// A command that opens a session has no session id or sequence number yet. It is identified
+/// instead by `SessionId::NONE` and its 128-bit nonce, reduced to 64 bits with XOR.
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()?;
     let envelope = match kind {

@@ -119,8 +119,8 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
         assert!(decode_command(&logged).is_err(), "a read is accepted: {command:?}");
         return;
     }
-    // The requester (the user who sent the command) is encoded only for client requests. Even a
-    // client request loses it if the command is simple enough to use the first release's encoding.
+    // The requester (the user who sent the command) is expected after decoding only for a client
+    // request in one of the newer encodings. The first release's encoding has no field for it.
     let requester = command.requester.take().unwrap_or_default();
     let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
     command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);

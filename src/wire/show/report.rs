@@ -1,7 +1,5 @@
-//! The output of `paxos status`, `paxos health` and `paxos members`, as JSON and as text.
-//!
-//! Both forms are rendered from the same values, so they always agree. `paxos-ctl` and scripts
-//! parse the JSON, so fields may be added but existing fields never change their meaning.
+//! The output of `paxos status`, `paxos health` and `paxos members`, as JSON and as text. Scripts
+//! and `paxos-ctl` parse the JSON, so fields may be added but never change their meaning.
 
 use super::escape::{harmless, one_line};
 pub use super::members_table::members_table;
@@ -10,8 +8,7 @@ pub use super::table::{mebibytes, table};
 pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize};
 
-/// An id that is written as a JSON string, because many JSON parsers lose precision above 2⁵³.
-/// Small ids are strings too, so that scripts always see the same type.
+/// An id that is always a JSON string, because many JSON parsers lose precision above 2⁵³.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JsonId(pub u64);
 
@@ -314,9 +311,7 @@ pub struct StatusReport {
     pub cluster_versions: (u16, u16),
 }
 
-/// A status that is older than this is considered stale, and is shown with its age. A node normally
-/// refreshes its status a hundred times per second. Even in a cluster with thousands of members, it
-/// does so more than once per second.
+/// A status this old is shown with its age. Even in a huge cluster, a node refreshes it sooner.
 const STALE_SECONDS: f64 = 1.0;
 
 impl StatusReport {
@@ -325,7 +320,6 @@ impl StatusReport {
         self.table_with(Vec::new())
     }
 
-    /// Like `to_table`, but inserts the rows in `newer` after the `store` row.
     pub(super) fn table_with(&self, newer: Vec<(&'static str, String)>) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let q = &self.quorum;
@@ -397,7 +391,6 @@ impl StatusReport {
         text
     }
 
-    /// Returns a row with the age of the status, if the status is stale.
     fn age_row(&self) -> Option<(&'static str, String)> {
         let age = short_duration(self.age_seconds);
         let text = format!("{age} ago: the node's thread has reported nothing since");
@@ -414,7 +407,6 @@ impl AutopilotReport {
         let last = self.last_change.iter().zip(self.last_change_seconds);
         let last: String =
             last.map(|(what, ago)| format!("\n{} ago: {what}", short_duration(ago))).collect();
-        // The label "autopilot" fills its whole column, so the value needs a leading space.
         ("autopilot", format!(" {}: {}{last}", self.mode, self.decision))
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const HEAD: [&str; 8] =
 pub(crate) struct UsersReport {
     /// The users, sorted by descending load.
     pub(crate) users: Vec<UserRow>,
-    /// Whether `users` was truncated, which omits the users with the least load.
+    /// Whether the users with the least load were omitted from `users`.
     pub(crate) more: bool,
     /// The nodes that did not report their statistics.
     pub(crate) silent: Vec<String>,

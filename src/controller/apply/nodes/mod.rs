@@ -79,8 +79,8 @@ pub(crate) fn rolling_restart(
     if let Some(first) = nodes.first()
         && let Err(failure) = manager.must_spare(&first.name, Disruption::Restart)
     {
-        // Report the restart step although it will not run. A script that reads the output can then
-        // see for which node the restart was refused.
+        // Report the step even though the restart was refused, so that a script that reads the
+        // output knows which node the error refers to.
         on_step(&restart_step(&first.name))?;
         return Err(failure);
     }
@@ -179,9 +179,9 @@ impl<'a> NodeManager<'a> {
             let applied = status.map(|status| status.applied_slot);
             let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
             let received = transfer.map(|transfer| transfer.received_bytes);
-            // `None` means that the node has caught up, and `Some` holds its progress. If no node
-            // reported a chosen slot, `target` is unknown. In that case, return a progress value
-            // that never changes, so that the wait times out.
+            // Return `None` once the node has caught up, and otherwise its progress. If no node
+            // reported a chosen slot, `target` is unknown. In that case, report the same progress
+            // on every poll, so that the wait times out.
             target.map_or(Some((None, None)), |_| (applied < target).then_some((applied, received)))
         })?;
         let Err((applied, _)) = caught_up else { return Ok(()) };
@@ -223,8 +223,8 @@ impl<'a> NodeManager<'a> {
         for member in state.iter().flat_map(|state| state.known().members) {
             let Some(direct) = Contact::at(&member.name, &member.address) else { continue };
             let node = self.cluster.topology.node(&member.name);
-            // This member has been deleted from the inventory, and its port might not be reachable
-            // from this machine. So also try to connect through an SSH login on the member's host.
+            // If the member has been deleted from the inventory, also try to connect through an SSH
+            // login on its host. Its port might not be directly reachable from this machine.
             if node.is_none()
                 && let Some(paths) = recorded_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
@@ -350,8 +350,8 @@ impl<'a> NodeManager<'a> {
         Failure::new(Code::Internal, message, hint)
     }
 
-    /// Waits until one of `nodes` reports a leader and a quorum. After a stop signal, waits at most
-    /// `grace`.
+    /// Waits until one of `nodes` reports a leader and a quorum. After a signal such as Ctrl-C,
+    /// waits at most `grace`.
     pub(crate) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut responses = BTreeMap::new();
         let poll = || -> Result<Option<()>, Failure> {

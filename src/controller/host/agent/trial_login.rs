@@ -5,8 +5,8 @@
 //! and the handshake are the same as between real nodes, so a network that passes this test also
 //! works for the cluster.
 //!
-//! If the target node is already running, the test connects to the node itself. It then logs in
-//! with the keys of the node on the connecting host, if those keys are installed.
+//! If the target node is already running, the other hosts connect to that node instead. Each host
+//! then logs in with its own node's keys, if they are installed.
 //!
 //! After logging in, the test sends enough data to fill a maximum-size packet. If the MTU is
 //! misconfigured, that packet is lost although the login succeeded.
@@ -27,9 +27,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-/// The maximum number of concurrent connection attempts from one host. It is high enough for one
-/// call of `dial_all` to test a few hundred hosts. With many more, the handshakes would compete for
-/// the CPU and could exceed their timeout, [`DIAL_TIMEOUT`].
+/// The maximum number of concurrent connection attempts from one host. At this concurrency, one
+/// call of `dial_all` can test a few hundred hosts. With a much higher limit, the handshakes would
+/// compete for the CPU and could exceed [`DIAL_TIMEOUT`].
 const DIALS_AT_ONCE: usize = 32;
 
 /// The minimum time to wait for the peer to acknowledge the large packets of the MTU test.

@@ -93,8 +93,9 @@ impl RemoteProcess {
         })
     }
 
-    /// Starts a watchdog that kills the process unless the returned sender is dropped within
-    /// `limit`. This is the only way to interrupt a write to a host that has stopped reading.
+    /// Starts a watchdog that kills the process after `limit`. Dropping the returned sender cancels
+    /// the watchdog. Killing the process is the only way to interrupt a write to a host that has
+    /// stopped reading.
     pub(super) fn kill_after(&self, limit: Duration) -> SyncSender<()> {
         let (kept, dropped) = sync_channel::<()>(0);
         let number = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);

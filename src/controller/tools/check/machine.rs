@@ -25,8 +25,8 @@ pub const SYNC_FAIL: Duration = Duration::from_millis(500);
 /// next segment before the current segment is full.
 pub const SPACE_FAIL_BYTES: u64 = 256 << 20;
 
-/// Recommended free space. It allows the log to grow until it is first truncated, and also holds
-/// the snapshots of a small store.
+/// Recommended free space: enough for the log to grow until its first truncation, plus the
+/// snapshots of a small store.
 pub const SPACE_WARN_BYTES: u64 = 2 << 30;
 
 /// Minimum free inodes: roughly what a node needs for segments, snapshots, keys and settings.

@@ -124,8 +124,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send;
 
     /// Returns the log slot whose command created `revision`. Returns `None` if the revision is too
-    /// old, or if this node did not apply that slot, for example because it loaded a later
-    /// snapshot.
+    /// old, or if this node did not apply that slot itself. The latter happens, for example, if the
+    /// node caught up from a snapshot.
     fn find_slot(
         &self,
         revision: u64,

@@ -31,15 +31,14 @@ pub(super) fn is_valid(name: &str) -> bool {
     is_plain || company_user(name).or_else(|| split(name, "via:")).is_some()
 }
 
-/// Returns whether `name` refers to a company CA. Older node binaries do not accept such a name. A
-/// binary that accepts it has `tenant-names` in its embedded list of capabilities (supported
-/// features).
+/// Returns whether only newer node binaries accept `name`, which is the case if it refers to a
+/// company CA. Those binaries list `tenant-names` among their capabilities (supported features).
 pub(crate) fn needs_capability(name: &str) -> bool {
     company_user(name.strip_prefix("via:").unwrap_or(name)).is_some()
 }
 
-/// Returns the tenants that `name` can refer to. `name` is taken literally: escape sequences are
-/// not decoded. This is the form that names have in JSON output.
+/// Returns the tenants that `name` can refer to. Escape sequences are not decoded, so `name` must
+/// be unescaped, like the names in JSON output.
 ///
 /// A name can be ambiguous, because both a key ID and a sidecar user's name may contain slashes.
 /// For example, `via:ca:company/a/b/c` can mean key ID `a` with user `b/c`, or key ID `a/b` with

@@ -9,8 +9,8 @@ const PREFIXES: &str = "kmgtp";
 const FRACTION_DIGITS_MAX: usize = 18;
 
 /// Limits on the number of components in a duration (`1h 30m` has two), and on the digits in each
-/// component. They prevent a panic in `humantime`, which occurs if the components add up to exactly
-/// 2⁶⁴ seconds. Within these limits the sum is always smaller, whatever the units.
+/// component. `humantime` panics if the components add up to exactly 2⁶⁴ seconds, and these limits
+/// keep the sum below that value.
 const PARTS_MAX: usize = 32;
 const PART_DIGITS_MAX: usize = 10;
 

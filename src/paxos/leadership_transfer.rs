@@ -24,8 +24,8 @@
 //! In two cases, the leader skips the heartbeat round and relies on the successor's pre-vote alone:
 //!
 //! * The leader is *outpaced*: the successor has reported much higher bandwidth. The round would
-//!   take seconds on the leader's saturated links. Skipping it is safe even if the successor runs
-//!   an older release, because every release that reports bandwidth also runs the pre-vote.
+//!   take seconds on the leader's saturated links. (Old releases take over without a pre-vote, but
+//!   they do not report bandwidth, so this case never applies to them.)
 //! * The leader cannot commit anything, because both its disk and some of its links have failed. A
 //!   transfer cannot make this worse, and the successor may reach more acceptors.
 
@@ -72,9 +72,10 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 /// The backoff is reset after this many ticks (one minute) without a disk or lane problem.
 const BACKOFF_RESET_TICKS: u32 = 6_000;
 
-/// How long an outpaced leader waits for its successor, in ticks (five seconds). The transfer
-/// request may arrive late, because it queues behind proposals on the slow link. If the leader had
-/// given up by then, it would treat the successor as a rival and campaign against it.
+/// How long a leader waits for its successor if the reason for the transfer is the leader's low
+/// bandwidth, in ticks (five seconds). The transfer request may arrive late, because it queues
+/// behind proposals on the slow link. If the leader had given up by then, it would treat the
+/// successor as a rival and campaign against it.
 const OUTPACED_TRANSFER_TICKS: u32 = 500;
 
 /// The backoff state for automatic leadership transfers.
@@ -112,11 +113,11 @@ pub(super) struct Transfer {
     pub(super) requested: bool,
     /// Ticks since the successor was last told to campaign. Stays 0 if `repeat_after` is `None`.
     since_request: u32,
-    /// If set, the leader repeats its request to campaign at this interval, in ticks.
+    /// If set, the leader tells the successor to campaign again at this interval, in ticks.
     ///
-    /// The successor runs only one pre-vote per request. If that pre-vote failed and the request
-    /// were not repeated, new commands would stay paused until the transfer times out. That can
-    /// take seconds on slow links.
+    /// The successor runs only one pre-vote each time. Without the repetition, one failed pre-vote
+    /// would leave new commands paused until the transfer times out, which can take seconds on slow
+    /// links.
     repeat_after: Option<u32>,
     /// Whether the transfer was started because the leader's lanes are stalled or too slow.
     is_for_lanes: bool,

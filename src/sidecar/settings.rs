@@ -307,11 +307,11 @@ impl Values {
     }
 
     /// Returns whether to open `socket`, which is the socket for the `paxos` command or the HTTP
-    /// API.
+    /// API. The socket is skipped only if all of these are true:
     ///
-    /// A sidecar that serves the etcd API may not need these sockets. Such a sidecar skips the
-    /// socket if no path was configured for it and the directory of the default path does not
-    /// exist.
+    /// * The sidecar serves the etcd API, so it is useful without this socket.
+    /// * The socket's path was left at its default.
+    /// * The directory of that path does not exist.
     fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
         let is_for_etcd = ["etcd-socket", "etcd-listen"].iter().any(|it| self.is_on(it));
         !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)

@@ -165,9 +165,9 @@ impl<E: Engine> Writer<'_, E> {
         note: &str,
     ) -> Result<TxnOutcome, Refusal> {
         let id = contender.lease();
-        // The name of the client's lock key contains the lease ID. If that key already exists, it
-        // is left over from an earlier lease with the same ID. Refuse the ID in that case too,
-        // because the client would otherwise inherit the old key's position in the lock's queue.
+        // Refuse the lease ID if the lease exists, or if the client's lock key exists. The key's
+        // name contains the ID, so such a key is left over from an earlier lease with the same ID.
+        // The client must not inherit that key's position in the lock's queue.
         if self.exists_after_expiry(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some()
         {
             return Err(Refusal::LeaseExists);

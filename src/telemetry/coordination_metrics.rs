@@ -49,8 +49,8 @@ pub(crate) struct CoordinationMetrics {
     pub(crate) history_seconds: Gauge,
     pub(crate) history_short: Gauge,
     /// The client whose writes take up the largest part of the history. It is set only while the
-    /// history's memory limit keeps it from covering even half of the period configured as
-    /// `history_keep`. This field is not exported as a metric.
+    /// memory limit has shortened the history to less than half of `history_keep`. This field is
+    /// not exported as a metric.
     pub(crate) history_crowded_by: Arc<ArcSwapOption<String>>,
     pub(crate) history_oldest_revision: Gauge,
     pub(crate) watchers: Gauge,

@@ -40,8 +40,8 @@ pub(super) struct Entry {
     is_done: bool,
     /// `None` while the request is running, or if the response was dropped to save memory.
     pub(super) result: Option<Result<CommandResult, Failure>>,
-    /// The input line, if the request is read-only. A large response to a read may be dropped to
-    /// save memory while it waits to be written. The line is then executed again.
+    /// The input line, if the request is read-only. To save memory, a large response to a read may
+    /// be dropped before it is written. This line is then used to run the read again.
     pub(super) read: Option<Vec<u8>>,
     /// `bytes` is the memory used by the request. `size` is the memory used by the response, or
     /// zero if the response is small.
@@ -81,9 +81,8 @@ pub(super) struct Window {
     pub(super) deferred: Option<Box<Deferred>>,
     /// Whether responses are being rendered or written. No new request starts during that time.
     pub(super) is_writing: bool,
-    /// Whether more input lines are waiting to start. While this is set, a response must not bypass
-    /// the writer through `send_directly`, because the writer is what wakes the reader to start
-    /// those lines.
+    /// Whether more input lines are waiting to start. The reader then relies on the writer to wake
+    /// it, so responses must go through the writer and not through `send_directly`.
     has_more: bool,
     has_ended: bool,
     pub(super) alarm: Alarm,

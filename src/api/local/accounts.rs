@@ -39,16 +39,14 @@ pub(crate) const PER_ACCOUNT_MAX: usize = 16;
 /// memory use, because each connection may buffer a command line of up to 1 MiB.
 pub(crate) const ALL_ACCOUNTS_MAX: usize = 128;
 
-/// A client that exceeds a connection limit is sent an error message. This is the maximum number of
-/// such clients that are handled at once. Further connections are closed without a message.
+/// The maximum number of rejected connections that are kept open at once, in order to tell their
+/// clients that a connection limit was reached. Further connections are closed without a message.
 const REFUSALS_MAX: usize = 16;
 
 /// How long an over-limit client may take to send its command and read the error.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The size of the buffer for standard input that a client has sent and its command has not yet
-/// read. The node's private socket, which only root and the node's own account can open, has a
-/// larger buffer.
+/// How many bytes of a client's standard input are buffered until its command reads them.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A socket that is bound and not yet served.
@@ -87,8 +85,9 @@ impl Login for ConnectedAccount {
 }
 
 impl AccountSocket {
-    /// Binds the socket. Its directory must have been created by root, and must belong to the
-    /// account that runs this process. Returns `None` if there is no such directory.
+    /// Binds the socket. Root must already have created the socket's directory, and made this
+    /// process's account its owner. Returns `None` if the directory is missing or has another
+    /// owner.
     pub(crate) fn bind(cluster: &str, host: Host) -> Result<Option<AccountSocket>, SocketError> {
         let (directory, own) = (accounts_directory(cluster), rustix::process::geteuid().as_raw());
         if !directory.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == own) {

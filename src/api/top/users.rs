@@ -34,9 +34,9 @@ impl<B: Backend> Executor<B> {
         rows_max: usize,
         deadline: Instant,
     ) -> Result<UsersReport, Failure> {
-        // The census takes a lock that all clients share, so run it in a separate task. The current
-        // future is not polled while its client stops reading output. If it held the lock at that
-        // point, it would block the other clients.
+        // Run the census in a separate task, because it takes a lock that all clients share. The
+        // current future is suspended whenever its client stops reading output. If that future held
+        // the lock, one slow client could block all others.
         let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
         let late = || Failure::new(Code::Busy, "timed out collecting user statistics", "try again");
@@ -92,9 +92,8 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     Some(census)
 }
 
-/// Counts the leases of each tenant. Counting is expensive, so its cost is attributed to the node
-/// itself. If the cost were attributed to the operator who requests the report, the report would
-/// show that operator as the busiest tenant.
+/// Counts the leases of each tenant. This expensive request is made in the node's own name.
+/// Otherwise, the operator who requests the report would appear in it as the busiest tenant.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
     let ((sender, response), deadline) = (oneshot::channel(), Instant::now() + LEASES_TIMEOUT);
     let reply = |response| drop(sender.send(response));

@@ -67,7 +67,7 @@ pub(super) fn plan_with_repair(
     let work = |progress: Say<'_>| apply(cluster, "repair", &repair, &facts, None, progress);
     match journaled(cluster, "repair", &[], &mut reporter(given.format), work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
-        // Plan again even if the repair failed for another reason. The new plan retries the repair,
+        // Ignore any other failure of the repair, and plan again. The new plan retries the repair,
         // and skips the affected node if necessary.
         _ => make().map(|(plan, facts)| (plan, facts, true)),
     }
@@ -145,8 +145,8 @@ pub(super) fn raise(
         confirm()?;
     }
     let mut progress = reporter(given.format);
-    // Write the explicit target version to the journal from which an interrupted command is
-    // resumed. If the journal said "the next version", resuming could raise the version twice.
+    // An interrupted command is resumed from its journal, so record the exact target version there.
+    // If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
     journaled(cluster, operation.verb(), &operation.args(), &mut progress, |progress: Say<'_>| {
         progress(&format!("raise the cluster version to {version}"))?;
@@ -166,7 +166,8 @@ pub(super) fn show_and_confirm(
     if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
     }
-    // In the log of an unattended run, the progress lines would repeat the full list of steps.
+    // An unattended run shows only a summary. Its progress lines list every step anyway, so the
+    // steps would otherwise appear twice in its output.
     let is_unattended = given.yes && !std::io::stdout().is_terminal();
     let render = if is_unattended { plan_summary } else { plan_text };
     let shown = format!("{heading}{}", render(plan, &cluster.topology.cluster));
@@ -190,9 +191,9 @@ pub(super) fn execute_plan(
     let mut progress = reporter(given.format);
     let verb = operation.verb();
     let apply = |progress: Say<'_>| apply(cluster, verb, plan, facts, given.revision, progress);
-    // The journal records operations so that an interrupted one can be resumed. An empty plan
-    // changes nothing, so it normally gets no entry. If an earlier deployment was interrupted, the
-    // entry is still written, because it marks that deployment as finished.
+    // The journal records operations so that an interrupted one can be resumed. An empty plan needs
+    // no journal entry, with one exception: after an interrupted deployment, the new entry marks
+    // that deployment as finished.
     let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
         with_progress(cluster, &mut progress, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {

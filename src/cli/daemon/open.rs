@@ -48,8 +48,8 @@ fn log_failure(error: &LogError) -> Failure {
     Failure::of(code, error)
 }
 
-/// The capacity of the channel on which startup waits for the log's first record to become durable.
-/// Only a few events are expected: disk full, space available again, and record durable.
+/// The capacity of the channel that receives the log's events during startup. Only a few events are
+/// expected: disk full, space available again, and record durable.
 const STARTUP_EVENTS_MAX: usize = 8;
 
 /// The data that is read before the node is assembled.
@@ -163,8 +163,8 @@ pub(crate) fn prepare(
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.begin_loading();
     // Open the snapshots before applying any unsafe recovery (a forced recovery from quorum loss).
-    // Opening deletes the snapshots that extend past the log's last chosen slot. The recovery may
-    // choose new values for those later slots, and the snapshots would then contradict the log.
+    // The recovery may choose new values for the slots after the log's last chosen slot. A snapshot
+    // that includes those slots would then be wrong, so `open_snapshots` must delete it first.
     let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &startup_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
@@ -220,8 +220,8 @@ fn open_snapshots(
     let snapshots = snapshots.map_err(|error| snapshot_failure(&error))?;
     snapshots.remove_after(recovered.chosen).map_err(|error| snapshot_failure(&error))?;
     let loaded = match snapshots.load_newest(recovered.chosen) {
-        // Continue without a snapshot, because the log may still be complete. If entries are
-        // missing, startup fails later with an error that identifies the required snapshot.
+        // Continue without a snapshot, because the log may still reach back to slot 1. If it does
+        // not, startup fails later with an error that identifies the required snapshot.
         Err(error @ SnapshotError::Corrupt { .. }) => {
             warn!(%error, "no snapshot can be used");
             None

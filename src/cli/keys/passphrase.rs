@@ -138,8 +138,8 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
         terminal.write_all(message.as_bytes())?;
         let codes = quiet.special_codes.clone();
         let key = |byte| match byte {
-            // The terminal settings use the code 0 for a disabled control key. Handle NUL first, so
-            // that it is not mistaken for such a key below.
+            // In `codes`, the value 0 means that a control key is disabled. Ignore a typed NUL byte
+            // here, because it would otherwise match such an entry below.
             0 => Key::Nothing,
             _ if byte == codes[SpecialCodeIndex::VINTR] => Key::Abort,
             _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::Abort,

@@ -52,10 +52,9 @@ fn listen() -> io::Result<()> {
     };
     let mut interrupts = Interrupts::new([Signal::SIGINT as i32])?;
     let mut stopped = Signals::new(stops.map(|signal| signal as i32))?;
-    // Block all signals before spawning the thread below, which inherits the mask, so that only the
-    // main thread handles SIGINT. The main thread is also the one that reports to `paxos` whether
-    // Ctrl-C was pressed. If another thread handled SIGINT, that report could be sent before the
-    // handler had recorded the signal.
+    // Only the main thread may handle SIGINT. If another thread handled it, the main thread could
+    // send its final report before that handler had recorded the Ctrl-C. Therefore block all
+    // signals before spawning the thread below, which inherits the mask.
     SigSet::all().thread_block()?;
     std::thread::Builder::new().spawn(move || {
         let _never_fails = stops.into_iter().collect::<SigSet>().thread_unblock();
@@ -71,9 +70,10 @@ fn listen() -> io::Result<()> {
     let parent = parent.as_raw_pid();
     let mut link = spawn::ready()?;
     io::copy(&mut link, &mut io::sink())?;
-    // Report to our parent (`paxos`) whether Ctrl-C was pressed. A SIGINT that the parent itself
-    // sent does not count. A SIGINT from any other process does count, because the command may be
-    // another `paxos lock` that received the Ctrl-C and forwarded it to this process group.
+    // Report to the parent (`paxos`) whether Ctrl-C was pressed. Every SIGINT counts as Ctrl-C,
+    // unless the parent sent it. Counting only signals from the terminal would not be enough: the
+    // command may be a nested `paxos lock`, which receives the Ctrl-C and forwards it to this
+    // process group.
     if interrupts.pending().any(|origin| origin.process.is_none_or(|from| from.pid != parent)) {
         link.write_all(ACK)?;
     }

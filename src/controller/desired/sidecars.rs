@@ -1,9 +1,9 @@
 //! Reads the sidecar settings of the hosts in the inventory group `paxos_sidecars`. A sidecar is a
 //! proxy that connects the applications on its host to the cluster.
 //!
-//! Earlier releases rejected any unknown group or variable whose name starts with `paxos_`. The
-//! sidecar group and its variables all have that prefix. An inventory that was valid for those
-//! releases therefore cannot contain these names, and cannot enable sidecars by accident.
+//! An inventory that was written for an earlier release cannot enable sidecars by accident. The
+//! names of the group and its variables start with `paxos_`, and earlier releases rejected unknown
+//! names with that prefix.
 
 use super::Checker;
 use super::access::Access;

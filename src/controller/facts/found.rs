@@ -188,9 +188,9 @@ impl Facts {
     /// Returns whether `id`, which the inventory assigns to a new node, belonged to a former
     /// member.
     ///
-    /// The ID may also belong to a member that the saved state still lists, but that the nodes do
-    /// not report. If the cluster has a leader, the nodes' reports are taken to be current. That
-    /// member must then have been removed, so the result is true.
+    /// The saved state may be outdated, and still list a removed member with this ID. That case is
+    /// recognized only if the cluster has a leader. Without a leader, the nodes' reports may be
+    /// outdated too, so they do not prove that the member was removed.
     pub(crate) fn had_id(&self, id: NodeId) -> bool {
         self.state.as_ref().is_some_and(|state| {
             let is_recorded = || state.known().members.iter().any(|member| member.id == id.0);
@@ -210,8 +210,8 @@ impl Facts {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);
-        // For an initial member, an unconsumed genesis file counts as having a log. A node that
-        // joined later needs a real log.
+        // An initial member creates its log from the genesis file, so having that file is enough. A
+        // node that joined later must already have a log.
         let joined = self.state.is_some() && founder.is_none();
         let has_log = found.log || (found.genesis_waiting && !joined);
         members.member(node).is_none() || !(has_log || is_founded)

@@ -1,8 +1,8 @@
 //! Helpers for polling a condition with a timeout, and for working on several hosts in parallel.
 //!
-//! After a stop signal such as SIGINT, the controller normally finishes its current step. However,
-//! a node may take an hour to replay its log or to catch up. So these long waits are aborted
-//! shortly after the signal, and their step is left unfinished.
+//! After a stop signal such as SIGINT, the controller normally finishes its current step. The
+//! exception is a step that waits for a node to replay its log or to catch up, which may take an
+//! hour. Such a wait is aborted shortly after the signal, and the step is left unfinished.
 
 use crate::wire::error::{Code, Failure};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -34,12 +34,12 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     }
 }
 
-/// Adds a warning for each TLS client CA that has a restriction which makes the sidecar reject
-/// clients.
+/// Adds a warning for each TLS client CA whose certificate restricts which clients the sidecar can
+/// accept.
 ///
-/// If all clients of the CA would be rejected, every plan shows the warning. An X.509 path length
-/// constraint only affects clients with long certificate chains. It is common and usually harmless,
-/// so its warning is shown only when the sidecar's binary or setup changes.
+/// If the restriction excludes all clients, every plan shows the warning. Otherwise the warning is
+/// shown only when the sidecar's binary or setup changes. That case arises from X.509 path length
+/// constraints, which are common and only exclude clients with long certificate chains.
 fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
     let Ok(found) = &one.found else { return };
     let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
@@ -55,8 +55,9 @@ fn step(one: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step
 
 /// Returns the change, if any, to the permissions in the sidecar's certificate.
 fn permission_changes(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
-    // Prefer the certificate on the host to the one in our keys directory. It may have been issued
-    // from another copy of the directory, with different permissions.
+    // Take the current permissions from the certificate on the host, if possible. Our keys
+    // directory may be outdated, because another copy of the directory may have issued that
+    // certificate.
     let installed = one.found.as_ref().ok().and_then(|found| one.sidecar.rights_in(&found.files));
     let current = installed.as_ref().or(one.rights.as_ref());
     let [before, after] = [current, rights].map(|it| it.map(Rights::to_string));
@@ -93,9 +94,9 @@ fn deploy(
     let fault = found.fault(name).or_else(|| too_old(one, &setup.settings));
     let sends = fault.is_none() && needs_program(one, found.program.as_ref(), plan)?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
-    // If an error prevents the restart, the sidecar keeps its old settings. Those may let in
-    // clients that the new settings exclude. Such clients must not gain permissions, so the
-    // sidecar's certificate may then lose permissions but not gain any.
+    // If an error prevents the restart, do not add permissions to the sidecar's certificate. The
+    // sidecar keeps its old settings, so clients that the new settings exclude would get those
+    // permissions too. Removing permissions is always allowed.
     let may_change = fault.is_none() || one.rights.iter().all(|old| old.covers(&spec.rights));
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);

@@ -26,9 +26,8 @@
 //!    segments are obsolete.
 //!
 //! Deletion runs outside the log's writer thread and performs no sync, so it never delays a promise
-//! or a vote. This also leaves the writer as the only thread that syncs the directory, which it
-//! does once per new segment. A sync error thus cannot go to another thread and be missed by the
-//! writer.
+//! or a vote. Only the writer syncs the directory, once per new segment. If a second thread did so
+//! too, the kernel might report a sync error to that thread alone, and the writer would miss it.
 
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};

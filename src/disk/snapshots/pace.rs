@@ -28,8 +28,8 @@ const SLOW_RATIO_MIN: u64 = 2 * STEADY_RATIO_MIN;
 /// The interval between writes at the `Slow` pace, which results in about 16 MiB/s.
 const SLOW_WRITE_INTERVAL: Duration = Duration::from_millis(8);
 
-/// This many bytes of log growth are left out of the write ratio. Some entries are appended before
-/// the snapshot's first write, so the ratio would otherwise start at zero.
+/// The write ratio ignores this many bytes of initial log growth. Otherwise every snapshot would
+/// start at the `Urgent` pace, because the log grows a little before the snapshot's first write.
 const HEAD_START_BYTES: u64 = 1 << 20;
 
 /// If the snapshot's average throughput falls below this rate, the pace is raised to `Hurried`.
@@ -41,8 +41,8 @@ const QUIET_AFTER: Duration = Duration::from_secs(1);
 /// The longest pause between two writes.
 ///
 /// A pause normally lasts as long as the preceding write, to give other work an equal share of the
-/// disk and CPU. A write that takes longer than this limit has spent most of its time waiting
-/// instead of using those resources, so an equally long pause is not needed.
+/// disk and CPU. A very slow write has mostly been waiting for those resources, so it does not need
+/// an equally long pause.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The write size and pause for the next part of a snapshot.

@@ -38,8 +38,8 @@ struct SnapshotQueueState {
     /// Whether `needed` has increased, so that older snapshots can be deleted.
     has_risen: bool,
     /// The queued steps for rebuilding the store, which run before all other requests. This queue
-    /// needs no explicit limit. After queueing a `Begin` step, the node waits for its result before
-    /// it queues another step, so there are never more than three.
+    /// needs no limit: a rebuild has at most three steps, and the node waits for the result of each
+    /// `Begin` step before it queues more.
     rebuild: VecDeque<RebuildStep>,
     /// The number of bytes appended to the log since the newest snapshot was taken.
     logged: u64,

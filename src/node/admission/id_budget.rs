@@ -9,10 +9,9 @@
 //! The node that receives a write enforces the budget. The state machine must not enforce it,
 //! because nodes with different settings would diverge.
 //!
-//! Below cluster version 4, the newest ids never expire, and older ids are evicted only by new
-//! writes. If ids could block all writes there, they would never be evicted, and writes would stay
-//! blocked. At those versions, ids therefore do not count towards the store limit, and a new id is
-//! always admitted if it evicts an old id.
+//! Cluster versions below 4 are an exception. There, only a new write can evict old ids, so
+//! refusing all writes would keep the budget full forever. At those versions, ids therefore do not
+//! count towards the store limit, and a new id is always admitted if it evicts an old id.
 //!
 //! A *tenant* is a client certificate, or one of several users who share a certificate. The ids are
 //! limited both in bytes and in number. As they approach either limit, writes are refused in this
@@ -116,8 +115,7 @@ impl<'a> IdBudget<'a> {
         self.ids > self.limit / OWN_DIVISOR / 2
     }
 
-    /// Returns how many more ids fit, after reserving one for each of the `pending` pending
-    /// writes.
+    /// Returns how many more ids fit, after reserving one id for each pending write.
     fn free(&self, pending: usize) -> u64 {
         let by_number = REQUEST_IDS_FULL.saturating_sub(self.store.request_ids().0);
         let by_bytes = if planted!(IdsWithoutBudget) {
@@ -149,9 +147,9 @@ impl<'a> IdBudget<'a> {
         ledger: &Ledger,
         now: ClusterTime,
     ) -> Option<Resource> {
-        // Skip the id budget if the write adds no id, because it is a retry or belongs to a
-        // client's own session. A client must be able to retry in order to learn the outcome of a
-        // write that timed out.
+        // The id budget does not apply to a retry, or to a write in a client's own session, because
+        // neither adds an id. A client can thus always retry to learn the outcome of a write that
+        // timed out. Only the limit on stored outcomes is checked here.
         if self.store.has_request_id(id) {
             let has_many = ledger.outcomes(tenant) > LIGHT_USER_OUTCOMES && !request.is_release();
             let is_full =
@@ -199,14 +197,15 @@ impl<'a> IdBudget<'a> {
         self.store.outcomes().1 > self.outcomes_bytes_max()
     }
 
-    /// Returns whether stored outcomes exceed their limit by more than `OUTCOMES_BYTES_MIN`. Light
-    /// users may exceed the limit by that much, but no further.
+    /// Returns whether stored outcomes are so far above their limit that even light users are
+    /// refused. The margin for light users is `OUTCOMES_BYTES_MIN`.
     fn has_far_too_many_outcomes(&self) -> bool {
         self.store.outcomes().1 > self.outcomes_bytes_max() + OUTCOMES_BYTES_MIN
     }
 
-    /// Returns whether the write with this id is new, and its session has too many unacknowledged
-    /// writes: more than `OUTCOMES_ALWAYS_KEPT`, judging by the sequence numbers in the id.
+    /// Returns whether this write is new, and its session has more than `OUTCOMES_ALWAYS_KEPT`
+    /// unacknowledged writes. That count is derived from the sequence numbers encoded in
+    /// `scoped_id`.
     fn runs_ahead(&self, scoped_id: &str) -> bool {
         let numbers = ClientSequence::of(scoped_id, self.store.cluster_version());
         let ahead = numbers.map_or(0, |it| it.sequence.saturating_sub(it.acknowledged_below));

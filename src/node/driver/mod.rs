@@ -189,8 +189,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.applied.views()
     }
 
-    /// Must be called after the node's status has been published. Until then, readers cannot know
-    /// that a newly built store exists, so its view stays published even while slots are applied.
+    /// Must be called after the node's status has been published. Readers use the status to tell a
+    /// missing store from a view that is only withdrawn while slots are applied. After a rebuild,
+    /// the driver therefore does not withdraw the view until the status shows the new store.
     pub(crate) fn status_published(&mut self) {
         self.node.applied.announced();
     }

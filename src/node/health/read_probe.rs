@@ -38,8 +38,8 @@ pub(super) struct ReadProbe {
     /// When a linearizable read last completed at this node, whether a client's read or a probe.
     pub(super) served: Duration,
     served_client: Duration,
-    /// The time at which a client's read last timed out. The timeout is recorded only if no other
-    /// client's read completed while that read was waiting.
+    /// When a client's read last timed out. A timeout is ignored if another client read succeeded
+    /// in the meantime.
     client_timeout: Option<Duration>,
 }
 
@@ -58,10 +58,12 @@ impl ReadProbe {
         self.client_timeout.take_if(|when| now >= *when + CLIENT_RESULT_TTL);
     }
 
-    /// Returns the duration of the last probe, if it reached the default timeout of a client
-    /// (`FAILS_AFTER`). Otherwise, if a client's read has recently timed out, returns
-    /// `FAILS_AFTER`. The second case is needed because probes can finish just within the timeout
-    /// while the clients' reads exceed it.
+    /// Returns a latency if reads take at least as long as a client's default timeout
+    /// (`FAILS_AFTER`):
+    ///
+    /// * If the last probe took that long, returns its duration.
+    /// * Otherwise, if a client's read has recently timed out, returns `FAILS_AFTER`. Clients can
+    ///   time out even while probes finish just in time.
     pub(super) fn late_result(&self) -> Option<Duration> {
         self.series.failed_result().or(self.client_timeout.map(|_| FAILS_AFTER))
     }

@@ -55,9 +55,8 @@ pub(crate) struct Autopilot {
     decision: String,
     /// The time and description of the last membership change that this autopilot made.
     last: Option<(Duration, String)>,
-    /// The dead acceptor and its successor in the replacement that was last logged and counted in
-    /// the metrics. A replacement spans several evaluations and two membership changes, and this
-    /// field ensures that it is logged and counted only once.
+    /// The most recently logged replacement, as the dead acceptor and its successor. A replacement
+    /// spans several evaluations, but must be logged and counted in the metrics only once.
     reported: Option<(NodeId, Option<NodeId>)>,
 }
 

@@ -247,8 +247,8 @@ impl NodeSnapshots {
         }
     }
 
-    /// If this node needs its peers to take a new snapshot, to rebuild its store or to repair its
-    /// log, returns the slot that the snapshot must cover.
+    /// Returns the slot that a new snapshot must cover, if this node needs its peers to take one.
+    /// The node may need such a snapshot to rebuild its store or to repair its log.
     fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
         match self.changes.rebuild() {
             Some(StoreRebuild::Fetching(from)) => {
@@ -411,8 +411,9 @@ impl NodeSnapshots {
         bytes
     }
 
-    /// Checks a downloaded snapshot before it is installed. If another node's store has turned out
-    /// to differ from the snapshot during the download, deletes the snapshot and returns `true`.
+    /// Checks a downloaded snapshot before it is installed. During the download, this node may have
+    /// learned that another node's store differs from the snapshot. If so, deletes the snapshot and
+    /// returns `true`.
     pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
         let is_rejected = self.comparison.contests(loaded, node);
         if is_rejected {

@@ -108,9 +108,9 @@ impl<P: Peers> Network<P> {
         self.late_heartbeats.heard(from, message, now);
     }
 
-    /// Prevents needless elections when heartbeats are queued behind other traffic. If a peer's
-    /// next heartbeat or heartbeat acknowledgement is late for that reason, this delivers the
-    /// peer's previous message to the local replica again. Called once per tick.
+    /// Prevents needless elections when a peer's heartbeats are queued behind other traffic. In
+    /// place of the late heartbeat, the local replica receives the peer's previous heartbeat again.
+    /// Late acknowledgements are handled in the same way. Called once per tick.
     pub(crate) fn repeat_late_heartbeats(&mut self, node: &mut Node<impl World>) {
         let (now, links) = (node.now(), &self.links);
         let socket_bytes = |peer| Some(links.bulk_lane(peer)?.socket_bytes);
@@ -180,10 +180,9 @@ impl<P: Peers> Network<P> {
 
     /// Records an acceptor's highest pledge, to be sent back to the acceptor after a reconnect.
     ///
-    /// If `pledge` has a different ballot than the recorded pledge, the recorded pledge is also
-    /// sent back now, because it is about to be overwritten. Suppose that the acceptor's log was
-    /// rolled back between the two pledges. The log then contains the new pledge but lacks the old
-    /// pledge, so only the old pledge reveals the rollback.
+    /// If the ballot has changed, the old pledge is also sent back now, before it is forgotten. The
+    /// acceptor's log may have been rolled back between the old pledge and the new one. The log
+    /// would then contain the new pledge, so only the old pledge can reveal the rollback.
     pub(crate) fn remember_pledge(
         &mut self,
         of: NodeId,

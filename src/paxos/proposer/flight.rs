@@ -94,8 +94,9 @@ impl<V: Value> Proposer<V> {
             // The queue remembers pending commands in order to drop duplicates. Make it forget the
             // commands that are now chosen.
             //
-            // Skip commands that were recovered in phase 1, because they never went through the
-            // queue. If the queue remembers such a command, it holds a retry that is still pending.
+            // Commands that were recovered in phase 1 are an exception, because they did not come
+            // from the queue. An identical command in the queue is a client's retry, which is still
+            // pending.
             for (slot, entry) in (batch.first.0..).map(Slot).zip(batch.entries) {
                 if let Payload::Command(command) = &entry.payload
                     && slot > leading.first_noop

@@ -52,9 +52,9 @@ use stamps::Stamps;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The number of batches that may wait for votes at once: one travelling to the acceptors, one
-/// being written, one whose votes are returning, and a spare. A higher limit would only make
-/// batches smaller.
+/// The usual limit on the batches that wait for votes at once: one travelling to the acceptors, one
+/// being written, one whose votes are returning, and a spare. Except on high-latency links, a
+/// higher limit would only make batches smaller.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 /// The maximum number of entries in a batch. It keeps the time to handle a frame well under 1 ms.
@@ -138,9 +138,9 @@ pub struct Proposer<V> {
     pub(super) incarnation: Incarnation,
     /// The highest ballot seen anywhere.
     pub(super) highest: Ballot,
-    /// Whether this process has issued a ballot since it started. If it has, a higher ballot with
-    /// the same proposer ID shows that another process is using the ID. If it has not, such a
-    /// ballot proves nothing, because this node may have issued it before a restart.
+    /// Whether this process has issued a ballot since it started. Only then does a higher ballot
+    /// with this proposer ID prove that another process is using the ID. Before that, such a ballot
+    /// could be one that this node issued before it restarted.
     pub(super) issued: bool,
     pub(super) phase: Phase<V>,
     pub(super) queue: CommandQueue<V>,
@@ -249,9 +249,8 @@ impl<V: Value> Proposer<V> {
             let end = last.map_or(window_end, |last| last.min(window_end));
             let space = end.0.saturating_sub(leading.next.previous().0);
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
-            // While a large value is in flight, do not hold small batches back. Otherwise another
-            // large value could arrive in the meantime, join the same batch, and slow down the
-            // small commands in it.
+            // As an exception, do not hold small commands back while a large value is in flight.
+            // During that long wait, another large value could join their batch and slow them down.
             let is_behind_values = leading.batches.iter().any(Batch::ends_with_large_value);
             let is_due = has_own || is_behind_values || self.queue.holds(BATCH_THRESHOLD);
             let may_wait = !is_due && last.is_none();

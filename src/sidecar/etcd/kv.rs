@@ -19,9 +19,8 @@ use crate::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
 
-/// The size of the largest read response that is kept when the client's connection has used up its
-/// memory budget. A larger response is discarded, and the sidecar repeats the read once memory is
-/// available.
+/// If a connection has used up its memory budget, a read response above this size is discarded. The
+/// sidecar repeats the read once memory is available.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// Returns whether any of the operations changed a key, and so created a new revision.

@@ -1,9 +1,9 @@
 //! Property tests for the encodings of all requests, responses, peer messages and log records.
 //!
-//! The generators of test values in `paxos_values`, `store_values` and `peer_values` match every
-//! type exhaustively. So after a variant or field is added, the tests do not compile until a
-//! generator covers it. `round_trips` then tests its encoding, and `fuzz_seeds` checks that it
-//! occurs in a seed input for the fuzzers.
+//! `paxos_values`, `store_values` and `peer_values` generate the test values. They use exhaustive
+//! `match` patterns, so a new variant or field causes a compile error until a generator covers it.
+//! `round_trips` then tests its encoding, and `fuzz_seeds` checks that it occurs in a seed input
+//! for the fuzzers.
 //!
 //! The tests are inside the crate, because a `#[non_exhaustive]` enum can be matched exhaustively
 //! only in its own crate.

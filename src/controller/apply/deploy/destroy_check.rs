@@ -29,9 +29,9 @@ const MARK_BYTES: usize = 4;
 
 /// Checks that the inventory describes this cluster.
 ///
-/// Returns the nodes that `destroy` will not remove, because they may exist at a location that is
-/// not in the inventory. Such nodes are normally former members. If a current member is among them,
-/// the operator must have confirmed with the mark.
+/// Returns the nodes that may still exist at a location that is not in the inventory. `destroy`
+/// will not remove them. They are normally former members. If one is a current member, the check
+/// fails unless the operator has confirmed with the correct `mark`.
 pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = recorded_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());

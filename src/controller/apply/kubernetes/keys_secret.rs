@@ -183,9 +183,9 @@ impl KeysSecret {
             "metadata": {"name": name, "labels": {"app.kubernetes.io/name": "paxos"}},
             "stringData": {FILES: text},
         });
-        // To create the Secret only if it does not exist, send `resourceVersion` 1. The server
-        // ignores the version when it creates a Secret. If another run has created the Secret
-        // first, its version is not 1, so this write fails.
+        // Send `resourceVersion` 1 for a new Secret, so that the write fails if another run has
+        // created the Secret first. The server ignores the version when it creates a Secret, but
+        // reports a conflict if one exists with a different version.
         let version = if origin.uid.is_empty() { "1" } else { &origin.version };
         object["metadata"]["resourceVersion"] = json!(version);
         let stored = apply(&object, Some(&self.pod), None);

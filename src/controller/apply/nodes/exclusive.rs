@@ -9,16 +9,19 @@
 //! Three commands change hosts without locking: `kill` (the last resort), `exec` (which runs
 //! arbitrary commands) and `check` (which only uploads a binary).
 //!
-//! `keys revoke` never waits for a lock, because a revocation is urgent and the holder may be hung.
-//! Instead, it reports the holder and exits with code 75, without signing a revocation. The
-//! operator can then repeat the command with `--take-over` to steal the locks. The previous holder
-//! never regains its locks, but `paxos-ctl resume` can continue its work as a new run.
+//! `keys revoke` also fails on a locked host: it exits with code 75 and revokes nothing. Because a
+//! revocation is urgent and the holder may be hung, the operator can repeat the command with
+//! `--take-over` to steal the locks. The previous holder never regains its locks, but
+//! `paxos-ctl resume` can continue its work as a new run.
 //!
 //! A run that has lost a host's lock must not change that host. On SSH hosts, the agent (the helper
-//! process of `paxos-ctl`) checks the lock before each change. The lock can still be lost between
-//! the check and the change; see [`lock`](crate::controller::host::lock). There is no such check
-//! for nodes on the local machine. If `paxos-ctl` is suspended until its lock expires, it still
-//! changes those nodes when it wakes up.
+//! process of `paxos-ctl`) therefore checks the lock before each change. This protection has two
+//! known gaps:
+//!
+//! * The lock can be lost between the check and the change; see
+//!   [`lock`](crate::controller::host::lock).
+//! * Nodes on the local machine have no such check. If `paxos-ctl` is suspended until its lock
+//!   expires, it still changes those nodes when it wakes up.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::journal::user_at_host;

@@ -3,8 +3,9 @@
 //! decodes those arguments.
 //!
 //! The *trust bundle* is the signed list of CAs and revocations, and its *epoch* increases with
-//! every change. Some operations record the epoch when they start. If the epoch is higher when the
-//! run is resumed, the run has already made changes, so it must be continued instead of restarted.
+//! every change. Some operations record the epoch when they start. `resume` uses it to determine
+//! whether the run has already changed the bundle. If so, the operation is continued. Otherwise it
+//! starts over.
 
 use super::rotate::Goal;
 use crate::controller::facts::cluster::Cluster;

@@ -43,9 +43,9 @@ pub(crate) fn start(service: &impl Service) -> io::Result<u32> {
 /// Requests that systemd stop the service's unit, without waiting. Returns whether the unit was
 /// active.
 ///
-/// An active unit does not imply a running process, because the unit may be waiting to restart the
-/// service. Nor does an inactive unit rule one out, because the process may have been started
-/// without systemd.
+/// The result does not show whether the service's process is running. An active unit may be waiting
+/// to restart the process. Conversely, a process that was started without systemd can run while the
+/// unit is inactive.
 pub(crate) fn begin_stop(service: &impl Service) -> io::Result<bool> {
     service.unit().map_or(Ok(false), |(systemd, name)| systemd.begin_stop(&name))
 }

@@ -95,9 +95,9 @@ fn has_reader_left() -> bool {
 pub fn stderr(bytes: &[u8]) {
     progress_view::suspend(|| {
         let mut err = io::stderr().lock();
-        // With `stty tostop`, a background process that writes to the terminal gets SIGTTOU. If the
-        // process has a handler for that signal, the write is restarted and raises the signal
-        // again, forever. With SIGTTOU blocked, the write succeeds instead.
+        // Block SIGTTOU, so that the write succeeds even in a background process under
+        // `stty tostop`. The write would otherwise raise that signal. If the process has a handler
+        // for it, the write would be restarted and raise the signal again, forever.
         let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let _unreportable = err.write_all(bytes).and_then(|()| err.flush());
         let _is_valid = before.and_then(|mask| mask.thread_set_mask());

@@ -106,9 +106,9 @@ impl NodeEndpoint {
     /// requested command.
     pub(crate) fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        // Skip fallback identities (`node.others`) that use the ssh-agent without specifying a
-        // certificate. The agent may hold a `force-command` certificate, but the login offers it
-        // only if `may_force_command` is true for `node.identity`. The result is then true anyway.
+        // A fallback identity (in `node.others`) that lets the ssh-agent supply any certificate
+        // cannot change the result, so skip it. Such a fallback offers a `force-command`
+        // certificate only if the primary identity, `node.identity`, may force a command too.
         let is_known =
             |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
         node.others
@@ -321,7 +321,7 @@ impl StreamInput {
     /// Sends input to the command, waiting if the node is reading slowly.
     ///
     /// # Errors
-    /// If the node no longer accepts input. The command's output gives the reason.
+    /// If the node has stopped accepting input. The command's output gives the reason.
     pub async fn send(&mut self, bytes: Bytes) -> Result<(), ChannelGone> {
         match self {
             StreamInput::Ssh(sender) => sender.send(bytes).await,

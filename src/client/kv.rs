@@ -30,9 +30,9 @@ use tokio_util::sync::DropGuard;
 
 /// The maximum timeout of a call.
 ///
-/// The cluster remembers a request id for two minutes, and could apply a later retry a second time.
-/// This limit keeps all retries within that period: the client retries for at most one minute, and
-/// a node may take another minute to propose the last retry.
+/// The cluster remembers a request id for two minutes. If a retry arrived after that, the write
+/// could be applied twice. This limit keeps all retries within the two minutes: the client retries
+/// for at most one minute, and a node may take another minute to propose the last retry.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// How long watches and lock waits keep retrying when host key verification fails for every node.
@@ -66,9 +66,9 @@ const UNTRUSTED_WAIT_MAX: Duration = Duration::from_secs(30);
 pub struct Client {
     cluster: Arc<Cluster<NodeConnector>>,
     session: Arc<Session>,
-    /// A guard that stops the background task that refreshes the member list when the last clone is
-    /// dropped. The task starts with the client's first request. `None` if member discovery is
-    /// disabled.
+    /// The guard of the background task that refreshes the member list. The task starts with the
+    /// client's first request, and stops when the last clone of the client is dropped. `None` if
+    /// member discovery is disabled.
     discovery: Option<Arc<OnceLock<DropGuard>>>,
     timeout: Duration,
     request_id: Option<String>,
@@ -338,8 +338,8 @@ impl Client {
                     numbered.end_session();
                     return result;
                 }
-                // The cluster returns these two errors only when it has executed the write. Like a
-                // success, they therefore prove that the session is open.
+                // These two errors come from applying the request to the store, which requires an
+                // open session. Like a success, they therefore prove that the session is open.
                 Ok(_) | Err(Code::ConditionFailed | Code::NotFound) => {
                     numbered.succeeded();
                     return result;
@@ -370,9 +370,9 @@ impl Client {
 
 impl KvClient for Client {
     async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // If the host keys stay untrusted, `no_quorum` is turned into a permanent error below.
-        // Lease renewals are exempt, so that the caller keeps retrying for as long as the lease may
-        // be alive.
+        // If host key verification keeps failing, the code below turns `no_quorum` into a permanent
+        // error. Lease renewals are exempt, so that the caller keeps retrying for as long as the
+        // lease may be alive.
         let is_renewal = matches!(request, Request::RenewLease(_));
         Client::send(self, &mut request.into(), timeout).await.map_err(|failure| {
             if is_renewal

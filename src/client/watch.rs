@@ -111,7 +111,8 @@ impl Client {
         Watch(leaders.try_filter_map(|leader| std::future::ready(Ok(leader))).boxed())
     }
 
-    /// Like `observe`, but also yields `None` whenever there is no leader, including at the start.
+    /// Like `observe`, but also yields `None` each time the election is left without a leader. The
+    /// first item is `None` if there is no leader when the stream starts.
     pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
         let state = (self.clone(), Observer::new(copy(name)));
         let leaders = stream::try_unfold(state, |(client, mut observer)| async {

@@ -11,7 +11,7 @@
 use std::fs;
 use std::path::Path;
 
-/// `1 / OTHERS_PART` of the machine's memory is reserved for the kernel and other processes.
+/// `1 / RESERVED_DIVISOR` of the machine's memory is reserved for the kernel and other processes.
 const RESERVED_DIVISOR: u64 = 4;
 
 /// The memory that an overloaded node needs in addition to its store: 64 MiB of log records queued
@@ -21,13 +21,13 @@ const BUFFERS_BYTES: u64 = 192 << 20;
 /// The number of copies of the store that must fit in memory. A second copy can exist in two cases:
 ///
 /// * While the node writes a snapshot, it keeps the old version of every row that changes.
-/// * A node normally drops its store before it loads a peer's snapshot. But if the download stalls,
-///   the node reloads the old store from disk, and keeps it while the download continues.
+/// * While the node loads a peer's snapshot, it may also hold its old store. The old store is
+///   normally dropped first, but it is reloaded from disk if the download stalls.
 const STORE_COPIES: u64 = 2;
 
-/// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. On a node with little
-/// memory, subtracting `BUFFERS_BYTES` would otherwise leave almost nothing for the store.
-/// Reserving less for the buffers is acceptable there, because they are seldom full on such a node.
+/// The store gets at least `1 / STORE_MIN_DIVISOR` of the node's memory. On a node with little
+/// memory, subtracting `BUFFERS_BYTES` would otherwise leave almost nothing for the store. Such a
+/// node has less than `BUFFERS_BYTES` left for its buffers, but seldom fills them.
 const STORE_MIN_DIVISOR: u64 = 4;
 
 /// The amount of memory that is assumed if the system does not report it.

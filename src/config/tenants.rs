@@ -20,8 +20,8 @@ type TypeErrorFn<'a> = &'a dyn Fn(&str) -> String;
 pub struct TenantLimits {
     /// The quota of each key prefix, in bytes.
     pub(crate) quotas: BTreeMap<String, u64>,
-    /// Whether the metrics show each quota with its key prefix. This is optional because anyone who
-    /// can reach the metrics can read them, without any permission.
+    /// Whether the metrics show each quota with its key prefix. This is optional because it reveals
+    /// the prefixes to anyone who can reach the metrics endpoint, which needs no authentication.
     pub(crate) metrics_by_prefix: bool,
     /// The rate limit of each tenant, by tenant name.
     pub(crate) rates: BTreeMap<String, Rate>,

@@ -5,10 +5,12 @@
 //! * Accept a proposal numbered *n* unless a higher number has been promised (P1a).
 //! * In a promise, report every vote that the candidate might have to respect.
 //!
-//! The acceptor must never lower its promise, accept two values for a slot under one ballot, or
-//! respond before the corresponding log record is durable (`Outbox` enforces this). Once a slot is
-//! known to be chosen, its vote is dropped from memory, and the value remains in the log. Instead
-//! of such votes, a promise reports the first unchosen slot.
+//! The acceptor must never lower its promise, or accept two values for a slot under one ballot. It
+//! must not respond before the corresponding log record is durable, which `Outbox` enforces.
+//!
+//! Once a slot is known to be chosen, its vote is dropped from memory, and the value remains in the
+//! log. A promise therefore omits these votes. It reports the first unchosen slot, which tells the
+//! candidate that all earlier slots are chosen.
 //!
 //! The *window* (α) is the number of slots that a leader may propose beyond the chosen prefix. A
 //! *voter generation* is a random ID of the acceptor's log, which changes if the log is lost.
@@ -22,10 +24,11 @@ use super::record::{LogPosition, Record, Recovered};
 use super::slot_map::SlotMap;
 use std::sync::Arc;
 
-/// The maximum number of votes for unchosen slots, as a multiple of the window. An up-to-date
-/// acceptor holds at most one window of votes. An acceptor that is late in learning which slots are
-/// chosen cannot drop its old votes, and the other three windows let it keep voting meanwhile. At
-/// the limit, it must catch up before it votes for new slots.
+/// The maximum number of votes for unchosen slots, as a multiple of the window.
+///
+/// An up-to-date acceptor holds at most one window of votes. The limit is higher so that an
+/// acceptor can keep voting when it has not yet learned that earlier slots are chosen. At the
+/// limit, the acceptor must catch up before it votes for new slots.
 pub(super) const VOTE_WINDOWS_MAX: u64 = 4;
 
 /// The maximum total size of the votes for unchosen slots. This is two seconds of traffic at 1
@@ -168,9 +171,9 @@ impl<V: Value> Acceptor<V> {
         let lagging = Slot(chosen.0.saturating_add(window)).next();
         let beyond_max = window * (VOTE_WINDOWS_MAX - 1);
         let mut bytes = self.vote_bytes;
-        // `beyond` counts the votes that are more than one window ahead of `chosen`. Counting the
-        // stored votes takes a search, so skip it if there are too few votes in total to exceed
-        // `beyond_max`.
+        // `beyond` is the number of votes that are more than one window ahead of `chosen`. Counting
+        // them needs a search. Skip that search if the total number of votes, `held`, is within
+        // `beyond_max` anyway.
         let is_near = held > beyond_max;
         let mut beyond = if is_near { self.votes.rows_from(lagging).len() as u64 } else { 0 };
         let mut slot = batch.first;

@@ -68,8 +68,8 @@ fn released(
     Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 
-/// Returns the timeout given in `query`, or the argument `timeout` if the query gives none. Fails
-/// if the query has any other parameter.
+/// Returns the timeout that the query string specifies, with `timeout` as the default. Fails if the
+/// query string has any other parameter.
 pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
     Ok(key_routes::timeout_alone(query, timeout)?)
 }

@@ -1,8 +1,9 @@
 //! Backward-compatible versions of the messages for querying another node's store. The *caller* is
 //! a node that stores no data. It sends its queries to a *learner*, a node that has a store.
 //!
-//! The current message types have two variants that the types in this file lack. The conversions
-//! therefore encode an `Ask` as a special `Read`, and an `Answered` as a special `Found`.
+//! The current message types have two variants, `Ask` and `Answered`, that the types in this file
+//! lack. When converting to these older types, an `Ask` is wrapped in a `Read`, and an `Answered`
+//! in a `Found`.
 
 use super::store_command::Outcome;
 use crate::store::command::SessionId;

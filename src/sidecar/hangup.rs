@@ -8,8 +8,8 @@ use std::path::Path;
 use tokio::signal::unix::Signal;
 use tracing::{info, warn};
 
-/// Handles each SIGHUP, and never returns. `cache` is the etcd API's cached copy of the token,
-/// which normally expires after one second. Each signal clears this cache immediately.
+/// Handles each SIGHUP, and never returns. The etcd API keeps a copy of the token in `cache` for
+/// one second. Each signal clears that copy immediately.
 pub(super) async fn handle(
     mut hangups: Option<Signal>,
     cluster: &Cluster,

@@ -31,11 +31,12 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 pub const SCOPED_ID_BYTES_MAX: usize = PRINCIPAL_BYTES_MAX + 1 + REQUEST_ID_BYTES_MAX;
 
 /// The maximum number of requests in a session whose outcomes the sender has not acknowledged yet.
-/// The store keeps each outcome until it is acknowledged, which takes about 1 MB at this limit.
+/// The store keeps each outcome until it is acknowledged. At this limit, the outcomes use about 1
+/// MB of memory.
 ///
-/// A node uses one session for the requests of all its plain `ssh` clients, so the limit must be
-/// high. Requests accumulate during a leader change. At 33,000 requests per second, the limit is
-/// reached after a quarter of a second, and a leader change takes less than that.
+/// The limit must be high, because a node uses one session for all its plain `ssh` clients, and
+/// their requests accumulate during a leader change. It covers a quarter of a second at 33,000
+/// requests per second, which is longer than a leader change takes.
 pub const SESSION_WINDOW: usize = 8192;
 
 /// The ID of a session, which is the log slot in which the session was opened.

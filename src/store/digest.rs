@@ -134,8 +134,8 @@ pub struct RowsDigest(Digest);
 
 impl Default for RowsDigest {
     fn default() -> RowsDigest {
-        // Start at 1, because hashing the word 0 would leave a state of 0 unchanged. The first word
-        // hashed is in fact 0, the number of `Space::Meta`.
+        // Start at 1, because hashing the word 0 has no effect on a state of 0. That would happen
+        // with the very first word, which is `Space::Meta as u64`.
         RowsDigest(Digest(1))
     }
 }
@@ -162,9 +162,9 @@ impl RowsDigest {
 /// Returns an operation's digest, which detects a request ID that is reused for a different
 /// operation. The digest is stored, so this function must never change.
 ///
-/// The first word hashed is a tag for the kind of operation. The tag 0 leaves the initial state
-/// unchanged, so a field that followed it could be mistaken for another operation's tag. Only
-/// `RefuseId`, which has no fields, may therefore use the tag 0.
+/// The first word hashed is a tag for the kind of operation. A leading 0 has no effect on the
+/// digest, so the words `[0, 2]` would collide with `[2]`, the tag of `CloseSession`. The tag 0 is
+/// therefore safe only for `RefuseId`, which has no fields.
 pub(super) fn operation_digest(operation: &Operation) -> u64 {
     let mut digest = Digest(0);
     match operation {

@@ -29,9 +29,9 @@ impl<K: Ord + Clone> Ranked<K> {
         }
     }
 
-    /// Returns the key with the largest amount, if that amount exceeds the amount of the key
-    /// `wanting` by at least two. With a smaller difference, moving one unit to `wanting` would not
-    /// make the shares more even.
+    /// Returns the key that should give up one unit to the key `wanting`. This is the key with the
+    /// largest amount, provided that it has at least two units more than `wanting`. With a smaller
+    /// difference, moving a unit would not make the shares more even.
     fn above(&self, wanting: &K) -> Option<&K> {
         self.by_size.last().filter(|(most, _)| *most > self.of(wanting) + 1).map(|(_, key)| key)
     }
@@ -101,15 +101,16 @@ impl Shares {
     /// in total.
     ///
     /// The rules leave capacity both for other certificates and for other users of the same
-    /// certificate. Suppose that 200 units are not held by other certificates:
+    /// certificate. For example, suppose that the other certificates leave 200 units available:
     ///
     /// * If the tenant is its certificate's only active user, it may hold half of those units,
     ///   which is 100.
     /// * Otherwise, the certificate's users may together hold three quarters, which is 150. Each
-    ///   user may hold half of what the other users leave of those 150. If one user holds 100, then
-    ///   50 are left, so a second user may hold 25.
+    ///   user may hold half of what remains after subtracting the other users' units. If one user
+    ///   holds 100, a second user may hold (150 - 100) / 2 = 25.
     ///
-    /// In both cases, a tenant that holds nothing yet may take more than half in a single request.
+    /// As an exception, a tenant that holds nothing yet is not limited to half. Its first request
+    /// may take all 200 units in the first case, or the remaining 50 in the second.
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
         let Some(left) = size.checked_sub(self.total + amount) else { return false };
         let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);

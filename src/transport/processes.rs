@@ -50,7 +50,7 @@ pub struct LinkFindings {
     pub(crate) outgoing: Option<DialFault>,
     /// Set if this node is connected to the peer, but the peer cannot connect to this node.
     pub(crate) incoming: Option<DialFault>,
-    /// If two live processes claim to be this same node, the network addresses of both.
+    /// If two live processes both have the observed node's identity, their network addresses.
     pub(crate) duplicate: Option<[Location; 2]>,
 }
 
@@ -116,8 +116,8 @@ impl Peer {
         self.processes.retain(|it| now < it.last_seen + FORGET_AFTER);
     }
 
-    /// Returns the locations of two processes that ran at the same time. The process that this node
-    /// saw first comes first.
+    /// Returns the locations of two processes that ran at the same time, in the order in which this
+    /// node first saw them.
     fn duplicate(&self) -> Option<[Location; 2]> {
         let all = &self.processes;
         let pairs = all.iter().flat_map(|old| all.iter().map(move |new| (old, new)));
@@ -208,7 +208,8 @@ impl Processes {
         }
     }
 
-    /// Records that the consensus link to `peer` leads to this incarnation.
+    /// Records that the consensus link to `peer` is up, and is connected to the process
+    /// `incarnation`.
     pub(super) fn link_up(&self, peer: NodeId, incarnation: Option<NonZeroU64>) {
         self.peers().entry(peer).or_default().outgoing = Some(Outgoing::Up(incarnation));
     }
@@ -238,8 +239,8 @@ impl Processes {
             .is_some_and(|it| it.latest.is_fenced)
     }
 
-    /// Returns whether `peer` runs as two processes, and the consensus link leads to a process
-    /// other than `incarnation`.
+    /// Returns whether `peer` has duplicate processes, and the consensus link is connected to a
+    /// process other than `incarnation`.
     pub(super) fn is_linked_to_other(&self, peer: NodeId, incarnation: Option<NonZeroU64>) -> bool {
         self.peers().get(&peer).is_some_and(|it| {
             matches!(it.outgoing, Some(Outgoing::Up(linked)) if linked != incarnation)

@@ -172,9 +172,9 @@ pub(super) async fn locks<B: Backend>(
     })?;
     let (access, prefix) = (access.clone(), prefix.to_vec());
     let mutex = Arc::clone(&executor.views.scan);
-    // Acquire the mutex in a separate task, which always makes progress. The current future may be
-    // paused, because a `top` session stops polling it while the client is not reading output. If a
-    // paused future held the mutex, it would block all other sessions.
+    // Hold the mutex in a separate task, and not in the current future. A `top` session stops
+    // polling this future while its client is not reading output. If the future held the mutex
+    // then, it would block all other sessions.
     let scan = tokio::spawn(tokio::time::timeout_at(deadline.into(), async {
         let guard = mutex.lock_owned().await;
         let work = move || {
@@ -197,9 +197,9 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
         left = for_keys - keys.len();
         keys.retain(|key| key.starts_with(prefix) && access.may_read(key));
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
-            // A key counts as a lock's key if its name contains the ID of the lease that it is
-            // attached to. Also accept keys that `paxos lock --at-least` has moved to a new lease,
-            // because their names still contain the old ID.
+            // A lock's key has a lease ID in its name, and is normally attached to that lease. The
+            // exception is `paxos lock --at-least`, which attaches the key to a new lease without
+            // renaming it.
             if id == lease.id || store.is_carried_over(lease.id) {
                 names.insert(name.to_vec());
                 lease_of.insert(key.clone(), lease.id);

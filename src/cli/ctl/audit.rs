@@ -79,7 +79,7 @@ pub(crate) fn try_journaled<T>(
 }
 
 /// Runs `work` and reports its progress, calling `on_step` before each step. A signal stops the
-/// work between two steps, and the error then includes `resume_hint`, a hint on how to resume.
+/// work between two steps, and the error then includes `resume_hint`.
 pub(crate) fn with_progress<T>(
     cluster: &Cluster,
     reporter: &mut ProgressReporter,

@@ -44,11 +44,11 @@ fn of_sidecar(found: &SidecarState, setup: &Setup) -> Option<Vec<Change>> {
     Some(changes(&before, &after))
 }
 
-/// Adds the paths of a sidecar's TLS and password files to `settings`, as the inventory specifies
-/// them.
+/// Adds the original paths of a sidecar's TLS and password files to `settings`, so that the plan
+/// shows when the inventory changes such a path.
 ///
-/// A deployment copies these files to fixed names, and the sidecar's settings file refers only to
-/// the copies. The settings file therefore stays the same when a path in the inventory changes.
+/// The sidecar's settings file does not contain these paths. A deployment copies the files to fixed
+/// names, and the settings file refers only to the copies.
 fn add_sources(settings: &mut Settings, users: Option<&str>, sources: &BTreeMap<String, PathBuf>) {
     for (copy, source) in sources {
         if let Some(setting) = copy.strip_suffix(".pem") {

@@ -18,9 +18,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long one step of the worker may take before the watchdog reports a stall. The longest steps
-/// write and sync 1 MiB, and also free a large in-memory copy of the store after its snapshot has
-/// been written.
+/// How long one step of the worker may take before the watchdog reports a stall. This is enough
+/// time to write and sync 1 MiB, and to free a large copy of the store whose snapshot is complete.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 /// How long shutdown waits for the current step. Unfinished files are deleted at the next startup.
@@ -40,7 +39,8 @@ pub fn watched() -> Watched {
 pub struct DiskSnapshots {
     requests: Arc<SnapshotQueue>,
     folder: SnapshotFolder,
-    /// The saved results of comparing the store with those of peers, as read at startup.
+    /// The results of earlier comparisons between this node's store and its peers' stores. They are
+    /// read from disk at startup.
     notes: StoreNotes,
     /// The worker's thread, or `None` if the caller drives the worker.
     thread: Option<Thread>,
@@ -101,11 +101,11 @@ impl DiskSnapshots {
     /// Loads the newest valid snapshot at or below slot `up_to`, or returns `None` if there is no
     /// snapshot. This blocks on the disk, so it is only for startup.
     ///
-    /// If all snapshots are damaged, the node may still be able to fetch the store's data from
-    /// another learner. In that case, only the metadata of the newest snapshot is loaded.
+    /// If all snapshots are damaged but the node may be able to fetch the data from another
+    /// learner, this falls back to loading only the metadata of the newest snapshot.
     ///
     /// # Errors
-    /// Fails if snapshots exist but none is usable.
+    /// Fails if all snapshots are unusable and that fallback is not possible.
     pub fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
         let loaded = self.folder.load_newest(up_to);
         self.requests.files_changed();

@@ -8,22 +8,22 @@ use std::time::Duration;
 /// of a client's request.
 pub(crate) const FAILS_AFTER: Duration = Duration::from_secs(5);
 
-/// A client's request that times out counts as a failure of the service only if it waited at least
-/// this long. This is a little less than the default timeout, because the request may have used
-/// part of its time on the way to this node.
+/// If a client's request times out after waiting at least this long, it counts as a failure of this
+/// node's service. This is a little less than the default request timeout, because the request may
+/// have used part of its time on the way to this node.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_millis(4_500);
 
-/// How long a client's slow or failed request continues to affect this node's health status. It is
-/// longer than the default timeout, so if the client keeps retrying, the next result arrives before
-/// the previous result expires.
+/// How long a client's slow or failed request continues to affect this node's health status. This
+/// is longer than the default request timeout, so that the node does not appear healthy between two
+/// consecutive timeouts of a retrying client.
 pub(super) const CLIENT_RESULT_TTL: Duration = Duration::from_secs(7);
 
 /// The number of recent probes whose results are kept. The node stops being degraded when all of
 /// these probes were fast.
 pub(super) const RESULTS: usize = 3;
 
-/// The node becomes degraded when this many of the recent probes were slow. One slow probe is
-/// normal, for example after a lost packet.
+/// The node becomes degraded when this many of the recent probes were slow, or when a single probe
+/// fails. One slow probe is normal, for example after a lost packet.
 const SLOW_RESULTS_MIN: usize = 2;
 
 #[derive(Default)]

@@ -1,8 +1,8 @@
 //! Serves snapshots to peers, in chunks.
 //!
 //! Sending is rate-limited, so that it does not delay this node's consensus traffic on the disk or
-//! the network. Requests are queued. Nodes without a Paxos role have the lowest priority, because
-//! hundreds of them may need a snapshot after a membership change.
+//! the network. Requests are queued. Members without a Paxos role (proposer, acceptor or learner)
+//! are served last, because hundreds of them may need a snapshot after a membership change.
 //!
 //! A peer that downloads a snapshot will also need the log entries after it. Log truncation uses
 //! [`Readers::oldest`] to keep those entries.
@@ -63,8 +63,9 @@ impl Readers {
 
     /// Starts as many chunk reads as the rate limit allows.
     pub(crate) fn serve(&mut self, disk: &mut dyn Snapshots, now: Duration) {
-        // A chunk usually becomes due between two timer ticks, and is read only at the next tick.
-        // Let `next` lag by up to one tick, so that this delay does not reduce the rate.
+        // Keep `next` at most one tick in the past, so that an idle period does not allow a burst.
+        // One tick of slack is needed to reach the full rate, because a chunk that becomes due
+        // between two ticks is read late.
         self.next = self.next.max(now.saturating_sub(TICK));
         while self.next <= now
             && let Some(wanted) = self.next_wanted()

@@ -39,8 +39,8 @@ use tokio_util::sync::CancellationToken;
 /// The watch id in a message that does not refer to a particular watch.
 const NO_WATCH: i64 = -1;
 
-/// How many dropped pages are fetched again concurrently. The limit is low because the stream has
-/// memory for only a few pages, and would have to drop any others again.
+/// The maximum number of dropped pages that are refetched concurrently. The stream has memory for
+/// only a few pages, so additional pages would just be dropped again.
 const RETRIES_MAX: usize = 4;
 
 /// The polling interval while a progress notification is delayed. It is delayed if the connected
@@ -255,9 +255,10 @@ impl Stream<'_> {
             let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
             let behind: BTreeSet<i64> =
                 self.watchers.iter().filter(is_behind).map(|(id, _)| *id).collect();
-            // A watch that is behind the target may be waiting in a long poll, so replace that poll
-            // with one that returns at once. Skip the watches for which this was done for an
-            // earlier target, because that would discard a response that may be about to arrive.
+            // A watch that is behind the target may be waiting in a long poll, so restart it with a
+            // poll that returns at once. The watches in `catching_up` were already restarted for an
+            // earlier target. Restarting them again could discard a response that is about to
+            // arrive.
             again.extend(behind.difference(&catching_up));
             self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
         }
@@ -283,11 +284,12 @@ impl Stream<'_> {
 
     async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         if failure.code == Code::Denied {
-            // The user had permission when the watch was created. No user has more permissions than
-            // the sidecar's own certificate, so that certificate must have lost a permission since.
+            // The watch was permitted when it was created, so the sidecar's own certificate must
+            // have lost a permission since then. That certificate limits what the sidecar's users
+            // may do.
             let ranges = self.watchers.values().map(Watcher::keys).collect();
-            // Cancel the other polls first. This task does not drive their futures during the
-            // permission checks below, so they would never release resources that the checks need.
+            // Cancel the other polls first. They may hold resources that the permission checks in
+            // `status_after_denial` need, and they cannot run while this task awaits those checks.
             self.polls.clear();
             return Err(status_after_denial(self.etcd, ranges).await);
         } else if failure.code != Code::Compacted {
@@ -301,9 +303,9 @@ impl Stream<'_> {
         let ended = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
         self.sink.send(&WatchResponse { compact_revision, ..ended })?;
         if compact_revision.cast_unsigned() > self.etcd.revision() {
-            // Even the store's current revision is too old to be watched. A client such as Patroni
-            // restarts its watch at the current revision, and would fail again. So advance the
-            // store to a new revision, without changing any keys.
+            // The oldest revision that can be watched is after the store's current revision. A
+            // client such as Patroni restarts its watch at the current revision, and would fail
+            // again. So advance the store to a new revision, without changing any keys.
             Box::pin(self.etcd.send(Request::Begin)).await?;
         }
         // Patroni, a JSON client, ignores the cancellation message. Close the stream too, which

@@ -314,8 +314,8 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Returns whether the lease exists. An overdue lease is expired first, so that a lease is
-    /// never reported as gone while its keys are still readable.
+    /// Returns whether the lease exists. If the lease is overdue, this first removes it and deletes
+    /// its keys. A lease is therefore never reported as gone while its keys are still readable.
     pub(super) fn exists_after_expiry(&mut self, id: LeaseId) -> bool {
         let Some((_, due)) = self.lease(id) else { return false };
         if due > self.lease_time() {
@@ -456,9 +456,9 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Adjusts the leases after a restore or a recovery, which may have lost recent writes.
-    /// Renewals may be lost, so every lease is reset to its full TTL. Grants may be lost too, so
-    /// the ID counter skips ahead to avoid reusing their IDs.
+    /// Adjusts the leases after a restore or a recovery, which may have lost recent writes. Every
+    /// lease is reset to its full TTL, in case its last renewal was lost. The ID counter skips
+    /// ahead, so that the ID of a lost lease is not assigned again.
     pub(super) fn restart_leases(&mut self) {
         self.leases.last_id = self.leases.last_id.max(self.meta.revision);
         for id in all(self).collect::<Vec<_>>() {

@@ -79,8 +79,8 @@ impl StderrTail {
 }
 
 impl ProxyProcess {
-    /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. Its standard
-    /// error is captured. Otherwise every failed connection attempt would print another error on
+    /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. The command's
+    /// standard error is captured, so that failed connection attempts do not each print an error on
     /// the terminal.
     pub(crate) fn start(args: &[String], host: &str, port: u16) -> io::Result<ProxyProcess> {
         let filled = |arg: &String| fill(arg, host, port);

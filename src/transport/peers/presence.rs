@@ -24,9 +24,9 @@ pub(super) struct Exchange<'a> {
     processes: &'a Processes,
     peer: NodeId,
     location: Option<Location>,
-    /// The value of the peer's clock in the peer's latest presence message. This node sends the
-    /// value back in its own messages. That proves to the peer that this node was still alive after
-    /// the peer read its clock.
+    /// The timestamp in the peer's latest presence message, according to the peer's clock. This
+    /// node echoes it in its own messages, which proves to the peer that this node was still alive
+    /// after that time.
     peer_clock: AtomicU64,
 }
 
@@ -54,13 +54,13 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Tries to replace a link that may be connected to a clone of the peer. The caller runs this
-/// function alongside a link that was not made to the peer's configured address. `current`
-/// identifies the process at the other end of that link.
+/// Tries to replace a link that may be connected to a clone of the peer. A link is at risk if it
+/// was not made to the peer's configured address, so the caller runs this function while such a
+/// link is open. `current` identifies the process at the other end of the link.
 ///
-/// The function dials the peer periodically while there is a sign that `current` is a clone: either
-/// `current` is fenced, or this node's link for consensus traffic is connected to a different
-/// process. It returns the new link as soon as a process other than `current` responds.
+/// `current` is suspected to be a clone if it is fenced, or if this node's consensus link to the
+/// same peer leads to a different process. While that is so, this function dials the peer
+/// periodically. It returns the new link as soon as a process other than `current` responds.
 pub(super) async fn find_replacement(
     context: &LinkContext,
     peer: &PeerAddress,

@@ -1,5 +1,5 @@
-//! Explains why a cluster would accept or reject a key or certificate. A node does not send this
-//! reason to the client, and only logs it.
+//! Explains why a cluster would accept or reject a key or certificate. A rejected client cannot
+//! find this out from the node, which writes the reason only to its own log.
 //!
 //! A diagnosis runs the same checks as a node, and also reports the contents of the key or
 //! certificate. It reveals details that must be hidden from unauthenticated clients, so it is only

@@ -13,8 +13,9 @@ pub struct MarginReport {
     pub nodes: i64,
     /// The margin without any faults.
     pub configured: i64,
-    /// Whether this node can reach a quorum of voting acceptors. Acceptors that are lagging or have
-    /// a damaged log count towards this quorum, although `nodes` treats them as failed.
+    /// Whether this node can reach a quorum of voting acceptors. An acceptor that is lagging or has
+    /// a damaged log can still vote, so it counts here. The margin in the field `nodes` is
+    /// stricter, and treats such an acceptor as failed.
     pub has_quorum: bool,
     /// The faults from which the margin was computed.
     pub(crate) faults: Vec<MemberFault>,

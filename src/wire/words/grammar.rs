@@ -4,11 +4,10 @@
 //!
 //! The parser does not use clap, for two reasons:
 //!
-//! * It also runs inside a node, on untrusted input, where it must never exit the process or print
-//!   anything.
-//! * Its errors include specific hints, for example that ssh has removed the user's quotes.
-//!
-//! Using clap would not save code, because its definitions would be about as long as this parser.
+//! * The parser also runs inside a node, on untrusted input, where it must never exit the process
+//!   or print anything.
+//! * The parser's errors include specific hints, for example that the user's quotes were lost on
+//!   the way through ssh.
 
 use super::{data, other_tools};
 use crate::store::request::Kind;

@@ -79,7 +79,7 @@ pub(crate) enum SnapshotCommand {
     /// machine.
     SaveTo(SaveTo),
     /// Tells the node that the client has just verified and stored a backup, so that `paxos status`
-    /// can show it.
+    /// can show the age of the last backup.
     Confirm,
 }
 

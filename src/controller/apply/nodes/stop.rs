@@ -1,5 +1,5 @@
-//! Stops nodes. Before a signal is sent to a process, the process is checked to be the node and not
-//! an unrelated program.
+//! Stops nodes. A process is signalled only after verifying that it is the node, and not an
+//! unrelated program.
 
 use super::exclusive::ClusterLock;
 use crate::controller::desired::NodeSpec;
@@ -47,8 +47,9 @@ pub(crate) fn halt(
             Err(error) => failure = Some(Failure::from(error)),
         }
     }
-    // A node that was not found running may be installed elsewhere. Checking for that reads files,
-    // and would block on a hung disk, so it is done only after the nodes have been stopped.
+    // A node that appears to be stopped may in fact be installed in a different directory. The
+    // check for this reads files and would block on a hung disk, so it runs only after the other
+    // nodes have been stopped.
     failure.map_or_else(|| must_not_be_elsewhere(cluster, &missing), Err)?;
     Ok(halted)
 }

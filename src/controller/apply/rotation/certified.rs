@@ -1,7 +1,7 @@
 //! Issues certificates to nodes and people, and collects signing failures.
 //!
-//! A signing failure does not abort a command. The command first delivers everything that was
-//! signed, and reports the failure at the end. That way, a problem with one certificate cannot
+//! A command does not abort if a CA's private key is unavailable. It first delivers everything that
+//! was signed, and reports the failure at the end. That way, a problem with one certificate cannot
 //! delay an urgent revocation.
 
 use super::commands::KeyManager;

@@ -4,18 +4,19 @@
 //! 2. Generate a new key on the node's host. The node still uses the old key.
 //! 3. Certify the new key and deliver the certificates, which makes the node switch keys.
 //! 4. Test logins to and from the node, because the next step cannot be undone.
-//! 5. Revoke the old key. Connections that still use it are closed and re-established.
+//! 5. Revoke the old key. Connections that were authenticated with it are closed and
+//!    re-established.
 //!
-//! The node is not restarted. The new private key must never leave its host, and a key must never
-//! be revoked while the node uses it.
+//! The node is not restarted. The new private key must never leave its host, and the old key must
+//! not be revoked before the node has switched.
 //!
 //! Every step is idempotent, so any operator who has the keys directory can resume an interrupted
 //! rotation. The record from step 1 marks the rotation as unfinished, and the certificates on the
 //! host show which key is in use (see [`node_key`](crate::transport::pki::node_key)).
 //!
-//! Another command, such as a certificate renewal, may run before the rotation is resumed. That
-//! command certifies whichever key the node is using. If the node is still using the old key, the
-//! resumed rotation repeats step 3 to certify the new key.
+//! Another command, such as a certificate renewal, may run before the rotation is resumed. If the
+//! node has not switched yet, that command issues certificates for the old key. This is harmless,
+//! because the resumed rotation repeats step 3.
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState};

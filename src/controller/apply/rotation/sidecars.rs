@@ -142,8 +142,8 @@ fn conflict_warning(sidecar: &Sidecar) -> String {
 }
 
 /// Returns the error for a sidecar whose local certificate and installed certificate have no
-/// permission in common. Until the installed certificate is due for renewal, only
-/// [`conflict_warning`] is printed.
+/// permission in common. This conflict is an error only once the installed certificate is due for
+/// renewal. Before that, it causes a [`conflict_warning`].
 fn conflict_error(sidecar: &Sidecar) -> Failure {
     let name = sidecar.name();
     let message = format!(
@@ -160,15 +160,15 @@ fn needs_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
 }
 
 /// Returns the permissions for a sidecar's next certificate. Compares the `local` certificate in
-/// the keys directory with the certificate among the files `installed` on the sidecar's host.
+/// the keys directory with the certificate in `installed`, the files on the sidecar's host.
 ///
 /// If the host's certificate has a subset of the local permissions, that subset is returned.
 ///
-/// If the host's certificate has additional permissions, it may be a forged or superseded
-/// certificate with which a compromised host tries to regain removed permissions. Its permissions
-/// are therefore returned only if it is valid, is at least as new as `local`, and was signed with
-/// another copy of the keys directory. Otherwise the result is the permissions that both
-/// certificates have, or `None` if they have none in common.
+/// Additional permissions are suspect, because a compromised host could present a forged or
+/// superseded certificate to regain permissions. They are accepted only if the host's certificate
+/// is valid, is at least as new as `local`, and was issued from another copy of the keys directory.
+/// Otherwise the result is the permissions that both certificates have, or `None` if they have none
+/// in common.
 fn current_permissions(
     keys: &ClusterKeys,
     sidecar: &Sidecar,
@@ -230,8 +230,8 @@ fn sign_again(
 #[derive(Default)]
 pub(super) struct Unchecked {
     /// The names in the certificates of these sidecars. The caller must not renew the certificates.
-    /// Renewal would make the local certificate newer than the one on the host, so
-    /// [`current_permissions`] would take the host's certificate for the outdated one.
+    /// A renewed local certificate would be newer than the host's, so [`current_permissions`] would
+    /// discard any permissions that only the host's certificate has.
     pub(super) names: Vec<String>,
     /// The error of each update that failed. Excluded sidecars have no entry.
     pub(super) failures: Failures,
@@ -239,12 +239,12 @@ pub(super) struct Unchecked {
 
 /// Updates the local certificates of the selected sidecars to match the permissions on their hosts.
 ///
-/// Call this before re-signing people's certificates. The keys directory stores a sidecar's
-/// certificate like that of a person, so it is re-signed too.
+/// Call this before re-signing people's certificates. That operation includes the sidecars, whose
+/// certificates are stored in the same way.
 ///
-/// The result lists the certificates that were not updated. A caller whose re-signing keeps the
-/// validity dates may ignore it, because [`deliver`] compares the permissions again and reports any
-/// errors.
+/// The result lists the certificates that were not updated. The caller may ignore the result if it
+/// re-signs without changing the validity dates. The local certificates then do not appear newer,
+/// so [`deliver`] can still reconcile the permissions and report any errors.
 pub(super) fn adopt_permissions(
     cluster: &Cluster,
     issuer: &Issuer,

@@ -54,9 +54,9 @@ impl Service for NodePaths {
 
     fn install_unit(&self, systemd: &Systemd) -> io::Result<bool> {
         let Some(cluster) = cluster_of(self) else { return Ok(false) };
-        // Give the unit the binary's real path, and not the symlink to the current version. A later
-        // deployment changes that symlink. A crash or a reboot would then upgrade the node before
-        // the deployment is ready to restart it.
+        // Give the unit the binary's real path, and not the symlink to the current version, which a
+        // later deployment changes. If the unit used that symlink, a crash or a reboot could
+        // upgrade the node before the deployment is ready to restart it.
         let (executable, directory, listen) = (&system::current()?, &self.directory, &self.listen);
         systemd.install(&systemd::Service { cluster, directory, listen, executable })
     }

@@ -213,9 +213,9 @@ impl RemoteHost {
                 }
                 _ => Err(ConnectError::new("its binary is not installed", "deploy again")),
             };
-            // Close this session now, unless another sidecar task follows immediately. If it stayed
-            // open, OpenSSH could multiplex later sessions to this host over its connection, and
-            // closing it then would break those sessions.
+            // Close this session now, unless another sidecar task follows immediately. OpenSSH may
+            // multiplex newer sessions to this host over this session's connection. Closing the
+            // session later would therefore break them.
             if !matches!(about.action, Task::Prepare { .. } | Task::Install { reload: false, .. }) {
                 *session = None;
             }
@@ -255,7 +255,7 @@ impl RemoteHost {
     }
 
     /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the lock
-    /// was only requested: a host without an agent cannot write the lock file.
+    /// could not actually be taken yet, because the host has no agent to write the lock file.
     fn record_lock(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
         // Clear `force`, so that reconnecting never takes the lock from another controller.
         let comes_again = holder.comes_again || was_held;
@@ -346,9 +346,9 @@ impl RemoteHost {
         if matches!(*session, Some(Session::Agent(_))) {
             return Ok(());
         }
-        // In a system-wide installation, each version of the binary has its own path, so an upload
-        // cannot overwrite the binary in use. Pass no candidate paths, so that `source` is uploaded
-        // and run as the agent.
+        // `agents` lists the installed binaries to try before uploading `source`. It is empty for a
+        // system-wide installation. There, each version has its own path, so the upload cannot
+        // overwrite the binary in use.
         let agents = match paths.layout {
             Layout::Own | Layout::Image => vec![paths.executable()],
             Layout::System { .. } => Vec::new(),

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long a line is buffered before it is printed, so that older lines from other nodes can still
-/// be sorted in ahead of it. This is longer than the interval at which a node checks its log for
-/// new lines to send.
+/// How long a line is buffered before it is printed, in case lines with earlier timestamps still
+/// arrive from other nodes. This is longer than the interval at which a node checks its log for new
+/// lines to send.
 const REORDER_DELAY: Duration = Duration::from_millis(300);
 
 /// How often the reorder buffer is checked for lines to print.
@@ -162,8 +162,7 @@ struct LastShown {
     newest: Option<Moment>,
     /// The last line that had a timestamp.
     last: Option<Body>,
-    /// The number of lines shown after `last`. None of them has a timestamp; panic output is an
-    /// example.
+    /// The number of lines without a timestamp, such as panic output, that were shown after `last`.
     untimed: usize,
 }
 
@@ -188,9 +187,9 @@ impl LastShown {
     }
 }
 
-/// Which lines to skip after a reconnect. The node then resends the end of its log, which overlaps
-/// with what has been shown. Only the overlap is skipped, because the lines after it may explain
-/// why the node crashed.
+/// Which lines to skip after a reconnect, when the node resends the end of its log. Lines that have
+/// already been shown are skipped. Lines logged during the outage are kept, because they may
+/// explain why the node crashed.
 #[derive(Debug)]
 enum Skip {
     /// Skip up to and including this position.

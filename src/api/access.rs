@@ -114,9 +114,9 @@ impl Access {
         let Some((_, allowance)) = self.account.as_deref() else { return Ok(()) };
         let may_write = self.may(Rights::may_write_any);
         let permission = match (allowance, verb) {
-            // Reject an import early. The permissions for the imported keys are checked only after
-            // the input has been read. Until then, an unauthorized import could occupy one of the
-            // node's few permits for large imports.
+            // Reject an import at once if the account has no write permission at all. The per-key
+            // check runs only after the input has been read, and until then the import could hold
+            // one of the node's few permits for large imports.
             (_, Verb::Recipe(Recipe::Import { .. }, _)) if !may_write => "write",
             (AccountAccess::Rights(_), _)
             | (AccountAccess::Status, Status | Health | Probe(_) | Members | Leader)
@@ -140,9 +140,9 @@ impl Access {
         user_text(&self.name, login.map(LoginName::as_str))
     }
 
-    /// Returns a hint on how to obtain the permission `permission`. For a Unix account, the hint
-    /// shows the line to add to the inventory. For a client with its own SSH key, the hint is
-    /// `with_key`.
+    /// Returns a hint on how to obtain `permission`. For a Unix account, the hint shows the line to
+    /// add to the inventory. For a client with its own SSH key, returns the text `with_key`
+    /// unchanged.
     fn hint(&self, permission: &str, with_key: String) -> String {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
         let Some((number, allowance)) = self.account.as_deref() else {

@@ -122,8 +122,8 @@ fn vote(status: &NodeStatus) -> Check {
     Check::new("vote", problem.map(str::to_owned))
 }
 
-/// Reports a full store or disk, but always passes. A full node rejects only writes that add data,
-/// and still serves reads and deletes.
+/// Reports a full store or disk, but always passes, because the node still serves reads and
+/// deletes. An acceptor with a full disk does fail the separate `vote` check.
 fn space(status: &NodeStatus) -> Check {
     let why = status.no_space.as_ref().map(|why| format!("no data can be added: {why}"));
     Check { why: why.unwrap_or_default(), ..Check::new("space", None) }

@@ -13,9 +13,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The file's path within the data directory. The file is inside `store/` in case the node is
-/// downgraded. An older release does not know the file, but still deletes it, with the rest of
-/// `store/`, when the node is removed.
+/// The file's path within the data directory. Removing a node deletes all of `store/`, so the file
+/// is cleaned up even after a downgrade to a release that does not know it.
 const FILE: &str = "store/last-backup";
 
 #[derive(Debug)]

@@ -266,9 +266,9 @@ fn content(read: &io::Result<Vec<u8>>) -> Content {
     }
 }
 
-/// Returns the settings whose values differ. A setting is left out if it uses its default in both
-/// `old` and `new`. Its value can still differ in that case, because some defaults are computed
-/// from other settings.
+/// Returns the settings whose values differ, except those that use their default in both `old` and
+/// `new`. Such a default can change if it is computed from another setting, but only that other
+/// setting is reported.
 fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     let change = |definition: &'static Definition| {
         let (before, after) = (old.value(definition), new.value(definition));

@@ -392,8 +392,8 @@ impl<V: Value> Replica<V> {
             self.transfer_backoff.on_elected();
             self.heartbeat(effects);
         } else if let Some((source, last)) = missing_at {
-            // An acceptor's promise shows that this node lacks chosen slots. No other message may
-            // report them, so record the gap now. The fetch below is then retried if it is lost.
+            // An acceptor's promise shows that this node lacks chosen slots. Record the gap in the
+            // learner, which might not hear of it otherwise, so that a lost fetch is retried.
             if self.learner.behind().is_none() {
                 self.learner.on_report(source, last);
             }
@@ -427,9 +427,9 @@ impl<V: Value> Replica<V> {
 
     /// Sends a round of heartbeats to `to`.
     ///
-    /// Heartbeats carry the end of the chosen prefix, so no `Chosen` message will be sent for this
-    /// prefix afterwards. `to` must therefore include every member that has a role and has not been
-    /// sent this prefix yet.
+    /// A heartbeat also announces newly chosen slots, and `announce_chosen` will not repeat that
+    /// announcement. If there are such slots, `to` must therefore include every member that has a
+    /// role.
     pub(super) fn heartbeat_to(&mut self, to: BTreeSet<NodeId>, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let newest = self.configurations.newest();

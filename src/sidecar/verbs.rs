@@ -83,7 +83,7 @@ impl Sessions for Verbs {
 }
 
 impl Verbs {
-    /// Creates the handler. Each command needs a permit from the concurrency limiter `limiter`.
+    /// Creates the handler. `limiter` limits the number of concurrent commands.
     pub(super) fn new(
         cluster: Arc<Cluster>,
         metrics: Arc<Metrics>,
@@ -271,9 +271,9 @@ impl Verbs {
     async fn start_at_node(&self, mut request: ParsedCommand) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
         let should_retry = request.verb.accesses_data();
-        // The time spent connecting is subtracted from the command's timeout below. Batches are an
-        // exception, because their timeout applies to each line separately. So are commands that
-        // stream indefinitely.
+        // The loop below subtracts the time spent connecting from the command's timeout. There are
+        // two exceptions: a batch, whose timeout applies to each line separately, and a command
+        // that streams indefinitely.
         let is_long_lived = request.verb.is_batch() || request.verb.ignores_timeout();
         let mut backoff = Backoff::default();
         loop {

@@ -61,7 +61,7 @@ impl Threads {
         self.clients.as_ref()
     }
 
-    /// Runs the tasks of the node's thread until the future `future` completes.
+    /// Runs the tasks of the node's thread until `future` completes.
     pub(crate) fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.node.block_on(future)
     }

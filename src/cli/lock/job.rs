@@ -198,9 +198,9 @@ impl Job {
         Ok(exit)
     }
 
-    /// Waits for one event, with `timeout` as the timeout, and handles it. A signal is forwarded to
-    /// the command, and also returned. After a lease renewal, the guard is sent the new deadline
-    /// for killing the group.
+    /// Waits up to `timeout` for one event, and handles it. A signal is forwarded to the command,
+    /// and also returned. After a lease renewal, the guard is sent the new deadline for killing the
+    /// group.
     async fn handle_event(&mut self, timeout: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
             (signal, sender) = self.signals.next_with_sender() => {
@@ -232,9 +232,9 @@ impl Job {
             FOREGROUND_REQUEST => {
                 self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true)
             }
-            // The terminal sent SIGTTIN or SIGTTOU to the process group of `paxos`, because one of
-            // its members, such as another pipeline stage, accessed the terminal. The command has
-            // its own group, so do not forward the signal.
+            // The terminal sent SIGTTIN or SIGTTOU because a process in the same group as `paxos`,
+            // such as another pipeline stage, accessed the terminal. The command is in a different
+            // group, so do not forward the signal.
             _ if is_of_terminal && SUSPENDING.contains(&signal) => {}
             _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
             _ => self.command.signal(signal),

@@ -114,12 +114,9 @@ impl Journal {
 
     /// Records the end of the run, and its failure if there was one.
     ///
-    /// The current step is recorded as completed in two cases:
-    ///
-    /// * The run succeeded.
-    /// * A signal such as Ctrl-C stopped the run after the step had finished. This is the usual
-    ///   effect of a signal. However, a signal can also abort a step that is waiting for something,
-    ///   and that step stays incomplete.
+    /// The current step is recorded as completed if the run succeeded. The same applies if a signal
+    /// such as Ctrl-C stopped the run, because a signal normally lets the step finish. The
+    /// exception is a step that the signal aborted during a wait.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
         if failure.is_none() || (interrupted && !was_cut_short()) {

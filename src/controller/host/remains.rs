@@ -17,9 +17,8 @@ use std::time::Duration;
 /// to one. Even in base64, a list of this size fits in one message between the controller and a
 /// host.
 ///
-/// A node may know that some entries are chosen while it still lacks an earlier entry. Such entries
-/// are included in the list of votes. They add at most 1 MiB, because the node received all of them
-/// in one response while it was catching up from a peer.
+/// The list also contains the chosen entries above the node's chosen prefix (see `Remains::votes`).
+/// These come from a single catch-up response, so they add at most 1 MiB.
 pub const VOTES_BYTES_MAX: usize = 8 << 20;
 
 /// A summary of a stopped node's write-ahead log.
@@ -34,12 +33,11 @@ pub struct Remains {
     pub fenced: bool,
     /// The number of the newest membership configuration that the node knows to be chosen.
     pub configuration: u64,
-    /// The newest chosen membership configuration.
+    /// The newest chosen membership configuration, and the first slot that has not been truncated
+    /// from the log.
     ///
-    /// [`known_chosen`] wraps the configuration in a vote, so that the encoding of votes can be
-    /// reused. The slot field of that vote is unrelated to the configuration: it holds the first
-    /// slot that has not been truncated from the log. Older releases either omit `members` or set
-    /// the slot field to 0.
+    /// To reuse the encoding of votes, [`known_chosen`] packs the two into a vote, as its value and
+    /// its slot. Older releases either omit `members` or set the slot to 0.
     #[serde(default)]
     pub members: Option<ByteBuf>,
     /// The end of the chosen prefix: all slots up to and including this one are chosen.

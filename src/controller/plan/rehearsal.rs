@@ -15,7 +15,7 @@ use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 /// Blocks the plan if any step would be refused. Adds a note if clients will need a new ssh_config.
-/// With `force`, restarts are never refused.
+/// With `force`, `Restart` steps are not checked.
 pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan) {
     let may_be_refused =
         |step: &Step| step.action == Action::Restart || step.action.changes_members();

@@ -6,9 +6,9 @@
 //! a crash can tear only the last block.
 //!
 //! A regular segment is filled in advance with a pattern, which lets recovery recognize a torn
-//! block. A *sparse* segment is only partly filled, so a block in it may need a commit *mark*
-//! instead. The mark is written after the block has been synced, and takes a second sync (see
-//! `sparse`).
+//! block. In a *sparse* segment, the pattern covers only part of the file. A block that does not
+//! fit within that part needs a commit *mark* to show that it is complete. The mark is written
+//! after the block has been synced, and takes a second sync (see `sparse`).
 //!
 //! The writer never sleeps, reads a clock or starts a thread. It is driven through
 //! [`Writer::step`], by the log's thread in production and by the simulator in tests. The simulator
@@ -18,8 +18,8 @@
 //!
 //! A segment can only be deleted if a later segment starts with a *checkpoint*, a summary of the
 //! earlier state. If a segment is damaged and no checkpoint follows it yet, the writer starts a new
-//! segment before the current segment is full. The damaged segment can then be deleted after the
-//! next snapshot.
+//! segment early in order to write one. The damaged segment can then be deleted after the next
+//! snapshot.
 //!
 //! If the disk is full, the caller must retry the step. Any other error is a [`Failure`], after
 //! which the writer must not be used. The state on disk is then unknown, and an acceptor that may
@@ -63,8 +63,9 @@ pub enum Step {
     Written,
     /// Every record before this position will survive a crash.
     Durable(LogPosition),
-    /// The next block does not fit in the segment. The next step starts a new segment, using the
-    /// prepared file if one has been passed to [`Writer::provide`].
+    /// The next block does not fit in the segment, or a damaged segment requires an early switch.
+    /// The next step starts a new segment, using the prepared file if one has been passed to
+    /// [`Writer::provide`].
     SegmentFull,
     /// The writer has switched to a new segment.
     Rotated,
@@ -99,9 +100,8 @@ pub struct Writer {
     batch: VecDeque<Record<Bytes>>,
     /// The records in the block, kept until it is durable.
     written: Vec<WrittenRecord>,
-    /// `None` unless the current block needs a commit mark. After such a block, the writer extends
-    /// the segment's fill pattern, which lets recovery detect torn writes. The value is the file
-    /// offset at which the extended pattern ends.
+    /// Set only if the current block needs a commit mark. The writer follows such a block with more
+    /// of the fill pattern, and this is the file offset at which that pattern ends.
     next_horizon: Option<u64>,
     /// A block with a commit mark is synced twice. This is how long the first sync took.
     first_sync: Duration,

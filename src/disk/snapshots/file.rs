@@ -120,8 +120,9 @@ impl Totals {
 /// Encodes a snapshot file incrementally.
 pub(crate) struct Encoder {
     head: FileHead,
-    /// The rows that remain to be encoded. They share memory with the live store. Rows are dropped
-    /// once they are encoded, so that values that the store has since overwritten can be freed.
+    /// The rows that remain to be encoded. They share memory with the live store, so they keep a
+    /// value alive even after the store has overwritten it. Rows are therefore dropped as soon as
+    /// they are encoded.
     rows: [Tree; Space::COUNT],
     history: Option<History>,
     /// When a backup was taken, in seconds since 1970.

@@ -127,9 +127,9 @@ impl Admission {
                 self.ledger.record_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
-            // Charge the key to the reserve if it is new, or has grown since it was last charged. A
-            // key rarely grows, because a put to an existing key may not use the reserve. But two
-            // puts can both be admitted before the key exists, and the second can be larger.
+            // Charge the key to the reserve if it is new, or has grown since it was last charged.
+            // `lock_fits` refuses a put to an existing key, so a key can grow only in a race: two
+            // puts are admitted before the key exists, and the second has a larger value.
             let takes_space = |key: &&[u8]| {
                 store.size_and_create_revision(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {

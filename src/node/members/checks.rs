@@ -120,9 +120,8 @@ pub(super) fn new_voter_with_bad_disk(
 /// ID, the *voter generation*. An acceptor has therefore lost its log if it reports a different
 /// generation than `next` lists for it.
 ///
-/// An acceptor counts as available even if it lags, or has a faulty disk or link. Repairing such
-/// faults may require a membership change. A stricter check could block that change, and the
-/// operator cannot override this check.
+/// This check deliberately ignores lag and faulty disks or links. Repairing such a fault may
+/// require a membership change, and the operator has no way to override a refusal.
 fn no_quorum(
     next: &Configuration,
     responds: &impl Fn(NodeId) -> bool,
@@ -196,9 +195,9 @@ fn last_store(
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
         staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
-    // Stores are *disputed* if their contents differ and no majority shows which is correct. During
-    // a dispute, new snapshots are not sent, so a lagging learner cannot obtain the truncated data.
-    // Waiting for more copies would then be futile, so require only one.
+    // As an exception, require only one copy if the departing store is *disputed*: it differs from
+    // another store, and no majority shows which is correct. New snapshots are not sent during a
+    // dispute, so the lagging learners could never obtain the truncated data.
     let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
     let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
     is_short.then(|| {

@@ -81,8 +81,8 @@ pub(crate) fn status(
     let snapshots = snapshot_status(node, snapshots);
     problems.extend(snapshot_problems(&snapshots, problem));
     let space = admission.problems(node, &network.peers);
-    // Count the problems of other nodes, which `is_ailing` must ignore. `space` covers the whole
-    // cluster, so it counts among them unless this node itself is low on space.
+    // `is_ailing` means that this node itself has a problem, so count the problems that belong to
+    // other nodes. These include the warnings in `space`, unless this node is low on space.
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
     problems.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
@@ -192,8 +192,8 @@ fn members(
             //
             // - A follower expects regular messages only from its leader.
             // - A leader, or a node that is sending pre-votes, expects responses from all members.
-            // - A node without a role gets few messages even from the leader, so it expects none
-            //   here. The Paxos core detects a failed leader separately, with its own timeout.
+            // - A node without a role expects no regular messages, even from the leader. The Paxos
+            //   core detects a failed leader for such a node, with its own timeout.
             let silence = match status.leader {
                 Some(leader) if leader == *id && !is_client => Silence::OfLeader,
                 Some(_) if !leads => Silence::Natural,

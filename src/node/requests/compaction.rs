@@ -31,9 +31,9 @@ pub(crate) const HISTORY_KEEP_DEFAULT: Duration = Duration::from_secs(15 * 60);
 /// `history_keep`. The margin keeps compactions infrequent.
 const AGE_STEP: Duration = Duration::from_secs(30);
 
-/// The node's status shows a warning if the history has reached its memory limit and goes back less
-/// than this duration. A watcher may be disconnected for this long, and can resume only if the
-/// history still has the changes that it missed.
+/// The node's status shows a warning if the memory limit keeps the history shorter than this
+/// duration. A watcher should be able to resume after being disconnected for this long, which
+/// requires the changes that it missed.
 const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 
 /// The history may use at most the store limit divided by this number.
@@ -48,14 +48,14 @@ const RESERVE_DIVISOR: u64 = 16;
 const SAMPLES: u64 = 61;
 
 /// Expensive writes must wait while the history exceeds its budget by this many bytes. This applies
-/// only until a memory limit has been replicated through the log.
+/// only while there is no replicated limit.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
 /// When the history exceeds its budget by this many bytes, compactions run back to back.
 ///
-/// This threshold is well below `EXCESS_BYTES_MAX`, at which writes are delayed. Compactions must
-/// speed up earlier, because the delay does not stop all growth: it affects neither writes that are
-/// already in flight, nor writes from nodes without a store.
+/// This threshold is well below `EXCESS_BYTES_MAX`, because delaying writes at that point does not
+/// stop all growth. Writes that are already in flight, and writes from nodes without a store, are
+/// not delayed.
 const URGENT_BYTES: u64 = EXCESS_BYTES_MAX / 4;
 
 /// The default of `history_bytes_max`.

@@ -40,9 +40,8 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// preferred zone. It outweighs any latency.
 const OTHER_ZONE_COST: u64 = 1 << 32;
 
-/// The penalty for the nodes at a site to which leadership was recently transferred, if requests
-/// then turned out slower than before. It outweighs any latency, but is smaller than the zone
-/// penalty.
+/// The penalty for each node at a site that was recently tried as the leader's site and made
+/// requests slower. It outweighs any latency, but is smaller than the zone penalty.
 const AVOIDED_COST: u64 = OTHER_ZONE_COST / 2;
 
 /// A node counts as caught up if it has all slots that were chosen this many survey intervals ago.
@@ -111,9 +110,9 @@ impl Placement {
                 _ if is_avoided => continue,
                 _ if is_idle(&loads) && slows_last_clients(from, to, survey, governing) => continue,
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
-                    // After `GAIN_PERIOD`, confirm the gain with the 95th percentile. If that
-                    // fails, wait for `GAIN_PERIOD` again. If the check were repeated at every
-                    // evaluation, a node with a lossy link would sooner or later pass it by chance.
+                    // After `GAIN_PERIOD`, confirm the gain with the 95th percentile of the
+                    // round-trip times. If that fails, restart the period. With a retry at every
+                    // evaluation, a node with a lossy link would eventually pass by chance.
                     if now >= since + GAIN_PERIOD && !tails_agree(from, to, survey, governing, now)
                     {
                         since = now;
@@ -151,9 +150,9 @@ fn best_due(
 }
 
 /// Returns whether a transfer would increase the latency for the clients that were active most
-/// recently. An idle cluster has no requests to measure, so its estimates assume equal load on all
-/// nodes that store data. The recent clients are likely to return, so they take priority over that
-/// assumption.
+/// recently. If so, an idle cluster keeps its leader, because those clients are likely to return.
+/// The usual estimate ignores them: without requests, it assumes equal load on all nodes that store
+/// data.
 fn slows_last_clients(
     from: NodeId,
     to: NodeId,

@@ -17,9 +17,9 @@ pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 /// far below the largest frame that a peer accepts.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 
-/// If commands total at least this many bytes, their message may be sent on the bulk lane. That
-/// lane carries encoded messages larger than `BULK_BYTES`. Encoding adds overhead to the commands,
-/// so this threshold is only half as high.
+/// A message whose commands total at least this many bytes might end up on the bulk lane. The lane
+/// is used for messages that exceed `BULK_BYTES` after encoding. This threshold is half of that, to
+/// allow for the encoding overhead.
 const SMALL_BYTES_MAX: usize = BULK_BYTES / 2;
 
 impl<V: Value> Replica<V> {

@@ -13,9 +13,9 @@ impl Membership {
     /// * Acceptor: enough to form a quorum in both phases.
     /// * Proposer or learner: at least one.
     ///
-    /// In a small cluster, that many other members may not even exist. Stopping `name` then always
-    /// causes an outage. In that case, the check passes if all other members with the role are up,
-    /// because the outage ends as soon as `name` has restarted.
+    /// The exception is a cluster that is too small to meet this requirement, such as one with two
+    /// acceptors. An outage is then unavoidable. The check passes if all other members with the
+    /// role are up, so that the outage ends as soon as `name` has restarted.
     ///
     /// The error describes which role has too few members up.
     pub fn can_spare(&self, name: &str, answers: impl Fn(&str) -> bool) -> Result<(), String> {

@@ -62,8 +62,8 @@ pub struct Undo {
     read: Option<Lookback>,
     steps: BTreeMap<Bytes, Step>,
     bytes: usize,
-    /// Two limits in bytes, as reported with the first page of history: how much the history can
-    /// grow, and how much history and data together can grow. If either is exceeded, compaction
+    /// The free memory in bytes, as reported with the first page of history: first for the history
+    /// alone, then for history and data together. If the undo's writes need more, compaction
     /// discards the changes that are being undone.
     headroom: Option<(u64, u64)>,
     /// Who made the first of the changes to undo: the user, and the login name if one was recorded.
@@ -109,8 +109,8 @@ impl Undo {
     }
 
     /// Returns the history request that finds out whether the plan's keys changed again after
-    /// `revision`. It reads the longest common prefix of those keys, or just the key if there is
-    /// only one.
+    /// `revision`. The request covers all keys under the longest common prefix of the plan's keys.
+    /// If the plan has a single key, it covers only that key.
     fn later_changes(&self, revision: u64) -> Option<Lookback> {
         let (first, last) = (self.steps.keys().next()?, self.steps.keys().next_back()?);
         let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The total for a new prefix is computed by an *initial scan* of its keys, which runs in steps.
-/// This is the number of rows per step, which take about a millisecond.
+/// Each step reads this many rows, and takes about a millisecond.
 const STEP_ROWS: usize = 16 * 1024;
 
 /// Returns how many bytes a row counts towards a quota: the length of its key plus the length of
@@ -21,8 +21,8 @@ pub(super) fn size(key: &[u8], row: &[u8]) -> u64 {
     (key.len() + split_key_value(row).1.len()) as u64
 }
 
-/// A sorted list of prefixes. Each entry also holds the index of the longest other prefix that it
-/// starts with, if there is one. For example, the entry for `app/logs/` holds the index of `app/`.
+/// A sorted list of prefixes. Each entry also holds the index of its closest enclosing prefix in
+/// the list, if there is one. For example, the entry for `app/logs/` holds the index of `app/`.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes(Vec<(Vec<u8>, Option<usize>)>);
 

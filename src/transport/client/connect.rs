@@ -71,8 +71,8 @@ async fn connect(
     limit: Duration,
 ) -> Result<TcpStream, DialError> {
     match service_of_pod(host).filter(|_| is_in_pod()) {
-        // Unlike for other hosts, a failed DNS lookup does not fall back to the last known address.
-        // The pod may have been recreated, which gives it a new address.
+        // If the DNS lookup for a pod fails, do not fall back to the last known address. The pod
+        // may have been recreated, which gives it a new address.
         Some(service) => {
             let own = look_up(host, limit, names::look_up(host, port));
             connect_to_pod((&service, port), own, target).await

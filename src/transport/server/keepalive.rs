@@ -14,9 +14,8 @@ use std::time::Duration;
 /// The smallest keepalive interval that kernels accept.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The largest number of keepalive probes that Linux accepts. A long timeout may call for more
-/// probes than this, but still works: when `TCP_USER_TIMEOUT` is set, Linux ignores the number of
-/// probes and closes the connection after that timeout.
+/// The largest number of keepalive probes that Linux accepts. Capping the number does not shorten a
+/// long timeout, because Linux ignores the number of probes when `TCP_USER_TIMEOUT` is set.
 const PROBES_MAX: u32 = 127;
 
 /// Makes the kernel close the connection if the client is unresponsive for

@@ -62,9 +62,10 @@ pub(crate) enum Recipe {
     /// Shows the holders and waiters of a lock.
     Show {
         name: Bytes,
-        /// Whether `name` is an election rather than a lock. This determines how the values of its
-        /// keys are read. For a lock, a value may give the number of holders allowed. For an
-        /// election, each value is published by a candidate, and only one holder is allowed.
+        /// Whether `name` is an election rather than a lock. This determines the meaning of the
+        /// value in each contender's key. For a lock, the value may give the number of holders
+        /// allowed. For an election, it is the value that the candidate publishes, and there is
+        /// always at most one holder.
         is_election: bool,
     },
     /// Prints each successive leader of an election.
@@ -195,8 +196,8 @@ pub(crate) struct RegisterPlan {
     pub(crate) check: Option<(Vec<u8>, Duration)>,
     /// Whether the key stays registered after SIGTERM or SIGINT.
     pub(crate) keeps_until_exit: bool,
-    /// How long the child command has to exit after SIGTERM or SIGINT. The signal removes the key.
-    /// If the command is still running after this time, the key is registered again.
+    /// How long the key stays removed after SIGTERM or SIGINT. If the child command has not exited
+    /// by then, the key is registered again.
     pub(crate) drain_time: Duration,
     pub(crate) command: Vec<Vec<u8>>,
 }

@@ -37,7 +37,7 @@ pub(crate) struct NotRemoved {
     /// Files that neither a node nor `paxos-ctl` created.
     pub(crate) files: Vec<PathBuf>,
     /// A description of each node that was left in place because the inventory does not give its
-    /// location, such as a former member.
+    /// location. A former member is an example.
     pub(crate) nodes: Vec<String>,
     /// Why sidecars were not removed.
     pub(crate) sidecars: Vec<Failure>,
@@ -150,8 +150,8 @@ fn remove_sidecars(
     left: &mut Vec<PathBuf>,
     on_step: Say<'_>,
 ) -> Result<Vec<Failure>, Failure> {
-    // Continue even if the cluster's keys cannot be opened. A sidecar is removed only if it belongs
-    // to this cluster, but its record in the keys directory may be enough to prove that.
+    // Continue even if the cluster's keys cannot be opened. They serve only to check that a sidecar
+    // belongs to this cluster, and the sidecar's installation record can also show that.
     let (keys, mut failures) = (cluster.open_keys().ok().flatten(), Vec::new());
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
         on_step(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;

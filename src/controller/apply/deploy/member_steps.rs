@@ -134,9 +134,9 @@ impl Deployer<'_> {
                 let message = "cannot add a node before the cluster is created";
                 Failure::new(Code::Internal, message, REPORT_DEFECT)
             })?;
-            // Every vote carries a voter generation, which is the ID of the acceptor's log. The new
-            // log gets a new random ID, so that the cluster does not assume that it contains the
-            // votes from the node's previous log.
+            // Every vote carries a voter generation, which is the ID of the acceptor's log. Give
+            // the new log a new random ID, so that the cluster cannot mistake it for the node's
+            // previous log, whose votes are lost.
             let generation = node.acceptor.then(|| VoterGeneration(rand::random()));
             let text = state.genesis_text(generation, None)?;
             cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;
@@ -171,8 +171,8 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Saves the current membership in the state file. A later deployment uses this copy if no node
-    /// is running that it could query.
+    /// Saves the current membership in the state file. A later deployment uses this copy if it
+    /// cannot query any running node.
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
         let responses = self.manager()?.query_all();
         if let (Some(status), Some(state)) = (newest(&responses), &mut self.state)

@@ -33,7 +33,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const QUICK_CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for calls that read a node's whole write-ahead log. It is longer than the agent's
-/// own limit, so that the agent can still report that it timed out.
+/// own timeout for the read (`READ_TIMEOUT`), so that the agent's error can still reach the
+/// controller.
 const SURVEY_TIMEOUT: Duration = READ_TIMEOUT.saturating_add(CALL_TIMEOUT);
 
 /// How long to retry a login that the sshd rejected because too many logins were in progress.
@@ -63,7 +64,7 @@ impl Session {
             Destination::Host(login) => {
                 Session::over_ssh(login, paths.layout == Layout::Own, agents, AGENT)
             }
-            // A pod has no bootstrap shell, so a session needs the agent.
+            // A pod has no bootstrap shell to fall back on, so fail if the agent does not start.
             Destination::Pod(pod) => {
                 Ok(Session::Agent(greet(RemoteProcess::at_pod(pod, &pod.agent())?)??))
             }

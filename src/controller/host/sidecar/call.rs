@@ -22,9 +22,8 @@ pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 /// The start of a comment line in the sidecar's settings file. The rest of the line is the Unix
 /// group that owns the sockets.
 ///
-/// The comment must still be written, because versions up to 0.4.0 depend on it. They record the
-/// group nowhere else. They would also consider a settings file without the comment outdated, and
-/// restart the sidecar.
+/// This line is still written for versions up to 0.4.0, which record the group nowhere else. If the
+/// line were missing, they would treat the settings file as outdated and restart the sidecar.
 pub(crate) const GROUP_COMMENT: &str = "# The sockets belong to the group ";
 
 /// Maps file names to file contents.
@@ -93,9 +92,9 @@ pub(crate) struct Setup {
 pub(crate) struct GroupRecord {
     /// The `group` from the [`Setup`].
     pub(crate) group: Option<String>,
-    /// The contents of the settings file when the sidecar was started. They serve to detect a stale
-    /// record: an older agent replaces the settings file without updating this record, so the file
-    /// then differs from this copy.
+    /// The contents of the settings file when the sidecar was started. If the file now differs from
+    /// this copy, the record is stale. That happens when an older agent, which does not update the
+    /// record, has replaced the file.
     pub(crate) settings: String,
 }
 

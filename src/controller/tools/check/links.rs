@@ -16,8 +16,8 @@ pub enum DialResults {
     Dialled(Vec<Dialled>),
     /// The host could not attempt any connection.
     Failed(HostError),
-    /// The host made no attempts, because the check had already taken too long. The temporary
-    /// servers that stand in for nodes that are not running were about to shut down.
+    /// The host made no attempts, because the temporary test servers were about to time out. The
+    /// check starts such a server in place of each node that is not running.
     TooLate,
 }
 
@@ -106,8 +106,8 @@ fn grade_pair(
     let back = of(peer, tried).find(|(caller, _)| caller == name);
     let mut row = grade_link(node, from, dialled);
     match (back.map(|(_, back)| !is_unreachable(&back.outcome)), node.dials_out()) {
-        // The opposite direction works: `node` reaches `peer`. If `peer` rejected the login, a row
-        // under `peer` reports that.
+        // The opposite direction works: `node` reaches `peer`. That is enough here even if `peer`
+        // rejected the login, because the rejection gets its own row.
         (Some(true), true) => {
             return Row::pass(
                 name,

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, Notify};
 
 /// An import is *large* if its input exceeds this size. A node limits how many large imports run at
-/// the same time, so each of them must acquire a permit.
+/// the same time by requiring a permit for each.
 const SMALL_IMPORT_BYTES: usize = 256 << 10;
 
 /// The approximate ratio of an import's memory use to the size of its input.

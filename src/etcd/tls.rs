@@ -150,11 +150,12 @@ impl<V: ?Sized> Verifier<V> {
         inner: impl FnOnce(RootCertStore) -> Option<Arc<V>>,
     ) -> Result<Self, String> {
         let (mut authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
-        // The CA file may list an intermediate CA that has been revoked. Remove such CAs here. The
-        // handshake checks only the certificates that the client sends for revocation, so a client
-        // could otherwise avoid the check by not sending the intermediate.
+        // Remove revoked intermediate CAs from the trusted set. During a handshake, revocation is
+        // checked only for certificates that the client sends. If a revoked intermediate stayed
+        // trusted, a client could evade the check by not sending it.
         //
-        // Root CAs are kept. To stop trusting a root, the operator must remove it from the file.
+        // Root CAs are kept even if revoked. To stop trusting a root, the operator must remove it
+        // from the file.
         let is_trusted = |one: &CertificateDer<'_>| {
             CertFields::of(one)
                 .is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
@@ -270,7 +271,7 @@ impl From<ChainRejection> for Error {
 impl Verifier<dyn ClientCertVerifier> {
     /// Returns whether a client's certificate chain, which was accepted at the time `since`, is
     /// still trusted. This requires that none of its certificates is revoked, and that its CA is
-    /// still in the CA file. A certificate that has expired since then is still trusted.
+    /// still in the CA file. Expiry after `since` is ignored.
     pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
         let Some((certificate, chain)) = all.split_first() else { return false };
         let is_revoked = |it: CertFields<'_>| self.revoked.contains(it.serial);
@@ -327,8 +328,8 @@ impl Verifier<dyn ClientCertVerifier> {
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         // Send no list of acceptable CAs. Given such a list, a Go client sends its certificate only
-        // if the issuer is listed. But a client is also trusted if the CA file contains the
-        // client's own certificate without its issuer, and that client would then send nothing.
+        // if the issuer is listed. That would lock out a client whose own certificate is in the CA
+        // file but whose issuer is not.
         &[]
     }
 

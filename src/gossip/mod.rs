@@ -14,8 +14,8 @@
 //!   advances time in rounds, and sends the resulting messages.
 //!
 //! **Failure detection.** The *age* of a node's record is the time since that node was last seen
-//! alive by any node. Ages are gossiped with the records, and a node that hears different ages for
-//! a record keeps the lowest. Each node decides for itself who is dead, by comparing the ages with
+//! alive by any node. Ages are gossiped with the records, and each node keeps the lowest age that
+//! it hears for a record. Each node decides for itself who is dead, by comparing the ages with
 //! [timeouts](record::Patience), and never announces its decision. The nodes still reach nearly the
 //! same result, because they use the same timeouts and nearly the same ages.
 //!

@@ -13,8 +13,8 @@
 //! * A batch is *blocked*: the leader cannot vote because its disk hangs or is full, and stalled
 //!   lanes keep it from reaching enough other acceptors. Another node may be able to reach them.
 //! * The leader is *outpaced*: its links are slow enough to delay requests, and another node could
-//!   replicate much faster. To show this, each node measures its bandwidth to a quorum that does
-//!   not include the leader.
+//!   replicate much faster. To find such a node, each follower measures its bandwidth to a quorum
+//!   that does not include the leader.
 //!
 //! A follower whose lanes to the leader are stalled sends its requests through a peer, its *relay*.
 
@@ -44,14 +44,14 @@ const REPORT_STALL_TICKS_MAX: u32 = 800;
 /// arrived. This covers the gap between two SSH packets on a 100 KB/s link.
 const PACKET_ELECTIONS: u32 = 2;
 
-/// How long to wait for the rest of a partly received message, in election timeouts. A long wait is
-/// justified, because TCP eventually delivers the rest or closes the connection. It is also needed,
-/// because a saturated link with packet loss can pause for seconds.
+/// How long to wait for the rest of a partly received message, in election timeouts. The wait is
+/// long because a saturated link with packet loss can pause for seconds. TCP eventually either
+/// delivers the rest or closes the connection.
 const MESSAGE_ELECTIONS: u32 = 32;
 
-/// A batch counts as delayed by the network after this many election timeouts in flight. The unit
-/// is the election timeout that applies when the links are idle. The current timeout grows when
-/// they are congested, which would hide the delay.
+/// A batch counts as delayed by the network after this many election timeouts in flight. This uses
+/// the election timeout of an idle network, because the actual timeout grows with congestion and
+/// would hide the delay.
 const SLOW_ELECTIONS: u32 = 4;
 
 /// The minimum bytes in flight for a delay to be attributed to low bandwidth. With less data, the
@@ -59,16 +59,16 @@ const SLOW_ELECTIONS: u32 = 4;
 const SLOW_BYTES_MIN: usize = 8 << 10;
 
 /// `has_moving_batches` treats a lane as working until it has waited this many ticks (four seconds)
-/// for an acknowledgement. Unlike the limits above, this one does not grow with the round-trip
-/// time, because the node's readiness check depends on it.
+/// for an acknowledgement. The node's readiness check depends on this limit, so it must not grow
+/// with the round-trip time, as the election timeout does.
 const MOVING_TICKS: u32 = 400;
 
 /// The leader is outpaced if another node's bandwidth is more than this many times the leader's.
 /// The factor is large because both bandwidths are rough estimates.
 pub(crate) const SPEEDUP_MIN: u64 = 4;
 
-/// The time after which a batch is stuck doubles with each recent step-down of this node, at most
-/// this many times. On a low-latency network, it then reaches half a minute.
+/// Each recent step-down of this node doubles the timeout for declaring a batch stuck. This is the
+/// maximum number of doublings, which gives half a minute on a low-latency network.
 const STUCK_DOUBLINGS_MAX: u32 = 4;
 
 /// How long a node remembers that it stepped down because of its lanes, in ticks (one minute).
@@ -245,8 +245,8 @@ impl<V: Value> Replica<V> {
     /// Returns the peers to which messages are queued or in transit. Retransmitting to such a peer
     /// is pointless, because the copy would only queue behind those messages.
     ///
-    /// Messages on a stalled bulk lane are not considered. A retransmission can help in that case,
-    /// because a small one takes the consensus lane.
+    /// The exception is a stalled bulk lane, which is ignored here. Retransmitting can then help,
+    /// because small messages bypass that lane.
     pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_busy = |(peer, it): &(&NodeId, &PeerLanes)| {
             it.consensus.busy > 0 || (it.bulk.busy > 0 && self.stalled_for(**peer).is_none())
@@ -357,9 +357,9 @@ impl<V: Value> Replica<V> {
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
         let is_slow =
             age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
-        // This rate is compared with rates that peers measure by sending at least `BULK_BYTES`. A
-        // smaller transfer would get an unfairly low rate, because more of its time is latency. So
-        // treat it as if it had that size.
+        // Count the batch as at least `BULK_BYTES`, the minimum that peers send to measure their
+        // own rates. Latency dominates a smaller transfer, so its rate would compare unfairly with
+        // theirs.
         is_slow.then(|| bytes.max(BULK_BYTES) as u64 / age)
     }
 
@@ -397,14 +397,14 @@ impl<V: Value> Replica<V> {
     /// Returns whether this node would probably fail to replicate large values, and so should let
     /// another node lead.
     ///
-    /// Stalled lanes matter only if there is no leader. If there is one, it has asked this node to
-    /// take over. Refusing could then leave it without a successor, because the lanes of all other
-    /// nodes may be stalled too.
+    /// Stalled lanes are ignored while a leader exists, because this node then campaigns only if
+    /// the leader has asked it to take over. If every node with stalled lanes refused, the leader
+    /// might find no successor.
     pub(super) fn would_be_stuck(&self) -> bool {
         let governing = self.governing();
-        // A peer's restart resets its lane's timer, so a broken lane may not reach `stalled_after`.
-        // Use a shorter limit here. Mistaking a working lane for a broken one is harmless: it only
-        // delays a campaign.
+        // Use a shorter limit than `stalled_after`. A peer's restart resets the lane's timer, so
+        // even a broken lane may have waited only briefly. Mistaking a working lane for a broken
+        // one is harmless: it only delays a campaign.
         let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();

@@ -35,8 +35,8 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns the peer from which this node should fetch a snapshot, or `None` if no snapshot is
-    /// needed. A snapshot is needed when a peer has reported that it has truncated the entries that
-    /// this node is missing.
+    /// needed. A snapshot is needed if this node is missing entries that the peer has already
+    /// truncated.
     pub fn needs_snapshot(&self) -> Option<NodeId> {
         let (from, truncation_point) = self.catch_up.truncated?;
         (self.learner.chosen().next() < truncation_point).then_some(from)
@@ -50,7 +50,7 @@ impl<V: Value> Replica<V> {
         }
         if self.is_leading() {
             // This node believes that it leads, but the snapshot covers slots that it did not know
-            // to be chosen. A newer leader must have had them chosen.
+            // to be chosen. Those slots must have been chosen under a newer leader.
             self.step_down(StepDown::Superseded, effects);
         }
         self.learner.install(point.slot);

@@ -76,9 +76,9 @@ impl<'a> JoinAttempts<'a> {
     /// the queue.
     pub(super) async fn withdraw(self, cluster: &impl KvClient) {
         if let Some(id) = self.pending_lease {
-            // The request that creates the lease may still be queued on the node. Give the
-            // revocation the full request timeout, so that it does not expire while that request
-            // can still be applied. Wait only briefly for the response, though.
+            // The request that creates the lease may still be queued on the node. The revocation
+            // must not time out on the node before that request does, so it gets the full request
+            // timeout. This client, however, waits only briefly for the response.
             let revoked = cluster.send(Request::RevokeLease(id), cluster.timeout());
             let _ends_by_its_ttl = tokio::time::timeout(CLEANUP_TIMEOUT, revoked).await;
         }

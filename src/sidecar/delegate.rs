@@ -14,8 +14,8 @@ pub(super) struct Delegate {
     cached: Mutex<Option<CachedClient>>,
 }
 
-/// A cached client. `nodes` and `members` are the values that the client was last given, and are
-/// kept to detect when either changes.
+/// A cached client. `nodes` and `members` record how it was last configured, so that changes can be
+/// detected.
 struct CachedClient {
     client: Client,
     nodes: Arc<[Node]>,

@@ -20,10 +20,9 @@ use std::time::{Duration, Instant};
 /// of data commands cannot:
 ///
 /// * `list` needs one call per page.
-/// * A command with a timeout above `TIMEOUT_MAX` is forwarded to a node as a command line instead.
-///   As an RPC call, it would be retried until its deadline. The cluster detects a retry by its
-///   request ID, but may forget that ID after `TIMEOUT_MAX`. A later retry could therefore apply a
-///   write twice.
+/// * A command with a timeout above `TIMEOUT_MAX` could be applied twice. RPC calls are retried
+///   until their deadline, but after `TIMEOUT_MAX` the cluster may have forgotten the request ID by
+///   which it detects a retry. Such a command is forwarded to a node as a command line instead.
 pub(super) fn is_call(line: &ParsedCommand) -> bool {
     let Verb::Data(args) = &line.verb else { return false };
     args.listing().is_none() && line.timeout <= TIMEOUT_MAX

@@ -175,9 +175,9 @@ impl Contender {
     /// Builds a transaction that deletes the contender's key, but only if the contender is still
     /// waiting.
     ///
-    /// The condition is needed because lock requests that use the same lease share one key. If the
-    /// key has reached the front of the queue, another such request may already have reported that
-    /// it holds the lock. Deleting the key would release that lock.
+    /// The condition matters if a client sends two lock requests with the same lease, because they
+    /// share one key. Suppose that one request acquires the lock just as the other gives up.
+    /// Deleting the key would then release a lock that the client believes it holds.
     pub(crate) fn leave(&self) -> Txn {
         Txn { compares: self.still_waits.clone(), ..Txn::of(vec![Op::delete(&self.key)]) }
     }

@@ -75,8 +75,8 @@ pub(crate) struct Event {
 /// they are long.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Keys {
-    /// The prefix whose keys are listed. If the client requested none and may not read all keys,
-    /// this is the first prefix that it may read.
+    /// The prefix whose keys are listed. If a client with limited read access specifies no prefix,
+    /// the node picks the first prefix that the client may read.
     pub(crate) prefix: String,
     pub(crate) revision: u64,
     pub(crate) more: bool,

@@ -35,8 +35,8 @@ const CAPABILITIES_BYTES_MAX: usize = 4096;
 static OLD_LIVE_SETTINGS: &str = "paxos-settings/1 http;";
 
 /// The string that indicates [`Capability::StoreLimit`] and [`Capability::Autopilot`] in old
-/// binaries, which contain it as the name of a setting. Old controllers search for this string, so
-/// every newer binary must contain it too.
+/// binaries. It is simply the name of one of their settings. Old controllers search for this
+/// string, so every newer binary must contain it too.
 static OLD_AUTOPILOT: &str = "autopilot.dead_after";
 
 /// The prefix of the build marker.
@@ -71,8 +71,8 @@ pub(crate) enum Capability {
     Leader,
     /// Accepts the settings `quotas` and `limits`.
     Limits,
-    /// Accepts the setting `dials_out`, which marks a node that some peers cannot dial. The binary
-    /// can also ask such a node to open the connection from its side.
+    /// Accepts the setting `dials_out`, and supports call-backs: if a node with that setting cannot
+    /// be dialled, its peers ask it to connect to them instead.
     DialsOut,
     /// Accepts the setting `probe_slow_after`.
     Probes,
@@ -164,9 +164,10 @@ impl Capabilities {
 
     /// Returns the space-separated names in the capability marker, if there is a valid marker.
     fn names(executable: &[u8]) -> Option<&str> {
-        // Take the search prefix from `CAPABILITIES` instead of defining a separate constant. This
-        // use keeps the compiler from removing the marker from the binary. It also avoids a second
-        // copy of the prefix in the binary, which a search could mistake for the marker.
+        // Take the search prefix from `CAPABILITIES` instead of defining a separate constant.
+        // Referring to the marker keeps the compiler from removing it from the binary. It also
+        // avoids a second copy of the prefix in the binary, which a search could mistake for the
+        // marker.
         let prefix = &black_box(CAPABILITIES).as_bytes()[..CAPABILITIES_PREFIX_BYTES];
         let is_plain = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b' ');
         memmem::find_iter(executable, prefix).find_map(|offset| {

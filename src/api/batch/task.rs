@@ -107,8 +107,8 @@ impl<B: Backend> Batch<B> {
 
     /// Appends a large response to `out`.
     ///
-    /// If memory is short, the batch discards the results of reads that are still waiting to be
-    /// written. If the result of `done` was discarded, this function first executes the read again.
+    /// `done` may be a read whose result was discarded to save memory. In that case, this function
+    /// first executes the read again.
     async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Vec<u8> {
         let Entry { id, mut result, read, mut held, .. } = done;
         if let (None, Some(line)) = (&result, read) {

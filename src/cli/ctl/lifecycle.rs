@@ -168,8 +168,8 @@ pub(super) fn start_with_sidecars(
     format: Format,
 ) -> Result<Reply, Failure> {
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
-    // `paxos-ctl resume` continues an operation from its entry in the journal. It would take the
-    // arguments of a `restart` entry for node names, so sidecars need separate operation names.
+    // Record sidecar operations in the journal under their own verbs. If the verb were `restart`,
+    // `paxos-ctl resume` would mistake the sidecar names for node names.
     let (verb, field) =
         if restarts { ("restart-sidecars", "restarted") } else { ("start-sidecars", "started") };
     let mut done: Vec<String> = Vec::new();

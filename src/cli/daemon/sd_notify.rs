@@ -38,9 +38,9 @@ const VARIABLE: &str = "NOTIFY_SOCKET";
 /// The send timeout, which applies when the supervisor's socket buffer is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The longest interval between progress reports. It is far shorter than the [`START_TIMEOUT`] that
-/// each report grants, so losing several reports is harmless. It is long enough that a startup of
-/// one hour adds only a few hundred lines to `paxos.log`.
+/// The longest interval between progress reports. Each report restarts the much longer
+/// [`START_TIMEOUT`], so losing several reports is harmless. At this interval, a startup of one
+/// hour adds only a few hundred lines to `paxos.log`.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The delay before the first progress message is written to `paxos.log`. `paxos-ctl status` reads
@@ -195,8 +195,8 @@ impl LogProgress {
         }
         let text = self.describe();
         pass.reported = Some((begun, now));
-        // Do not log the first report. Most startups finish before the second report and need no
-        // progress messages.
+        // The first report goes only to systemd. Most startups finish before the second report, so
+        // they add no progress messages to `paxos.log`.
         if !is_first {
             info!("{text}");
         }
@@ -205,8 +205,8 @@ impl LogProgress {
 }
 
 /// Returns the delay until the next report. `since` is the time from the first read to the latest
-/// report. Waiting that long again doubles it, so reports are sent 1, 2, 4, ... seconds after the
-/// first read.
+/// report. The delay equals `since` (but is at least `FIRST_REPORT`), so reports are sent 1, 2, 4,
+/// ... seconds after the first read. The caller caps the delay.
 fn pause(since: Duration) -> Duration {
     since.max(FIRST_REPORT)
 }
@@ -285,8 +285,8 @@ impl Storage for ObservedDisk {
 struct ObservedFile {
     file: Box<dyn Handle>,
     /// A read at `offset` in this file is reported as progress `begins + offset` out of `bytes`.
-    /// For a log segment, `begins` is the size of the earlier segments, and `bytes` that of all
-    /// segments.
+    /// For a log segment, `begins` is the size of the earlier segments, and `bytes` is the size of
+    /// all segments.
     begins: u64,
     bytes: u64,
     progress: Arc<LogProgress>,

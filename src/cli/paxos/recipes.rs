@@ -28,9 +28,9 @@ use tokio::sync::{Mutex, mpsc};
 struct RetryingClient {
     client: Client,
     is_waiting: AtomicBool,
-    /// True if, at the last retry, the client trusted the host key of no node. Unlike an outage,
-    /// this needs action by the user. A message is therefore printed when the flag becomes true,
-    /// even if an outage has already been reported.
+    /// Whether the client had rejected every node's host key as of the last retry. Unlike an
+    /// outage, this needs action by the user. A message is therefore printed when the flag becomes
+    /// true, even if an outage has already been reported.
     is_untrusted: AtomicBool,
 }
 

@@ -102,8 +102,8 @@ pub(super) async fn run(cluster: &impl KvClient, plan: &RegisterPlan) -> Result<
 
 /// Removes the key, and forwards the shutdown signal `first` to the command.
 ///
-/// Returns if the command is still running `plan.drain_time` after the most recent shutdown signal.
-/// The caller then registers the key again.
+/// If the command has not exited within `plan.drain_time` of the latest shutdown signal, this
+/// function returns, and the caller registers the key again.
 async fn drain(
     cluster: &impl KvClient,
     plan: &RegisterPlan,

@@ -102,7 +102,8 @@ pub(crate) fn without_deferred(
     }
     let known = with_known_keys(node, &capabilities(cluster, &cluster.executable(state, node)));
     if known == *node && !accepts_new_keys(found) {
-        // Assume that the running binary supports only the first release's settings.
+        // The desired binary supports every setting, but the node is not running that binary yet.
+        // Assume the worst, which is that it runs the first release.
         first
     } else if accepts_new_tenant_names(found) {
         known
@@ -112,8 +113,8 @@ pub(crate) fn without_deferred(
 }
 
 /// Generates the settings file of a stopped node during a recovery. Omits the settings that the
-/// node's binary does not support. If the controller cannot read the binary to find out which those
-/// are, nothing is omitted.
+/// node's binary does not support. If the controller cannot determine the binary's capabilities, it
+/// keeps all settings.
 pub(crate) fn settings_for_recovery(
     cluster: &Cluster,
     state: &ClusterState,
@@ -132,8 +133,8 @@ pub(crate) fn supports_reload(cluster: &Cluster, executable: &Path) -> bool {
 
 /// Returns an error message if a node sets `paxos_dials_out` but `executable` does not support it.
 ///
-/// The setting marks a node that its peers cannot connect to, so the node must open the connections
-/// itself. Unlike other settings, it cannot be deferred, because the node would be cut off from its
+/// A node with this setting opens its connections itself, because its peers cannot connect to it.
+/// Unlike other settings, this one cannot be deferred, because the node would be cut off from its
 /// peers until the setting took effect.
 pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<String> {
     let marked = &cluster.topology.nodes.iter().find(|node| node.dials_out())?.name;

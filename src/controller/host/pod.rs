@@ -54,9 +54,9 @@ impl Pod {
         options.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
 
-    /// Returns the start of a `kubectl` command to show to the user. Options are written as
-    /// `--option value` for readability, because shell quoting would turn the other form into
-    /// `'--option=value'`.
+    /// Returns the start of a `kubectl` command to show to the user. Unlike in executed commands,
+    /// options are written as `--option value`. The form `--option=value` would be displayed in
+    /// quotes, which is harder to read.
     fn shown(&self) -> Vec<String> {
         let scope = self.scope().flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
         [KUBECTL.to_owned()].into_iter().chain(scope).collect()

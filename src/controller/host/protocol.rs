@@ -361,8 +361,8 @@ mod tests {
     use super::*;
     use serde_json::{json, to_value};
 
-    /// Serialised field names must not change, because an agent closes the connection if a field is
-    /// missing.
+    /// Serialised field names must not change, because an older agent closes the connection if it
+    /// does not find a field under the expected name.
     #[test]
     fn an_agent_of_the_first_release_finds_all_fields_by_their_names() {
         let paths = NodePaths::in_test(Path::new("/d"));

@@ -131,7 +131,7 @@ pub(super) fn of_node(
 /// A name may fail to resolve just because LDAP is down, and that account should keep its access.
 /// The list that is currently `installed` on the node contains only IDs, so it does not show which
 /// entry belongs to the unresolved name. This function therefore keeps every installed entry that
-/// could be the right one, which means:
+/// could belong to that name. Such an entry meets both of these conditions:
 ///
 /// * Its permissions equal those configured for the unresolved name.
 /// * No other name has resolved to its ID.

@@ -1,5 +1,5 @@
-//! Stores the keys of one [tree](super::tree) node in a single allocation, which copies of the node
-//! share.
+//! Stores the keys of one [tree](super::tree) node in a single allocation. The allocation is shared
+//! between copies of the node.
 //!
 //! ```text
 //! keys    count u8 | mark of the prefix | mark of each suffix | prefix | suffix | suffix | …
@@ -8,8 +8,8 @@
 //!
 //! Adjacent keys usually have a common prefix, which is stored only once to save memory and cache
 //! misses. Each key's suffix has a fixed-size index entry, called a *mark*. A search compares the
-//! prefix first, and then the four bytes cached in each mark. It only reads a suffix if those bytes
-//! are equal.
+//! prefix first, and then the four bytes cached in each mark. It reads a full suffix only if those
+//! four bytes match the search key.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

@@ -67,15 +67,16 @@ pub(crate) struct SegmentReader {
     pub header: SegmentHeader,
     /// Where the next block begins.
     offset: u64,
-    /// The offset at which the fill pattern ended just before the block at `offset` was written.
+    /// The horizon (the end of the fill pattern), as computed from the blocks read so far.
     horizon: u64,
     /// The position of the next record.
     position: LogPosition,
     /// How many bytes at `offset` must be reset to the pattern.
     torn_bytes: usize,
-    /// The offset and bytes of the last valid block, or of its mark if it has one. The previous
-    /// process may have exited without syncing these bytes successfully, so they may exist only in
-    /// the page cache. `finish` therefore writes them again before it syncs the file.
+    /// The offset and bytes of the last completed write: the last valid block, or only its mark if
+    /// it has one. The previous process may have exited without syncing these bytes successfully,
+    /// so they may exist only in the page cache. `finish` therefore writes them again before it
+    /// syncs the file.
     last_block: Option<(u64, Bytes)>,
 }
 

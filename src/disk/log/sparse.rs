@@ -4,9 +4,9 @@
 //! block of records is written to it. Crash recovery uses the pattern to tell which bytes were
 //! never overwritten, and thus to recognize a torn block.
 //!
-//! A sparse segment is not filled in advance. It has the pattern only from the end of its last
-//! block to an offset called the *horizon*. The horizon is at least [`MARGIN_BYTES`] after that
-//! block, or at the end of the file.
+//! A sparse segment is not a sparse file: its disk space is allocated, but is not filled in
+//! advance. The segment has the pattern only from the end of its last block to an offset called the
+//! *horizon*. The horizon is at least [`MARGIN_BYTES`] after that block, or at the end of the file.
 //!
 //! ```text
 //! segment   header | block | mark | block | … | pattern up to the horizon | anything
@@ -16,7 +16,7 @@
 //! If a new block ends at least `MARGIN_BYTES` before the horizon, it is written and recovered as
 //! in a regular segment. Any other block is written in two steps, each followed by a sync:
 //!
-//! 1. The writer skips a gap of 32 bytes, which keeps its pattern. After the gap, it writes the
+//! 1. The writer leaves a *gap* of 32 bytes of pattern untouched. After the gap, it writes the
 //!    block and then more pattern, up to a new horizon.
 //! 2. The writer commits the block by writing a *mark* into the gap.
 //!
@@ -35,12 +35,12 @@ use super::segment::{
 pub(super) const MARK_BYTES: usize = BLOCK_ALIGNMENT;
 
 /// The minimum amount of pattern after the last block: enough for a mark and a block header. The
-/// header of the next block thus always lies before the horizon. This matters if that block is
-/// torn: recovery must erase its header, and erases bytes only up to the horizon.
+/// next block's header therefore always lies before the horizon. Recovery relies on this to erase
+/// the header of a torn block, because it erases nothing beyond the horizon.
 pub(super) const MARGIN_BYTES: usize = MARK_BYTES + BLOCK_HEADER_BYTES;
 
-/// A block counts as large if its size is at least this many times the result of `unit`. After a
-/// large block, the writer adds only one unit of pattern, which is enough for a few small records.
+/// The minimum size of a large block, in units of normally 4 KiB (see `unit`). After a large block,
+/// the writer adds only one unit of pattern, which is enough for a few small records.
 const LARGE_UNITS: u64 = 16;
 
 /// The number of units of pattern that the writer adds after a small block that needed a mark. Many

@@ -95,7 +95,7 @@ pub struct NodeStatus {
     pub placement: Option<PlacementReport>,
     /// The overall health.
     pub health: Health,
-    /// Whether this node itself has a problem. False if all reported problems are on other nodes.
+    /// Whether this node itself has a problem, as opposed to only reporting other nodes' problems.
     pub is_ailing: bool,
     /// The reason for an unhealthy status. Empty if the status is healthy.
     pub why: String,
@@ -170,8 +170,8 @@ impl NodeStatus {
         }
     }
 
-    /// Returns whether a write to the log is hanging. Checking `disk` is not enough, because a
-    /// write can also hang while that field reports a full disk.
+    /// Returns whether a write to the log is hanging. This also checks `stalled`, because `disk`
+    /// may report a full disk instead of the hang.
     pub fn disk_hangs(&self) -> bool {
         let is_log = |stall: &Stall| stall.name == LOG_WRITER_LOOP;
         self.disk == DiskHealth::Stalled || self.stalled.iter().any(is_log)

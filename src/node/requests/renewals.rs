@@ -9,8 +9,9 @@
 //! process and a batch number.
 //!
 //! If the local store shows that a client may not renew a lease, the store may just be lagging. The
-//! renewal then waits with the next batch, but its lease is omitted from that batch's entry. Once
-//! the entry has been applied, the store is up to date, and the permission is checked again.
+//! node therefore does not refuse the renewal yet. It waits until the next batch has been applied,
+//! which brings the store up to date, and then checks again. If the renewal is now permitted, it is
+//! proposed in a later batch.
 
 use super::job::Job;
 use super::pools::RENEWALS_MAX;
@@ -46,9 +47,8 @@ const BATCHES_MAX: usize = 4;
 /// in flight.
 ///
 /// This matters while the store applies an expensive slot, because no batch completes in that time.
-/// Without this rule, new renewals could not be proposed until that slot was done. A second
-/// expensive write could enter the log in the meantime, and the renewals would have to wait for
-/// that write too.
+/// Without this rule, new renewals could not be proposed until that slot was done. By then another
+/// expensive write might be ahead of them in the log, and delay them again.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// The hard limit on batches in flight, including those sent because of `BATCH_DELAY_MAX`.

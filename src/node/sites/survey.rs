@@ -1,10 +1,10 @@
 //! Measures the round-trip times between nodes and the request load on each node. The results are
 //! used to decide which node should be the leader.
 //!
-//! The leader knows its own round-trip times from heartbeats. Only if one of them is long, or a
-//! preferred zone for the leader is configured, does the leader run a periodic *survey*. In a
-//! survey, the other nodes measure their round-trip times to the proposers and report the results.
-//! A cluster within one site therefore normally sends no extra messages.
+//! The leader knows its own round-trip times from heartbeats. It runs a periodic *survey* only if
+//! one of those times is long, a preferred zone for the leader is configured, or a node uses a
+//! relay (see below). In a survey, the other nodes measure their round-trip times to the proposers
+//! and report the results. A cluster within one site therefore normally sends no extra messages.
 //!
 //! A node without a working link to the leader sends its requests through a peer, called a *relay*.
 //! Such a node may never receive the leader's survey request, so it sends its results through the
@@ -66,15 +66,14 @@ pub(crate) struct Survey {
     pub(super) sites: BTreeMap<NodeId, Site>,
     /// When each node last forwarded a request.
     requesters: BTreeMap<NodeId, Duration>,
-    /// How many requests each node received in the minute before the latest report of any requests.
-    /// While the cluster is idle, the leader keeps these counts and continues to survey these
-    /// nodes.
+    /// The requests that each node received during the cluster's last active minute. The counts are
+    /// frozen while the cluster is idle, and the leader continues to survey these nodes.
     pub(super) last_clients: BTreeMap<NodeId, Load>,
     tails: Tails,
     latencies: LatencyHistory,
     ticked_at: Duration,
-    /// When the latest survey took place, if it found that the leader needs high-latency links to
-    /// reach a quorum. Otherwise `None`.
+    /// Set if the latest survey found that the leader needs high-latency links to reach a quorum.
+    /// Holds the time of that survey.
     high_latency_at: Option<Duration>,
     /// When this node last took part in a survey.
     counted: Option<Duration>,
@@ -90,7 +89,7 @@ pub(super) fn proposers(configuration: &Configuration) -> impl Iterator<Item = N
     configuration.participants().filter(proposes)
 }
 
-/// Returns this node's relay and the leader, if the relay's version can forward survey results.
+/// Returns this node's relay and the leader, if the relay is new enough to forward survey results.
 fn relay_and_leader(
     node: &Node<impl World>,
     network: &Network<impl Peers>,

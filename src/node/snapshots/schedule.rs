@@ -13,9 +13,10 @@
 //! A node without a store may truncate its log once enough stores hold a snapshot. The leader
 //! announces this with a `TruncationPoint` entry, and the node then takes a header-only snapshot.
 //!
-//! From cluster version [`COORDINATION_VERSION`] on, a `TruncationPoint` at slot 1, which truncates
-//! nothing, is a request for all stores to take a snapshot. The leader uses it to compare the
-//! stores of an idle cluster, where no snapshot would otherwise become due.
+//! From cluster version [`COORDINATION_VERSION`] on, the entry `TruncationPoint(Slot(1))` has a
+//! special meaning. It truncates nothing, and instead asks all stores to take a snapshot. The
+//! leader uses it to compare the stores of an idle cluster, where no snapshot would otherwise
+//! become due.
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::{Snapshot, SnapshotHead};
@@ -37,9 +38,9 @@ pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 /// entries. From version 4 on, the interval is the full size of the store and its history. A node
 /// then writes about as many bytes to snapshots as to its log.
 ///
-/// The interval is rounded down to a multiple of `SNAPSHOT_AFTER`. A corrupted store whose size is
-/// slightly off then still takes its snapshots at the same slots as the other stores, and can be
-/// compared with them.
+/// The interval is rounded down to a multiple of `SNAPSHOT_AFTER`. Rounding keeps a corrupted store
+/// on the common schedule even if its size is slightly wrong, so that comparing snapshots can
+/// reveal the corruption.
 const STORE_DIVISOR: u64 = 4;
 
 /// The overhead counted for each slot, in addition to its command. This must never change, because

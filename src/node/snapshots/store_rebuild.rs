@@ -53,9 +53,10 @@ pub(crate) struct Replay {
     pub(crate) applied: Applied,
     /// The snapshot that the store started from, if any.
     pub(crate) base: Option<Newest>,
-    /// The entries that the node has applied since the pending log read began. The read will not
-    /// return them. Without this buffer, they would need another read, during which more entries
-    /// would arrive. The new store would then never catch up while clients write.
+    /// The entries that the node has processed since the pending log read began. The new store
+    /// needs them too, but that read will not return them. Without this buffer, they would need
+    /// another read, during which more entries would arrive. The new store would then never catch
+    /// up while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
     requested: Option<Duration>,
     attempts: u32,

@@ -34,8 +34,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A callback that receives the result of a request. It is called exactly once, on the driver's
-/// thread, so it must not block.
+/// A callback that receives the result of a request. It is called exactly once, usually on the
+/// driver's thread, so it must not block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, RequestError>) + Send>;
 
 /// Why a request failed. Each message states what was attempted, what went wrong and what to do.
@@ -326,8 +326,8 @@ pub enum Event {
     Leader(LeaderSettings),
     /// A new latency threshold above which a health probe counts as slow.
     ProbeSlowAfter(Duration),
-    /// A client has requested this node's status or readiness. A node that neither votes nor may
-    /// lead runs its health probes only for a while after such a request.
+    /// A client has requested this node's status or readiness. A node that is neither an acceptor
+    /// nor a proposer normally runs no health probes. This event makes it run them for a while.
     HealthRequested,
     /// Another thread has finished work for the driver.
     Resume,

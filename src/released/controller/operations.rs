@@ -284,8 +284,8 @@ impl dyn Host + '_ {
         <dyn interface::Host>::acquire(&HostAdapter(self), paths, holder).map_err(HostError::of)
     }
 
-    /// Renews the lock taken by `acquire`. Does nothing while another operation is running on the
-    /// host, because the process that runs the operation there renews the lock itself.
+    /// Renews the lock taken by `acquire`. Does nothing while another call to the host is in
+    /// progress, because the helper process on the host renews the lock during a call.
     pub fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
         <dyn interface::Host>::renew(&HostAdapter(self), paths).map_err(HostError::of)
     }

@@ -41,9 +41,9 @@ pub(super) struct ClientInfo {
     /// The common name in the client's certificate.
     pub(super) name: Option<String>,
     pub(super) has_certificate: bool,
-    /// The last valid login token on this connection. Failed logins cause delays for their source
-    /// address, but calls with this token skip the delay. An attacker who guesses passwords from
-    /// the same address therefore does not slow this client down.
+    /// The last valid login token on this connection. After failed logins, the sidecar delays
+    /// further attempts from the same IP address. Calls with this token are exempt. An attacker who
+    /// guesses passwords from the same address therefore does not slow this client down.
     pub(super) login: ArcSwapOption<Vec<u8>>,
 }
 
@@ -94,7 +94,8 @@ pub(super) enum AuthMethod {
 /// Authenticates the calls on a port.
 pub(super) struct Authenticator {
     method: AuthMethod,
-    /// Whether a client needs no password if the common name in its certificate is a user's name.
+    /// Whether a client certificate whose common name matches a user is accepted instead of a
+    /// password.
     trusts_names: bool,
     limiter: LoginRateLimiter,
 }

@@ -1,8 +1,8 @@
 //! Memory limits for the etcd API, in bytes.
 //!
-//! An *account* is a byte counter with a limit. Each stream, each connection, each user and the
-//! sidecar as a whole has accounts. Until a buffer is freed, its size counts against an account at
-//! each of these four levels.
+//! An *account* is a byte counter with a limit. There are accounts at four levels: stream,
+//! connection, user, and the whole sidecar. Until a buffer is freed, its size counts against one
+//! account at each level.
 //!
 //! Requests and responses have separate accounts. If an account for requests is full, new requests
 //! are rejected. If an account for responses is full, no more responses are produced until clients

@@ -67,9 +67,9 @@ pub enum ImportStep {
     /// Writes a *completion record*, which shows that all keys under this prefix have been
     /// imported.
     ///
-    /// The record is deleted when a single request deletes the whole prefix, or when an import into
-    /// an empty store begins. Deleting the keys one by one does not delete the record. However, the
-    /// record is ignored as long as there are no keys under the prefix.
+    /// The record is ignored while there are no keys under the prefix. It is deleted by `Begin`, by
+    /// the start of an import into an empty store, or by a single request that deletes the whole
+    /// prefix. Deleting the keys one by one leaves it in place.
     Complete(Bytes),
     /// Reports whether this prefix has a completion record. `None` matches any prefix.
     Find(Option<Bytes>),

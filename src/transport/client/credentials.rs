@@ -232,8 +232,8 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
 /// yet valid.
 ///
 /// Call this after the node has rejected the login. `sent_at` is the time at which the login
-/// request was sent. The node checked the certificate at an unknown time between `sent_at` and now,
-/// so the description mentions a certificate that was invalid at any time in that interval.
+/// request was sent. The node checked the certificate at some time between `sent_at` and now. "Not
+/// yet valid" is therefore tested against `sent_at`, and "expired" against now.
 pub(super) fn describe(certificate: &Certificate, sent_at: SystemTime) -> String {
     let [sent_at, now] = [sent_at, SystemTime::now()]
         .map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
@@ -255,7 +255,7 @@ pub(super) fn describe(certificate: &Certificate, sent_at: SystemTime) -> String
 }
 
 impl ClientIdentity {
-    /// Returns whether this identity may have a certificate with the `force-command` option, which
+    /// Returns whether this identity might use a certificate with the `force-command` option, which
     /// makes the node run a fixed command instead of the requested one.
     pub(crate) fn may_force_command(&self) -> bool {
         match self {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// the throughput any further.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// `Outbox::breaks` is reset to zero once the connection has not broken for this long.
+/// `Outbox::breaks` is reset to zero after this long without a broken connection.
 const BREAKS_RESET_AFTER: Duration = Duration::from_secs(15);
 
 /// The send queue for one lane to one peer.

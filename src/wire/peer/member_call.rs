@@ -1,9 +1,10 @@
 //! The encoding of peer messages about membership: member lists, requests for membership changes,
 //! and reports that a node is low on memory or disk space.
 //!
-//! These messages are not part of Paxos, and may be lost or duplicated. They never change which
-//! nodes vote; only the replicated log does that. Older nodes do not know these messages, so they
-//! are sent only after the cluster has been upgraded to cluster version 3.
+//! These messages are not part of Paxos, and may be lost or duplicated. They can request a
+//! membership change, but a change takes effect only through the replicated log. Older nodes cannot
+//! decode these messages, so they are sent only after the cluster has been upgraded to cluster
+//! version 3.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;

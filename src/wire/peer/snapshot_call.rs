@@ -49,8 +49,8 @@ pub enum SnapshotMessage {
     },
     /// Announces that the sender has a durable snapshot.
     ///
-    /// If flags are set in the high bits of `slot`, the message is instead a different report about
-    /// the sender's store. The `store_claim` module defines these flags.
+    /// This message is also reused for other reports about the sender's store. Those set flags in
+    /// the high bits of `slot`, as defined in the `store_claim` module.
     Held {
         /// The last slot that the snapshot includes.
         slot: Slot,

@@ -20,8 +20,8 @@ pub(crate) struct HeldSnapshot {
     pub(crate) slot: Slot,
     pub(crate) digest: u64,
     /// Whether the sender's store was installed from a peer's snapshot, and so may have inherited
-    /// corruption from that peer. The flag is cleared once the store's digest has matched the
-    /// digest of a node other than that peer.
+    /// corruption from that peer. The flag is cleared once a third node has reported the same
+    /// digest.
     pub(crate) is_copy: bool,
     /// Whether the digest differs from another node's digest, and is not confirmed by a majority.
     pub(crate) is_disputed: bool,

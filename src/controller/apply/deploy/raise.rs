@@ -35,8 +35,9 @@ pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Res
 /// Returns the cluster version that the nodes report. If no node reports a version, reads the
 /// version from the nodes' disks instead.
 ///
-/// That requires the disks of a phase-1 quorum of acceptors. Such a quorum overlaps the quorum that
-/// accepted the last version change, so at least one of the disks holds the latest version.
+/// The fallback must read the disks of a phase-1 quorum of acceptors. Such a quorum overlaps the
+/// quorum that accepted the last version change, so at least one of the disks holds the latest
+/// version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.deployed_state()?);
     let responses = NodeManager::of(cluster)?.query_all();
@@ -50,9 +51,8 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
     let mut stored = BTreeMap::new();
     for (name, found) in nodes.iter().map(|node| node.name.as_str()).zip(found) {
         match found.as_ref().map(|it| (it.running, it.files.first().and_then(Option::as_deref))) {
-            // The node is running but does not respond. The deployment would later try to restart
-            // it as part of a rolling restart, which requires a quorum. There is no quorum, so fail
-            // now.
+            // Fail early if a node is running but does not respond. The deployment would later need
+            // a rolling restart for that node, which is impossible without a quorum.
             Ok((Some(_), _)) if !responses.get(name).is_some_and(Result::is_ok) => {
                 let hint =
                     ctl_hint!("if the nodes hang or keep crashing, stop them first: {}", "stop");

@@ -155,8 +155,8 @@ impl Membership {
     }
 
     /// Changes a member's roles. If the number of acceptors changes, sets both quorum sizes to a
-    /// majority of the acceptors. A real deployment has the same result, because it switches to
-    /// majority quorums before it adds or removes an acceptor.
+    /// majority of the acceptors. This imitates a deployment, which switches to majority quorums
+    /// before it adds or removes an acceptor.
     pub(crate) fn set_roles(&mut self, name: &str, roles: RoleSet) {
         let voted = self.votes(name);
         let member = self.members.iter_mut().filter(|it| it.name == name);

@@ -69,9 +69,9 @@ pub(crate) fn find(
     };
     let held = match running {
         None => port_conflicts(&paths.listen, &paths.node),
-        // Find out whether other processes use the wanted ports. Exclude the ports on which the
-        // running node itself listens. Those are read from the settings file, so nothing is checked
-        // if `files` omits that file.
+        // A running node holds its current ports itself, so check only the new ports for conflicts.
+        // The current ports come from the settings file. If the caller did not request that file,
+        // skip the check.
         Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
             .map_or_else(Vec::new, |now| new_port_conflicts(&paths.listen, &now, &paths.node)),
     };

@@ -5,9 +5,8 @@
 //! SIGINT. The signal stays ignored after `exec`, and OpenSSH does not override that.
 //!
 //! A separate process group would also avoid the signal, but the child could then not prompt on the
-//! terminal. The `ssh` that we start has its own prompts disabled (see [`login`](super::login)).
-//! However, it may start another `ssh` for a jump host, which can prompt, and a security key may
-//! need its PIN.
+//! terminal. Although [`login`](super::login) disables most prompts, some are needed: a jump host
+//! may ask for a password, and a security key may need its PIN.
 //!
 //! A child normally does not outlive this process. It exits when its standard input closes, and
 //! [`end_all`] kills all registered children immediately.

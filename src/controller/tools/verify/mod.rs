@@ -70,7 +70,8 @@ impl Default for Pace {
 /// How many events to request from a recorder initially.
 const EVENTS_FIRST: usize = 1024;
 
-/// The factor by which a request for events grows if the events do not go back far enough in time.
+/// If the fetched events do not reach back far enough, the number of requested events is multiplied
+/// by this factor.
 const EVENTS_MORE: usize = 8;
 
 /// The command that prints a node's recorded events.
@@ -80,7 +81,7 @@ const RECORDER: &str = "paxos logs --protocol -o json";
 /// for these terms, and sends only the matching events.
 const HISTORY: [&str; 3] = ["prepare", "promise", "leads"];
 
-/// Maximum number of leftover keys to delete. Each interrupted run leaves a few.
+/// Maximum number of keys from earlier runs to delete. An interrupted run may leave a few behind.
 const EARLIER_MAX: usize = 1000;
 
 /// Maximum concurrent deletes.
@@ -378,9 +379,8 @@ impl Checks<'_> {
         let only = self.roster.sole_proposer();
         let marks = match only {
             None => self.marks(&self.proposers()),
-            // With only one proposer, leadership cannot be transferred. Set no marks, so that the
-            // check reads all recorded events and finds the election that this proposer won
-            // earlier.
+            // With only one proposer, leadership cannot be transferred. Set no starting positions,
+            // so that the check searches all recorded events for that proposer's earlier election.
             Some(_) => BTreeMap::new(),
         };
         if let Some(before) = transfer.before.clone() {
@@ -500,9 +500,9 @@ impl Checks<'_> {
         };
         let Some(leader) = probe.leader.clone() else { return self.evaluate(&probe) };
         let key = self.key("probe", &leader);
-        // The checks read only the events after `marks`, and need all events of the slots they
-        // examine. A slot that another client was writing when the marks were taken has some events
-        // before the marks. So make an extra write first, and examine only later slots.
+        // The checks need all events of a slot, but read only those after the recorder positions in
+        // `marks`. They would thus miss some events of slots that are already in flight. Make an
+        // extra write to get past those slots, and examine only the slots after it.
         probe.write = self.request(&leader, &format!("put {key} marked-{}", self.run));
         if !probe.write.done() {
             return self.evaluate(&probe);

@@ -63,9 +63,9 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::api_paths::*;
 
-/// A client that reads no output for this long is disconnected. Such a client occupies a session.
-/// Its unfinished response can also keep an old version of the store in memory. The limit also
-/// applies if the output is piped into a pager such as `less`, and the user stops scrolling.
+/// A client that reads no output for this long is disconnected. Otherwise it would occupy a session
+/// indefinitely, and its unfinished response could keep an old version of the store in memory. This
+/// also affects a user who pipes the output into a pager such as `less` and stops scrolling.
 const OUTPUT_STALL_MAX: Duration = Duration::from_secs(120);
 
 /// Registers the request metrics of every command, so that they are exported as 0 before the first

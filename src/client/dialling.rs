@@ -38,9 +38,9 @@ const PERMANENT_ERRORS: [&str; 4] = [
 
 const NO_LOGIN: &str = "the login at the bastion failed";
 
-/// Whether this process has ever logged in to a node. After the first successful login, ssh-agent
-/// errors are treated as temporary, and the login is retried. If they were fatal, a mere restart of
-/// the agent could stop this process from renewing a lease, and the lease would expire.
+/// Whether this process has ever logged in to a node. From then on, ssh-agent errors are treated as
+/// temporary, and the login is retried. Otherwise a brief restart of the agent could make a
+/// long-running client give up and lose its lease.
 static HAS_LOGGED_IN: AtomicBool = AtomicBool::new(false);
 
 /// Maps each proxy command whose login failed recently to the time when it may be retried, and to
@@ -82,7 +82,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
         Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => {
             return Err(AskError::Denied(error.to_string()));
         }
-        // The caller adds the node's name, and gives one hint for all nodes.
+        // Report only the addresses and their errors. The caller adds the node's name and a hint.
         Err(DialError::Connect { attempts, .. }) if !attempts.is_empty() => {
             let causes = attempts.iter().map(|(address, error)| format!("{address}: {error}"));
             format!("cannot connect to {}", Vec::from_iter(causes).join(", "))

@@ -94,9 +94,9 @@ impl Cluster<NodeConnector> {
         })
     }
 
-    /// A discovered member inherits the settings of the node that `template` returns. If the
-    /// ssh_config has a `Host` block for the member itself, this switches to the `RevokedHostKeys`
-    /// of that block.
+    /// Applies the `RevokedHostKeys` option of `peer`'s own `Host` block, if the ssh_config has
+    /// such a block. Otherwise `peer` keeps the revocations that it inherited from the `template`
+    /// node.
     fn with_own_revocations(&self, mut peer: Node) -> Node {
         for login in self.configured() {
             if let NodeEndpoint::Node(node) = login.endpoint()

@@ -114,9 +114,8 @@ impl RawSettings {
     /// Parses the text of a settings file and adds its values.
     ///
     /// # Errors
-    /// Fails only if the whole text is unusable: it is invalid YAML, not a mapping, or a Kubernetes
-    /// manifest. No other error is worth reporting then. An error in an individual setting is added
-    /// to `problems` instead.
+    /// Fails only if the whole text is unusable: if it is invalid YAML, is not a mapping, or is a
+    /// Kubernetes manifest. Errors in individual settings are added to `problems` instead.
     pub(super) fn add_file(&mut self, text: &str) -> Result<(), Problem> {
         let root = yaml::parse(text)
             .map_err(|error| Problem::new(Location::Line(error.line), error.fault.to_string()))?;

@@ -31,10 +31,10 @@ const BYTES_PER_SECOND: u64 = 1 << 20;
 /// The minimum pause between two checks that the directory still lists all segments.
 const NAMES_PAUSE_MIN: Duration = Duration::from_secs(3);
 
-/// A step reads about this many bytes.
+/// A pass is divided into steps, each of which reads about this many bytes.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The pause between two steps of a pass, which limits the rate to 16 MiB/s.
+/// The pause between two steps. It limits the peak rate during a pass to 16 MiB/s.
 pub(super) const STEP_PAUSE: Duration = Duration::from_millis(64);
 
 /// Schedules the passes over a set of files.
@@ -63,7 +63,7 @@ pub(crate) struct Extent {
     pub last_segment: u64,
     /// Where the durable blocks of the last segment end.
     pub end: u64,
-    /// The identity of the file to which the writer appends, if known.
+    /// The device and inode numbers of the file to which the writer appends, if known.
     pub open_file: Option<(u64, u64)>,
 }
 
@@ -118,9 +118,9 @@ impl LogScrub {
         };
         let segment = pass.left.first_segment;
         let has_more = self.read(&mut pass).unwrap_or_else(|error| {
-            // If the whole directory is missing, it may only have been moved, so do not mark the
-            // segment as damaged. The segment may be intact when the directory is moved back, and
-            // could not be repaired until then anyway.
+            // Do not report the segment as damaged if the whole directory is missing. The directory
+            // may only have been moved, with the segment intact. No repair is possible without the
+            // directory anyway.
             self.check_names();
             if !self.shared.is_directory_missing() {
                 self.shared.report_damage(segment, None, &error);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 ///
 /// Two nodes compare their tables by exchanging a digest, which has one hash per bucket and takes
 /// 128 bytes. If their hashes for a bucket differ, they compare the version number of every record
-/// in that bucket. In a table of a thousand records, a bucket has about 31.
+/// in that bucket. With a thousand nodes, that is about 31 records.
 pub const BUCKETS: usize = 32;
 
 /// A record, and when its node was last alive.

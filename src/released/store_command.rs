@@ -110,9 +110,9 @@ pub enum Outcome {
     /// Not executed again: the client has already acknowledged this command's outcome, and the
     /// store has discarded that outcome.
     SequenceAcknowledged,
-    /// Not executed: the sequence number exceeds the session's `acknowledged_below` by
-    /// [`SESSION_WINDOW`] or more. The client should acknowledge earlier outcomes and retry with
-    /// the same sequence number.
+    /// Not executed: the sequence number is at least [`SESSION_WINDOW`] ahead of the session's
+    /// `acknowledged_below`. The client should acknowledge earlier outcomes and retry with the same
+    /// sequence number.
     WindowFull,
     /// Not executed: the request id was already used for a different operation.
     RequestIdReused,

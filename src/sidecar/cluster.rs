@@ -55,8 +55,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// long because the query uses `paxos status`, whose response can be large.
 const STATUS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The interval between queries for the member list is this duration times the number of members. A
-/// large cluster has a long list, and is therefore queried less often.
+/// The interval between queries for the member list, per member. For example, a cluster of 100
+/// members is queried every 10 seconds. The interval grows because a longer list costs more to
+/// send.
 const PAUSE_FOR_EACH_MEMBER: Duration = Duration::from_millis(100);
 
 /// The timeout of a health or status query. Nodes serve these queries from memory.
@@ -154,8 +155,9 @@ impl Login {
         paths.sort_unstable();
         paths.dedup();
         let files = paths.iter().map(|path| stamp(path)).collect();
-        // A file may have been replaced between the first read and its fingerprint. That change
-        // would never be detected, so read the files again.
+        // Read the files again, now that their fingerprints are recorded. If a file was replaced
+        // just after the first read, its old contents would otherwise be stored with its new
+        // fingerprint, and the change would never be detected.
         let nodes = Client::nodes_reporting(ssh_config, |_logged_above| ())?;
         let certificate = nodes.iter().find_map(|node| credentials::certificate(&node.identity));
         let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
@@ -306,8 +308,9 @@ impl Cluster {
             let (login, had_id) = (self.login.load_full(), call.request_id.is_some());
             let client = self.client_of(&login, user);
             let outcome = client.send(call, left).await;
-            // A success or a failed condition shows that the client reached the cluster, so its
-            // cluster ID is current. Lease renewals are excluded: they never update the ID.
+            // Record the ID of the cluster that responded. Only a success or a failed condition
+            // proves that there was a response. Skip lease renewals, because the client does not
+            // update its cluster ID for them.
             if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed)
                 && !matches!(call.request, Request::RenewLease(_))
             {
@@ -328,7 +331,8 @@ impl Cluster {
                 // Nothing was applied. Drop a request id that the old client generated, because the
                 // id may be valid only within that client's session.
                 Code::Denied => _ = call.request_id.take_if(|_| !had_id),
-                // A retry is safe only as the same user, because request ids are scoped to a user.
+                // The write may have been applied, so the cluster must deduplicate the retry. That
+                // works only if the user is the same, because request ids are scoped to a user.
                 Code::UnknownOutcome if is_same_user => unknown = Some(failure),
                 _ => return Err(failure),
             }
@@ -411,8 +415,9 @@ impl Cluster {
         }
     }
 
-    /// Queries the cluster's id and version. From version 4, the sidecar can require a minimum
-    /// revision for non-linearizable reads. Returns true if the query must be repeated later.
+    /// Queries the cluster's id and version. The sidecar needs version 4 or later to request a
+    /// minimum revision for non-linearizable reads. Returns true if that version has not been seen
+    /// yet, so that the query must be repeated later.
     async fn learn_cluster(&self) -> bool {
         let login = self.login.load_full();
         if login.has_history.load(Ordering::Relaxed) {

@@ -64,10 +64,10 @@ impl Port {
     /// Returns the networks from which `listen` accepts clients, or `None` if there is no
     /// restriction. The networks are those given with `--etcd-trust-network`.
     ///
-    /// The restriction applies to all ports without TLS, with one exception. If the sidecar has
-    /// such ports on both a loopback address and an external address, the networks are assumed to
-    /// be meant for the external port. The loopback port is then restricted only if the networks
-    /// include a loopback range.
+    /// TLS ports are never restricted, and unencrypted ports normally are. As an exception, an
+    /// unencrypted loopback port is unrestricted if the networks were evidently meant for another
+    /// port. This is assumed if they include no loopback range, and the sidecar also has an
+    /// unencrypted external port.
     pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
         let is_extra_loopback =
             !listen.is_external() && self.listens.iter().any(|it| it.is_external() && !it.is_tls);
@@ -143,7 +143,7 @@ impl Values {
         let members = self.members(advertised.as_ref())?;
         // The sidecar's Unix sockets need no login, and grant all of the sidecar's permissions. If
         // per-user permissions are configured, let only the sockets' owner connect to them.
-        // Otherwise a user with limited permissions could gain the rest by using a socket.
+        // Otherwise users could bypass their restrictions by connecting to a socket.
         let access =
             if matches!(login, AuthSetting::Users(_)) { Access::Owner } else { settings.access };
         let port = Port { listens, networks, trusts_names, tls, login, advertised, members };

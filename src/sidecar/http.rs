@@ -273,9 +273,9 @@ impl Http {
         let terms = RequestLimits::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let (response, _reserved) =
             match self.room.budget.send(&self.pages.cluster, &mut call, terms).await {
-                // A failed `If-Match` or `If-None-Match` gets status 412. If the precondition was
-                // translated into a transaction, its failure is reported in the transaction's
-                // result and not as an error. The next `match` handles that case.
+                // A failed `If-Match` or `If-None-Match` gets status 412. Transactions are excluded
+                // here, because they report a failed precondition in their result instead of as an
+                // error. The next `match` handles them.
                 Err(failure)
                     if has_precondition && !matches!(call.request, data::Request::Txn { .. }) =>
                 {

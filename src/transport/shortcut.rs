@@ -98,9 +98,9 @@ impl Shortcut {
         true
     }
 
-    /// Adds `amount` to a counter that disables the shortcut until `release` has brought it back to
-    /// zero. Call this when queueing data for the writer task, so that a direct write cannot
-    /// overtake that data.
+    /// Disables the shortcut until `release` has been called with the same total `amount`. Call
+    /// this when queueing data for the writer task, so that a direct write cannot overtake that
+    /// data.
     pub(crate) fn hold(&self, amount: usize) {
         self.lock().holds += amount;
     }

@@ -67,9 +67,9 @@ fn add(row: &mut UserRow, numbers: Numbers) {
     sums.into_iter().zip(numbers).for_each(|(sum, number)| *sum = sum.saturating_add(number));
 }
 
-/// Returns the score by which tenants are ranked. The score includes the number of store rows that
-/// the tenant's requests process per second. A tenant with a few expensive requests can thus rank
-/// above a tenant with many cheap ones.
+/// Returns the load score by which tenants are ranked. It includes `rows_per_second`, the rate at
+/// which the tenant's requests process rows of the store. A tenant with a few expensive requests
+/// can thus rank above a tenant with many cheap ones.
 fn load(row: &UserRow) -> u64 {
     let parts = [
         row.connections,
@@ -166,9 +166,9 @@ impl Census {
             rows.entry(tenant).or_insert_with_key(empty).leases = Some(count);
         }
         for name in limits.keys() {
-            // A name in `limits` can match several tenants. For example, `via:ca:company/a/b/c` can
-            // mean user `b/c` of certificate `ca:company/a`, or user `c` of `ca:company/a/b`. Add
-            // an empty row only if none of the matching tenants has a row yet.
+            // Add an empty row for each rate limit whose tenant is idle. A name in `limits` can be
+            // ambiguous, because both certificate names and user names may contain slashes. If any
+            // tenant that matches the name has a row, no other row is needed.
             let tenants =
                 [tenant_name::resolve_escaped(name), tenant_name::resolve_literal(name)].concat();
             let has_row = tenants.iter().any(|tenant| rows.contains_key(tenant));

@@ -37,9 +37,9 @@ const CENSUS_PEERS_MAX: usize = 64;
 /// How many times a census queries a peer that has not responded. Each attempt waits up to
 /// `PEERS_TIMEOUT`.
 ///
-/// A census is more patient than a regular refresh for two reasons. It has no next refresh that
-/// could show a late response. And it is typically requested when the cluster is under load, so
-/// that peers are slow.
+/// A regular refresh tries only once, because the next refresh can show a late response. A census
+/// may be a one-off request, so it has to retry. It is also typically requested when the cluster is
+/// under load and peers are slow.
 const CENSUS_TRIES: usize = 4;
 
 const READS: [&str; 2] = ["get", "list"];

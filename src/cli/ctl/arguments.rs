@@ -298,8 +298,8 @@ impl ClusterVerb {
         matches!(self, Exec { .. } | Logs { .. } | Top { .. } | Verify { .. })
     }
 
-    /// If the command is unavailable for nodes that run in pods, returns what the command would do,
-    /// such as stopping or upgrading a node. Such tasks must be done through Kubernetes instead.
+    /// Returns the task that the command performs, if that task is unsupported for nodes in pods.
+    /// For example, such nodes must be stopped and upgraded through Kubernetes.
     pub(super) fn not_for_pods(&self) -> Option<UnsupportedTask> {
         match self {
             ClusterVerb::Stop(_) => Some(UnsupportedTask::Stop),

@@ -119,9 +119,9 @@ pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender))
     let is_shared = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
     if is_shared && SUSPENDING.contains(&signal) {
-        // A stop signal such as Ctrl-Z has suspended the other processes in the group, but this
-        // process caught it. Suspend this process too, so that the shell sees a stopped job and can
-        // resume it.
+        // The terminal sent a stop signal, such as Ctrl-Z, to the whole group. This process is
+        // still running, because it has a handler for that signal. Suspend it explicitly, so that
+        // the shell sees a stopped job and can resume it.
         let _is_alive = kill_process(getpid(), Signal::STOP);
     }
     let Some(child) = child else { return };

@@ -23,8 +23,7 @@ pub struct Probed {
     pub came: i64,
     /// The host's wall-clock time when the probe finished, in the same unit.
     pub left: i64,
-    /// The state of the node's files and process, including the contents of the [`IDENTITY_FILES`]
-    /// files.
+    /// The state of the node's files and process, including the contents of [`IDENTITY_FILES`].
     pub found: HostState,
     /// The CPU architecture, such as `x86_64`.
     pub architecture: String,

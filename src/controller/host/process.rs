@@ -46,8 +46,9 @@ const DELETED: &[u8] = b" (deleted)";
 pub struct Identity {
     /// The node's executable, or a link to it.
     pub executable: PathBuf,
-    /// Whether any installed version of the binary also matches. During an upgrade, the old version
-    /// still runs while the symlink already points to the new version.
+    /// Whether a process also counts as the node if it runs another installed version of the
+    /// binary. During an upgrade, `executable` already links to the new version while the old
+    /// version is still running.
     pub any_version: bool,
     /// The path of the settings file on the node's command line.
     pub settings: PathBuf,
@@ -250,8 +251,8 @@ fn args_of(pid: u32) -> Option<Vec<u8>> {
     }
     let poll = || -> io::Result<Option<Vec<u8>>> {
         let args = command_line(pid)?;
-        // The command line is empty during `exec`, but also after the process has exited. In the
-        // second case, reading the `exe` link fails, which stops the polling.
+        // An empty command line means either that `exec` is in progress or that the process has
+        // exited. If it has exited, this call fails, which stops the polling.
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!args.is_empty()).then_some(args))
     };
@@ -314,9 +315,9 @@ mod tests {
     use super::*;
     use std::process::{Child, Command, Stdio};
 
-    /// Copies an executable by running `cp`. If this process wrote the copy itself, a child that
-    /// another test forks at that moment could inherit the open file. Linux refuses to execute a
-    /// file that is open for writing (`ETXTBSY`).
+    /// Copies an executable by running `cp`, so that this process never has the copy open for
+    /// writing. A child forked by a concurrent test could inherit such a descriptor, and Linux
+    /// would then refuse to execute the copy (`ETXTBSY`).
     fn copy(program: &str, to: &Path) {
         assert!(Command::new("cp").arg(program).arg(to).status().unwrap().success());
     }

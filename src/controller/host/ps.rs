@@ -43,8 +43,8 @@ pub(super) fn paxos_pids() -> Option<Vec<u32>> {
 
 fn list(which: &[&str]) -> Option<Vec<PsEntry>> {
     let columns = ["pid=", "uid=", "state=", "etime=", "args="].map(|column| ["-o", column]);
-    // Start `ps` so that Ctrl-C does not interrupt it. An interrupted `ps` prints nothing, and the
-    // caller would conclude that the process it is looking for has exited.
+    // Shield `ps` from Ctrl-C. An interrupted `ps` prints nothing, so the caller would wrongly
+    // conclude that the process it is looking for has exited.
     let mut ps = deaf("ps");
     let output = ps.arg("-ww").args(which).args(columns.concat()).stdin(Stdio::null()).output();
     Some(String::from_utf8_lossy(&output.ok()?.stdout).lines().filter_map(parse).collect())
@@ -75,8 +75,9 @@ fn age(text: &str) -> Option<Duration> {
 ///
 /// 1. The line is split into groups of words. Each word that starts with `/` or `--` begins a new
 ///    group.
-/// 2. If a group starts with `/`, its words up to the last word with a slash form one path. Every
-///    other word is a separate argument.
+/// 2. A group that starts with `/` begins with a path. The path extends through the group's last
+///    word that contains a slash.
+/// 3. Each word outside a path is a separate argument.
 ///
 /// For example, `/opt/A B/paxos node` becomes `/opt/A B/paxos` and `node`.
 fn args(line: &str) -> Vec<u8> {

@@ -37,7 +37,8 @@ pub struct MemoryEngine {
     /// Size of the keys and values of each space.
     bytes: [u64; Space::COUNT],
     rows: u64,
-    /// The total size in memory of all rows that have ever been replaced or deleted. It only grows.
+    /// A running total of the memory of all rows that were replaced or deleted. Its increase since
+    /// a snapshot was taken estimates how much memory that snapshot keeps alive.
     replaced: u64,
     old_views: Arc<OldViews>,
 }
@@ -293,8 +294,9 @@ mod tests {
             Operation::put(Bytes::from_static(b"key"), vec![1; bytes].into(), Condition::Always)
         };
         apply(Operation::OpenSession { nonce: 7 });
-        // The store also caches the result of each command. From here on, each result replaces the
-        // previous result, so the store's size changes only by the size of the key's row.
+        // The store also caches the result of the latest command. Run a deletion that changes
+        // nothing, so that the baseline size already includes one cached result. Later sizes then
+        // differ only by the key's row.
         let delete = || Operation::delete(Bytes::new(), Condition::Always);
         let (empty, growth) = apply(delete());
         let row = |bytes: u64| 3 + 24 + bytes + MemoryEngine::ROW_OVERHEAD;

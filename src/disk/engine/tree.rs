@@ -43,11 +43,11 @@ struct TreeNode {
     rows_below: usize,
 }
 
-/// Clones a slice of `Arc`s.
+/// Clones a slice of `Arc`s, after prefetching their reference counts.
 ///
-/// Cloning increments each reference count atomically, and the CPU handles the cache misses of
-/// atomic operations one after another. It can overlap the cache misses of plain reads. This
-/// function therefore reads all the counts first, to bring them into the cache.
+/// Cloning increments each count atomically, and the CPU waits for the cache misses of atomic
+/// operations one at a time. Plain reads can wait for memory in parallel, so it is faster to load
+/// all counts into the cache with plain reads first.
 fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
     black_box(items.iter().map(Arc::strong_count).max());
     items.to_vec()
@@ -200,9 +200,9 @@ impl TreeNode {
         let lowest = self.key(at + 1).into_owned();
         let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
         if !right.is_leaf() {
-            // Key 0 of `right` may not be a valid lower bound, because searches never read key 0.
-            // After the merge, that key has a higher index, and searches do read it. So replace it
-            // with `lowest`, the parent's lower bound for `right`.
+            // Key 0 of an inner node need not be a valid lower bound (see `TreeNode`). The merge
+            // moves key 0 of `right` to a higher index, where it must be valid. So replace it with
+            // the parent's lower bound for `right`.
             right.splice_keys(0, 1, Some(&lowest));
         }
         let left = Arc::make_mut(&mut self.children[at]);
@@ -430,8 +430,8 @@ mod tests {
     type Model = BTreeMap<Vec<u8>, Value>;
 
     /// Converts a number to a test key. The keys vary in length: some are prefixes of others, some
-    /// contain zero bytes, and one is empty. `TreeKeys` compares four cached bytes of a key first,
-    /// so many of the keys are equal in those bytes and differ only later.
+    /// contain zero bytes, and one is empty. Many keys differ only after four equal bytes. This
+    /// exercises the slow path of `TreeKeys`, which first compares just four cached bytes.
     fn key(number: u32) -> Vec<u8> {
         let bytes = |digit: u8| if digit % 2 == 1 { vec![1, 1, 1, 1, digit] } else { vec![digit] };
         number.to_string().trim_start_matches('0').bytes().flat_map(|d| bytes(d - b'0')).collect()

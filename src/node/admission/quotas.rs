@@ -17,12 +17,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of keys that one quota check looks up in the store.
+/// The maximum number of keys that `counted_twice` looks up in the store.
 ///
-/// A key that is being overwritten counts twice towards its quota: the old value in the store's
-/// total, and the new value in a reservation. When a quota is nearly used up, the check corrects
-/// for this by looking up the current size of each key that has a reservation. If there are more
-/// such keys than this limit, the rest still count twice.
+/// A key that is being overwritten counts twice towards its quota: the old value is in the store's
+/// total, and the new value is in a reservation. When a quota is nearly used up, the check corrects
+/// for this by looking up the current size of each key that has a reservation. Keys beyond this
+/// limit are not corrected, so the check may overestimate the usage.
 const COMPARED_MAX: usize = 256;
 
 /// The maximum number of keys with a reservation under one quota. It is far above the number of
@@ -68,7 +68,7 @@ pub(crate) struct Quotas {
     /// The quota of each prefix, in the order of `prefixes`.
     quotas: Vec<Quota>,
     reservations: BTreeMap<Vec<u8>, KeyReservation>,
-    /// Whether metrics may reveal the prefixes.
+    /// Whether metrics may be labelled with the prefixes.
     pub(crate) metrics_by_prefix: bool,
 }
 
@@ -125,8 +125,8 @@ impl Quotas {
         deadline: Duration,
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
-        // For each quota: the bytes that the request adds, and how many of them are not yet
-        // reserved.
+        // For each quota, `(all, new)`. `all` is the number of bytes that the request adds. `new`
+        // is the part of `all` that pending writes to the same keys have not already reserved.
         let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
         for (key, size) in self.sizes(request) {
             let has = stored(store, key);
@@ -145,9 +145,9 @@ impl Quotas {
 
     /// Reserves space without checking the quotas.
     ///
-    /// Even a write that skips the check needs a reservation. [`Quotas::release`] releases one
-    /// reservation per key for every write. If a write had made none, `release` would release the
-    /// reservation of another pending write to the same key.
+    /// Call this for a write that is exempt from the check. [`Quotas::release`] runs for every
+    /// write, so a write without its own reservation would release that of another pending write to
+    /// the same key.
     pub(crate) fn reserve(&mut self, request: &Request, deadline: Duration) {
         for (key, size) in self.sizes(request) {
             let it = self.reservations.entry(key.to_vec()).or_default();

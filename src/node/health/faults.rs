@@ -20,16 +20,17 @@ use crate::wire::peer::condition::Condition;
 use crate::wire::show::margin::MemberFault;
 use std::time::Duration;
 
-/// How long a link must stay connected, while large messages are stuck on it, to prove that small
-/// packets still get through. If no packets got through, SSH keepalives would have closed the link
-/// after eight seconds by default.
+/// If large messages are stuck on a link for this long and the link is still connected, small
+/// packets must be getting through. Otherwise SSH keepalives would have closed the link, by default
+/// after eight seconds.
 ///
-/// Heartbeats normally provide this proof sooner, but followers send no heartbeats to each other.
+/// This matters for links between followers. On links to and from the leader, heartbeats show
+/// sooner that small packets get through.
 const DEAD_LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A disk is slow if its sync time is at least this many times the median sync time of the other
-/// acceptors. An acceptor reports its sync time only if it is at least [`SYNC_REPORTED_MIN`]. For
-/// an acceptor that reports nothing, the median uses that threshold as the sync time.
+/// acceptors. Acceptors do not report sync times below [`SYNC_REPORTED_MIN`], so a missing report
+/// is counted as exactly that value.
 const SLOW_DISK_FACTOR: u64 = 5;
 
 /// A connection is reported as faulty once it has broken this many times in a row. A key rotation
@@ -201,9 +202,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 
     /// Reports a node that has just stepped down as leader because its links were slow or stalled.
-    /// The measurements of latency and lag start over under the new leader, and need several
-    /// seconds to detect the problem again. Without this report, the node would appear healthy
-    /// meanwhile.
+    /// Without this report, the node would appear healthy for several seconds, because the
+    /// measurements of latency and lag start over under the new leader.
     fn stepped_down(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let rate = self.condition(id).filter(|it| it.has_stepped_down)?.receiving_rate;
         let rate = rate.map(|rate| format!(", and now receives {} KB/s", rate / 1_000));
@@ -242,9 +242,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
 
     /// Reports the stalled connections from the peer `from` to the nodes in `stalled`.
     ///
-    /// If this node is the leader, it reports all of these connections. Otherwise it reports only
-    /// the connection from the peer to this node. This keeps one faulty host from filling the
-    /// status of every node with stalled connections.
+    /// The leader reports all of these connections. Any other node reports only the connection that
+    /// leads to itself. Otherwise one faulty host would fill the status of every node with stalled
+    /// connections.
     fn stalled_lanes_from(&self, from: &str, stalled: &[NodeId]) -> Option<(String, String)> {
         let shown = stalled.iter().filter(|to| self.leads() || **to == self.node.id());
         let to = shown.map(|to| self.node.name(*to)).reduce(|all, to| format!("{all} and {to}"))?;

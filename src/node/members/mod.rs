@@ -2,9 +2,9 @@
 //!
 //! The node that received the request keeps resending it to the leader until the change takes
 //! effect, the change is refused, or the client's deadline passes. The leader keeps no state per
-//! request. Each time, it checks whether the newest configuration already includes the change. It
-//! is therefore safe to repeat a command, and a new leader can continue a request. The latter
-//! matters because some requests, such as removing the leader, cause a change of leader.
+//! request. Each time it receives the request, it checks whether the newest configuration already
+//! includes the change. It is therefore safe to repeat a command. A request also survives a change
+//! of leader, which is necessary when the request removes the leader.
 //!
 //! A request changes the membership at most once. The leader first responds with the number of the
 //! current configuration. The node includes that number when it resends the request, and the leader
@@ -126,8 +126,9 @@ impl Members {
                  nothing was changed: try again shortly"
             ))));
         } else {
-            // The token matches responses to this request. It is random, so that a late response to
-            // a request from before this node's restart cannot match a new request.
+            // The leader copies the token into its responses. The token is random because a counter
+            // would start over after a restart, and a late response could then match the wrong
+            // request.
             let token = node.random();
             let waiting = PendingChange { request, follows: None, tried: None, why: String::new() };
             self.waiting.insert(token, waiting);
@@ -267,9 +268,9 @@ impl Members {
         };
         let newest = replica.configurations().newest();
         let number = newest.number;
-        // A configuration lists each voter with its voter generation, the id of the voter's log.
-        // Use the generation that a node last reported only if the node is still responding. A
-        // silent node may have lost its log in the meantime.
+        // To add a voter, the configuration needs its *voter generation*, the id of its log. Trust
+        // the generation that a node last reported only while the node is responding, because a
+        // silent node may have lost its log since.
         let responds = |id: NodeId| id == node.id() || network.responds(id, node.now());
         let voter = |id| replica.generation_of(id).filter(|_| responds(id));
         let next = match change.next(replica.configurations(), voter) {

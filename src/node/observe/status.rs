@@ -10,8 +10,8 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::v0_4::status::NodeStatus;
 
-/// The name under which the watchdog, which detects stalled loops, reports the node's main event
-/// loop.
+/// The watchdog's name for the node's main event loop. The watchdog detects and reports stalled
+/// loops.
 pub const NODE_LOOP: &str = "node";
 
 /// The watchdog's name for the async runtime that handles connections and client requests.
@@ -73,7 +73,7 @@ pub struct MemberStatus {
     pub state: PeerState,
     /// The smoothed round-trip time, if it has been measured.
     pub round_trip: Option<Duration>,
-    /// The member has reported that all slots up to this one are chosen. `None` if unknown.
+    /// The slot up to which the member knows all slots to be chosen, if it has reported one.
     pub chosen: Option<Slot>,
     /// The last applied slot. Known only for this node, because peers do not report it.
     pub applied: Option<Slot>,

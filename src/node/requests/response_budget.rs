@@ -1,5 +1,5 @@
-//! Nodes without a store (a copy of the data) forward their reads to a node that has a store. This
-//! module limits how many bytes of responses that node sends in one iteration of its event loop.
+//! Limits how many bytes of responses a node sends to its peers in one iteration of its event loop.
+//! These are the responses to reads that were forwarded by nodes that store no data.
 //!
 //! The limit is needed because a small request can have a large response, and encoding the response
 //! occupies the event loop. Once the budget is spent, large responses are dropped. The requesting

@@ -29,9 +29,9 @@ const WINDOW_BYTES_MIN: u64 = BATCHES_IN_FLIGHT_MAX as u64 * (256 << 10);
 /// client with a long timeout could build a queue at the leader that makes other clients time out.
 const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 
-/// The window grows while latency is at most `timeout / GROW_DIVISOR`, which is half the latency at
-/// which it shrinks. The window, and with it the latency, can double before the higher latency is
-/// measured. Stopping at half keeps this overshoot from triggering a shrink.
+/// The window grows while latency is at most `timeout / GROW_DIVISOR`. Latency is measured only
+/// when a write completes, so it can double before the growth stops. This threshold is therefore
+/// half the threshold for shrinking, so that the overshoot does not make the window shrink again.
 const GROW_DIVISOR: u32 = 8;
 
 /// The window shrinks when latency exceeds `timeout / SHRINK_DIVISOR`.
@@ -45,9 +45,9 @@ const TARGET_DIVISOR: u32 = 5;
 /// iteration of the event loop. A plain write, such as a single put, counts as zero work.
 const WINDOW_WORK: u64 = TURN_WORK_MAX;
 
-/// Returns how much of the window a write uses: its `bytes`, plus a fixed charge for its slot.
-/// `alpha` is the number of slots that the leader may have in flight. The charge is set so that
-/// `alpha` empty writes fill the minimum window.
+/// Returns how much of the window a write uses: its `bytes`, plus a fixed charge for its log slot.
+/// The leader may have only `alpha` slots in flight, so each slot is charged `1 / alpha` of the
+/// minimum window.
 fn cost(bytes: usize, alpha: u64) -> u64 {
     bytes as u64 + WINDOW_BYTES_MIN / alpha.max(1)
 }
@@ -90,14 +90,13 @@ pub(crate) struct WriteWindow {
     work: u64,
     /// The work of writes that timed out in flight, and that the stores may still have to apply.
     abandoned: u64,
-    /// Set while a linearizable read is in progress to release the `abandoned` work. If the read
-    /// succeeds, a store has applied the writes that were in the log when the read started. This
-    /// field holds the value that `abandoned` had at that time, which can then be subtracted.
+    /// While the read requested by `begin_clearing` is in progress, the value that `abandoned` had
+    /// when the read started. This amount is subtracted from `abandoned` if the read succeeds.
     clearing: Option<u64>,
     /// Whether writes with nonzero work must wait for a compaction of the history.
     pub(super) waits_for_history: bool,
     /// Whether expensive writes must wait, because this node is in the cooldown period that follows
-    /// an expensive write. See [`rest`](super::rest).
+    /// an expensive write. See [`cooldown`](super::cooldown).
     pub(super) in_cooldown: bool,
     /// The latency of the last write, from entering the window to its outcome.
     latency: Duration,
@@ -126,8 +125,8 @@ impl WriteWindow {
 
     /// Returns whether this write may be sent.
     ///
-    /// The limit on work is compared only with the work already in flight, so the new write may
-    /// exceed it by any amount. Plain writes are exempt from that limit, and so can overtake
+    /// While the work already in flight is below `WINDOW_WORK`, that limit admits one more write,
+    /// however much work it needs. Plain writes are exempt from the limit, and so can overtake
     /// expensive writes.
     pub(super) fn fits(&self, demand: Demand) -> bool {
         let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
@@ -152,9 +151,9 @@ impl WriteWindow {
         self.abandoned += demand.work.min(WINDOW_WORK);
     }
 
-    /// Returns whether the caller should start a linearizable read now. The read shows whether the
-    /// writes that timed out have been applied, so that their work can be released (see
-    /// `clearing`).
+    /// Returns whether the caller should start a linearizable read now, in order to clear the
+    /// `abandoned` work. Such a read completes only after a store has applied all earlier writes in
+    /// the log, including those that timed out.
     pub(super) fn begin_clearing(&mut self) -> bool {
         let is_due = self.abandoned > 0 && self.clearing.is_none();
         if is_due {

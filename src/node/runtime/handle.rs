@@ -1,14 +1,15 @@
 //! The handle through which async tasks send requests to the driver and read its published state.
 //! The driver is the event loop that owns the node's state.
 //!
-//! The handle is cheap to clone. The driver publishes the node's status and a view of the store.
-//! The handle reads both without a lock, even while the driver is busy or stuck. However, the
-//! driver withdraws the view while it applies slots, and readers must then wait for the next view.
+//! The handle is cheap to clone. The driver publishes the node's status and a view of the store,
+//! and the handle reads both without a lock. The status is always available, even if the driver is
+//! stuck. The view is withdrawn while the driver applies slots, and readers must then wait for the
+//! next view.
 //!
-//! The driver completes every request by its deadline, unless the driver itself is stuck. A stuck
-//! driver can be detected only by a timer outside the driver. For reads and writes, the callers
-//! (such as `api`) provide that timer, and the handle avoids the cost of a second one. For other
-//! requests, which are rare or whose callers have no timer, the handle sets the timer.
+//! The driver completes every request by its deadline, unless the driver itself is stuck. To cover
+//! that case, each request also needs a timer outside the driver. The handle normally sets this
+//! timer. Reads and writes are the exception: they are frequent, and their callers (such as `api`)
+//! already have a timer.
 
 use super::gossip::GossipView;
 use super::inbox::Inbox;
@@ -331,9 +332,9 @@ impl NodeHandle {
         status
     }
 
-    /// Returns the node's status, including any threads or tasks that the watchdog finds stalled.
-    /// The result is based on the status that the driver last published, and includes the age of
-    /// that status. It is therefore available even if the driver is stuck.
+    /// Returns the status that the driver last published, together with its age and any stalls that
+    /// the watchdog has detected. This does not wait for the driver, so it works even if the driver
+    /// is stuck.
     pub(crate) fn node_status(&self) -> Arc<NodeStatus> {
         let published = self.status.latest();
         let now = self.started.elapsed();
@@ -478,9 +479,8 @@ pub struct Borrowed {
     token: u64,
     linearizable: bool,
     deadline: Instant,
-    /// The number of pages received. While it is above 0, the peer holds a view that must be
-    /// released on drop. The peer releases the view itself after the final page, so the counter is
-    /// then reset to 0.
+    /// The number of pages received, reset to 0 after the final page. While it is above 0, the peer
+    /// is holding the view, and must be told to release it when this value is dropped.
     page: AtomicU64,
     /// The revision of the first page.
     revision: AtomicU64,
@@ -511,9 +511,9 @@ impl Borrowed {
         let found = receive(receiver, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         let before = self.revision.swap(found.revision, Ordering::Relaxed);
         if page > 0 && before != found.revision {
-            // This page comes from a different view than the previous page. That can happen if this
-            // node switched from peer A to peer B and back, and A has meanwhile created a new view
-            // for this listing's `token`.
+            // The pages come from different revisions, so the listing would be inconsistent. This
+            // can happen if this node switched from peer A to peer B and back, and A has meanwhile
+            // created a new view for the same `token`.
             return Err(list_lost());
         }
         self.page.store(if found.ended { 0 } else { page + 1 }, Ordering::Relaxed);

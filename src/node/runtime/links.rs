@@ -47,8 +47,7 @@ pub struct Arrivals {
 struct BulkBytes {
     /// See [`BulkLane::received_bytes`].
     received: u64,
-    /// How many bytes have arrived of the message that is currently being received on the bulk
-    /// lane.
+    /// The bytes received so far of the incomplete message on the bulk lane.
     unfinished: u64,
     of_snapshots: u64,
 }
@@ -79,9 +78,9 @@ impl Arrivals {
     pub(super) fn supports(&self, peer: NodeId, message: &PeerMessage) -> bool {
         let least = match message {
             PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
-            // Every protocol version supports this message, but the encoding depends on the
-            // version. Requiring the lowest version makes the check below fail until a handshake
-            // has revealed the peer's version.
+            // This message can be encoded for any peer, but only once the peer's version is known.
+            // Requiring the lowest version achieves that, because the check below fails for a peer
+            // whose version is unknown.
             PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
             PeerMessage::Condition(_) | PeerMessage::Padding(_) => CONDITIONS_PROTOCOL,
             PeerMessage::Sites(_) => SITES_PROTOCOL,

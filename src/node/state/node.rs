@@ -24,9 +24,9 @@ use std::time::Duration;
 /// How long to wait before resending a small request while the connection to the leader has a
 /// backlog.
 ///
-/// The first copy may still be in that backlog, so an early resend could be wasted. But the leader
-/// may also have received and dropped the first copy, so the request must be resent eventually,
-/// even if the backlog never clears.
+/// The wait is long because the first copy may still be queued. The node cannot simply wait until
+/// the backlog clears: that may never happen, and the leader may already have received and dropped
+/// the first copy.
 const QUEUED_RESEND_AFTER: Duration = Duration::from_secs(10);
 
 /// A callback that wakes the driver's event loop from any thread.
@@ -61,8 +61,8 @@ pub(crate) struct Node<W> {
     pub(crate) applied: Applied,
     /// When the replica last sent its batched commands to the leader.
     flushed: Duration,
-    /// On the leader, the local time at which it last applied an entry with one of its own
-    /// timestamps. Reset to `None` when this node applies an entry from another ballot.
+    /// The local time at which this node last applied an entry that it had timestamped as leader.
+    /// Reset to `None` when it applies an entry from another ballot.
     stamped: Option<Duration>,
 }
 
@@ -129,8 +129,8 @@ impl<W: World> Node<W> {
         self.applied.time(self.steady())
     }
 
-    /// On the leader, returns the local time at which it last applied an entry with one of its own
-    /// timestamps.
+    /// Returns the local time at which this node last applied an entry that it had timestamped as
+    /// leader.
     pub(crate) fn stamped(&self) -> Option<Duration> {
         self.stamped
     }
@@ -214,9 +214,9 @@ impl<W: World> Node<W> {
     /// usable one. The generation is a random ID under which an acceptor makes its promises and
     /// votes.
     pub(crate) fn become_voter(&mut self) {
-        // This node picks the generation itself. If the leader's request specified it, a delayed
-        // request could give a node its old generation back after it has lost its log. The node
-        // would then vote without knowing the promises that it made under that generation.
+        // The generation must be picked here, and not by the leader. If the leader sent it in a
+        // message, a delayed copy of that message could arrive after this node has lost its log.
+        // The node would then vote under its old generation, without knowing its earlier promises.
         let generation = VoterGeneration(self.random());
         if let Some((replica, effects)) = self.protocol() {
             replica.become_voter(generation, effects);

@@ -65,8 +65,9 @@ impl Parts {
 #[derive(Default)]
 pub(super) struct Compared {
     pub(super) equal: u64,
-    /// The number of keys that have a lease and exist only in etcd or only in the cluster. The
-    /// lease is assumed to have expired on the other side.
+    /// The number of leased keys that exist on only one side, either in etcd or in the cluster.
+    /// They do not count as differences, because the lease has presumably expired on the other
+    /// side.
     pub(super) expired: u64,
 }
 

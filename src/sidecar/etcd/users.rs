@@ -5,9 +5,9 @@
 //! kube-apiserver-etcd-client: {rights: "write,compact"}
 //! ```
 //!
-//! A login token consists of the user's name and a digest of the user's entry and password. It is
-//! therefore valid on every sidecar with the same entry, and across restarts, until the entry
-//! changes.
+//! A client that logs in with a password receives a *login token*. The token consists of the user's
+//! name and a digest of the user's entry and password. It therefore survives restarts, and works on
+//! every sidecar with the same entry. Changing the permissions or the password invalidates it.
 //!
 //! If a password file cannot be read, that user cannot log in with a password. The exception is
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.

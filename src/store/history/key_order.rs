@@ -3,9 +3,9 @@
 //! The history is divided into blocks of consecutive changes, and the index sorts the changes of
 //! each block by key. A watch then needs only one search per block to find its changes.
 //!
-//! The watches themselves build a block's index, and only once the block has been read more than
-//! once. The index therefore costs nothing for writes or for a single watch. It takes two bytes per
-//! change, and is not replicated.
+//! The index is built lazily by the watches that read it. Indexing of a block starts when the block
+//! is scanned for the second time, so neither writes nor a single watch pay for it. The index takes
+//! two bytes per change, and is not replicated.
 //!
 //! One *work unit* is the cost of examining one change. A *miss* is an examined change that does
 //! not match the watch.
@@ -30,15 +30,16 @@ const ENTRIES_PER_UNIT: usize = 16;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// The index. It identifies changes by sequence numbers, which stay the same when the history is
-/// compacted.
+/// The index. A change's *position* counts from the oldest retained change, and so shifts when the
+/// history is compacted. The index therefore identifies changes by *sequence numbers*, which do not
+/// shift.
 #[derive(Debug, Default)]
 pub(crate) struct KeyOrder {
     /// The blocks, keyed by the sequence number of their first change.
     blocks: BTreeMap<usize, Block>,
-    /// A recent revision, and the sequence number of its first change. Compaction shifts all
-    /// positions in the history. Looking up this revision's current position yields the offset
-    /// between positions and sequence numbers.
+    /// A reference point for converting positions to sequence numbers: a recent revision, and the
+    /// sequence number of its first change. Subtracting that change's current position from its
+    /// sequence number gives the sequence number of position 0.
     anchor: (u64, usize),
 }
 

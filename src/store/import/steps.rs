@@ -110,8 +110,9 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Deletes the records that mark imports under `prefix` as complete.
     ///
-    /// An operator may run a trial import and then delete its keys. If the trial's record remained,
-    /// the real import would appear complete as soon as it had written its first key.
+    /// A record of a non-empty import is ignored while its prefix has no keys, for example after an
+    /// operator has deleted the keys of a trial import. But it would count again as soon as the
+    /// next import wrote its first key, and make that import appear complete.
     pub(in crate::store) fn drop_import_records(&mut self, prefix: &[u8]) {
         let records = KeyRange::Prefix(record_key(prefix));
         self.drain(Space::Meta, &records, |writer, key, _| writer.delete(Space::Meta, key));

@@ -57,7 +57,8 @@ impl Shared {
         inbox
     }
 
-    /// Takes the reason why the host failed verification. Returns `None` if it did not fail.
+    /// Removes and returns the reason why the host failed verification, or `None` if it did not
+    /// fail.
     pub(super) fn host_rejection(&self) -> Option<String> {
         self.host_rejection.lock().expect("no holder of this lock panics").take()
     }

@@ -1,9 +1,9 @@
 //! Lets a client, such as a sidecar, act on behalf of one of its own users.
 //!
-//! The client opens an SSH subsystem for RPCs, and encodes the user's name and permissions in the
-//! subsystem name, as in `paxos-rpc-2-for read alice`. The node grants only the permissions that
-//! both the subsystem name and the client's certificate allow. An older node does not recognize the
-//! subsystem name, and rejects the request.
+//! The client opens an SSH subsystem for RPCs, and encodes the user's permissions and name in the
+//! subsystem name. For example, `paxos-rpc-2-for read alice` requests read access for the user
+//! `alice`. The node grants the requested permissions only as far as the client's own certificate
+//! has them. An older node does not recognize the subsystem name, and rejects the request.
 
 use super::rights::Rights;
 use crate::wire::client_request::LoginName;

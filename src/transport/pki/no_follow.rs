@@ -101,9 +101,9 @@ impl Confined {
 
     /// Returns a path that refers to the open directory even if it has been renamed or replaced.
     ///
-    /// macOS has no such paths, so the original path is returned there. On macOS, a node always
-    /// runs as the user who deploys it, so the node would gain no privileges by replacing the
-    /// directory.
+    /// macOS has no such paths, so the original path is returned there. This is safe because on
+    /// macOS a node always runs as the user who deploys it. Replacing the directory would give an
+    /// attacker no additional privileges.
     pub fn held_path(&self) -> PathBuf {
         if !cfg!(target_os = "linux") {
             return self.path.clone();

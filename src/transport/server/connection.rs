@@ -3,9 +3,9 @@
 //! russh calls the methods of [`SshHandler`] from the connection's event loop, so a method that
 //! waited would stall every channel. The methods copy incoming data into a bounded buffer.
 //!
-//! Using russh's per-channel queue instead could deadlock. That queue holds both data and window
-//! adjustments, and stalls the connection when full. If `paxos batch` stopped reading to send a
-//! long response, its input would fill the queue and block the window adjustment that it needs.
+//! Using russh's own per-channel queue could deadlock, because a full queue stalls the connection.
+//! For example, `paxos batch` stops reading input while it sends a long response. The input would
+//! fill the queue, and the SSH window adjustment needed to finish the response would never arrive.
 //!
 //! If the server closes a channel first, russh keeps the channel's state until the connection
 //! closes. To bound that memory, a connection may open only a limited number of channels in total.
@@ -107,7 +107,7 @@ impl SshHandler {
         }
     }
 
-    /// Warns if member `id` has an expired certificate, which a plain-key login does not reject.
+    /// Warns if member `id`, which has logged in with its plain key, has an expired certificate.
     fn warn_if_overdue(&self, trust: &Trust, id: NodeId, now: SystemTime) {
         if let Some(since) = trust.overdue(id, now) {
             self.context.counters.overdue_members.increment();

@@ -86,8 +86,8 @@ impl Code {
     /// The remaining codes, each of which is a special case of a general code.
     const EXACT: [Code; 4] = [Code::Compacted, Code::FutureRevision, Code::Lost, Code::NoLease];
 
-    /// Returns the general code that this code is a special case of. A general code returns itself.
-    /// Metrics are labelled with the general code.
+    /// Returns the general form of this code, such as `NotFound` for `NoLease`. A general code
+    /// returns itself. Metrics are labelled with the general code.
     pub fn general(self) -> Code {
         match self {
             Code::Compacted | Code::FutureRevision => Code::ConditionFailed,

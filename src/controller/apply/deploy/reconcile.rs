@@ -120,8 +120,8 @@ impl Application {
     /// Issues a certificate for the application, unless the application already has one with the
     /// same permissions.
     ///
-    /// A revoked certificate also counts as existing. Otherwise, an unattended run would issue a
-    /// new certificate and restore the access that an operator has revoked.
+    /// Such a certificate is not replaced even if it has been revoked. Otherwise an unattended run
+    /// would undo an operator's revocation.
     pub(crate) fn ensure(&self, cluster: &Cluster) -> Result<(), Failure> {
         let name = &self.secret.application;
         if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {

@@ -59,10 +59,10 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
 /// Returns the nodes from which to download the binary for a later rollback. The list is empty if
 /// no download is needed.
 ///
-/// A rollback binary may already be saved. In that case, this function counts the nodes whose
-/// binary differs from both the saved binary and the binary being deployed. If they are at least
-/// half of the nodes, their binary replaces the saved binary. If they are fewer, the likely cause
-/// is a damaged file or an unfinished upgrade, so the saved binary is kept as the last good one.
+/// A rollback binary may already be saved, while some nodes have a third binary that is neither the
+/// saved one nor the one being deployed. The saved binary is then replaced only if at least half of
+/// the nodes have a third binary. On fewer nodes, a third binary probably indicates a damaged file
+/// or an unfinished upgrade.
 pub(super) fn download_sources<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
         return Vec::new();
@@ -112,9 +112,9 @@ impl FetchedBinary {
             Failure::new(Code::Internal, message, "free up disk space for the keys directory")
         })?;
         let folder = DownloadDir(folder);
-        // Try the nodes on this machine first, so that the first download has this machine's
-        // architecture. A rollback installs the first download on those nodes without checking its
-        // architecture.
+        // Try the local nodes first. The first successful download is saved as the main binary,
+        // which a rollback installs on local nodes without checking its architecture. It must
+        // therefore match this machine.
         nodes.sort_by_key(|(node, found)| {
             (node.connection.login().is_some(), found.running.is_none())
         });
@@ -143,8 +143,9 @@ impl FetchedBinary {
 
     /// Saves the downloaded binary in the keys directory, unless it equals `new`.
     ///
-    /// The two are equal if a node already runs `new` but its file on disk is damaged. The file
-    /// then differs from `new`, but the download reads the executable of the running process.
+    /// This can happen if a node already runs `new`, but its binary on disk is damaged. The damaged
+    /// file makes the node appear to have another version. The download reads the executable of the
+    /// running process instead of that file, and so yields `new`.
     pub(super) fn keep(
         &self,
         cluster: &Cluster,

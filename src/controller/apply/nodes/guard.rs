@@ -58,9 +58,9 @@ impl NodeManager<'_> {
             found = self.query_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
-            // If the cluster is already down, a disruption cannot cause an outage and is allowed.
-            // But the cluster may only look down because an election is in progress. In that state,
-            // disrupt a faulty node at once, but a healthy node only after `SETTLE_TIMEOUT`.
+            // If the cluster appears to be down, keep polling, because an election may be about to
+            // finish. If it is still down after `SETTLE_TIMEOUT`, the disruption is allowed, since
+            // it cannot cause an outage. A node that is itself faulty does not need this wait.
             let is_safe = (found.may_serve() || found.availability().is_faulty(node))
                 && keeps_serving(found, node, disruption);
             let is_settled =
@@ -117,13 +117,13 @@ fn keeps_serving(found: &ClusterFaults, node: &str, disruption: Disruption) -> b
     let Disruption::Demote(roles) = disruption else { return now.can_spare(node) };
     let mut after = found.clone();
     after.members.set_roles(node, roles);
-    // Ignore members whose state is unknown to us. Before the leader accepts the demotion, it
-    // checks that it can reach the remaining members.
+    // Assume that members whose state is unknown are healthy. This is safe because the leader
+    // checks that it can reach the remaining members before it accepts the demotion.
     after.faults.retain(|fault| fault.cause != Cause::Unknown);
     let after = after.availability();
-    // The configured margin is the number of failures that the new configuration would tolerate. If
-    // it is negative, the configuration is invalid. Let it pass here, because the leader refuses it
-    // with a more specific message.
+    // A negative `configured_margin` means that the new configuration is invalid: it could not work
+    // even if all nodes were healthy. Let it pass here, because the leader refuses it with a more
+    // specific message.
     after.configured_margin() < 0 || after.serves(now.estimate_without(node))
 }
 

@@ -122,8 +122,8 @@ impl<'a> Recovery<'a> {
     /// Returns the cluster version and revision of the surviving store that is furthest ahead.
     ///
     /// Only a running node can report these values, so the node with that store is started if
-    /// necessary. A node with a pending recovery file is left stopped, because starting it would
-    /// apply the file.
+    /// necessary. The exception is a node with a pending recovery file, because starting it would
+    /// apply the file. The result is then `None`.
     fn stored(
         &self,
         seen: &Survivors<'a>,
@@ -146,12 +146,13 @@ impl<'a> Recovery<'a> {
         Ok(manager.client.query(&[node], QUERY_TIMEOUT).values().flatten().find_map(of))
     }
 
-    /// Returns the revision at which the store should continue after the recovery. A log entry
-    /// makes the store skip ahead to this revision, so that the revisions of lost writes are not
-    /// reused.
+    /// Returns the revision at which the store should continue after the recovery. The recovery
+    /// appends a log entry that makes the store jump to this revision, so that the revisions of
+    /// lost writes are not reused.
     ///
-    /// Returns `None` if the cluster version is known to be too old for that entry. If the version
-    /// is unknown, a revision is still returned, because an old cluster simply ignores the entry.
+    /// Returns `None` if the cluster version is known to be too old to support the jump. If the
+    /// version is unknown, the jump is attempted anyway, because an old cluster simply ignores the
+    /// entry.
     fn revision_to_continue_at(
         &self,
         stored: Option<StoreSummary>,

@@ -2,8 +2,8 @@
 //! up-to-date store. If all nodes with a certain role were lost, they also choose the survivor that
 //! takes over this role.
 //!
-//! A node must never become the only learner unless it can obtain all the log entries needed to
-//! build its store. Otherwise the cluster would elect a leader, but could never serve requests.
+//! A node may become the only learner only if it can obtain all the log entries needed to build its
+//! store. Otherwise the cluster would elect a leader, but could never serve requests.
 
 use super::survivors::votes;
 use crate::controller::facts::state::ClusterState;
@@ -88,9 +88,9 @@ pub(super) fn able_to_serve(
 /// The extra roles that a recovery gives to survivors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RoleGrants {
-    /// The survivor that must become an acceptor, if any. This is always the node whose log the
-    /// cluster continues from. The second value is the node's voter generation: a random ID of its
-    /// log, which is included in its votes.
+    /// The name and voter generation of the survivor that must become an acceptor, if any. This
+    /// survivor is always the one whose log the recovery is based on. A *voter generation* is a
+    /// random ID of an acceptor's log, and is included in its votes.
     pub(super) acceptor: Option<(String, VoterGeneration)>,
     /// Whether the voter generation in `acceptor` is new, and not yet recorded in the node's log.
     pub(super) is_new_voter: bool,

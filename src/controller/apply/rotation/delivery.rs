@@ -5,9 +5,9 @@
 //! touch hosts that are up to date.
 //!
 //! The bundle is then written to the replicated log (see [`publish`](super::publish)), so that it
-//! also reaches nodes on hosts that the controller could not contact. A bundle in the log takes
-//! effect on all nodes at once. It must therefore be written last, because a CA rotation has to
-//! remove the old CA from one node at a time.
+//! also reaches nodes on hosts that the controller could not contact. This must be the last step. A
+//! CA rotation removes the old CA from one node at a time, whereas a bundle in the log takes effect
+//! on all nodes at once.
 //!
 //! A node that did not receive the credentials must never be reported as updated.
 
@@ -236,9 +236,9 @@ mod tests {
         std::fs::write(&path, &old).unwrap();
         let failure = fixture.resume().unwrap_err();
         assert!(failure.message.contains("n1: ") && failure.message.contains("old copy"));
-        // Each revocation increments the bundle's epoch (version). The outdated bundle is one epoch
-        // behind, so after two revocations it would look newer than the bundle on the nodes. Both
-        // attempts must fail.
+        // Each revocation increments the bundle's epoch (version), and the local bundle is one
+        // epoch behind the nodes. If two revocations were allowed, the outdated local bundle would
+        // get a higher epoch than the nodes' bundle. Both attempts must therefore fail.
         for serial in fixture.keys().issued().unwrap()[1..3].iter().map(|one| one.serial) {
             let revoked = fixture.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
             let failure = revoked.unwrap_err();

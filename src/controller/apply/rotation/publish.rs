@@ -1,15 +1,17 @@
 //! Writes the newest trust bundle (the signed list of trusted CAs and revocations) to the
 //! replicated log. Nodes can then receive it even if `paxos-ctl` cannot reach their hosts.
 //!
-//! Publishing is only a best-effort fallback for delivering the bundle to each host. It needs a
-//! quorum and a valid operator certificate, and it does not reach nodes that are partitioned from
-//! their peers. `paxos-ctl` therefore still reports a node on an unreachable host as not updated. A
-//! failure to publish is only a warning.
+//! The bundle is normally delivered directly to each host, and publishing is only a best-effort
+//! fallback. Publishing needs a quorum and a valid operator certificate, and it does not reach
+//! nodes that are partitioned from their peers. So if a host is unreachable, `paxos-ctl` reports
+//! its node as not updated even after publishing. A failure to publish is only a warning.
 //!
-//! A published bundle takes effect on all nodes at once. A CA rotation must remove the old CA from
-//! one node at a time, so it publishes only after it has updated the last node. A revocation is
-//! urgent, and is published even in the middle of a rotation. The nodes that the rotation has not
-//! updated yet then all stop trusting the old CA at the same time, and have to reconnect.
+//! A published bundle takes effect on all nodes at once. A CA rotation removes the old CA from one
+//! node at a time, so it publishes only after it has updated the last node.
+//!
+//! A revocation is urgent, so its bundle is published even in the middle of a rotation. As a side
+//! effect, this can remove the old CA from all remaining nodes at once, and force them to
+//! reconnect.
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;

@@ -62,8 +62,8 @@ pub enum Location {
     Unseen,
 }
 
-/// Fails if any of these local nodes is at an unexpected location or runs as another user. An
-/// unreadable directory is ignored here, because the caller reports it later.
+/// Fails if any of these local nodes is at an unexpected location or runs as another user. A node
+/// whose directory cannot be read passes this check, because the caller reports that error later.
 pub(crate) fn must_be_here(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |_found| true)
 }
@@ -197,16 +197,16 @@ pub(crate) fn record_directories(cluster: &Cluster) {
     }
 }
 
-/// Returns whether a node might be running even though its process was not found. There are two
-/// signs of that: the expected directory has no write-ahead log, or an unidentified process holds
-/// the node's port.
+/// Returns whether a node might be running even though its process was not found. If the expected
+/// directory has no write-ahead log, the node may be running from another directory. If an
+/// unidentified process holds the node's port, that process may be the node.
 fn is_unexplained(found: &HostState) -> bool {
     !found.log || found.held.iter().any(|holder| holder.process.is_none())
 }
 
-/// Returns the parents of both paths if the paths end in the same component, which is normally the
-/// node's name. Otherwise returns the paths unchanged. This lets one message report the nodes in
-/// `/a/n1` and `/a/n2` as being in `/a`.
+/// Removes the last component from both paths if it is the same in both. That component is normally
+/// the node's name. Removing it lets one message cover several nodes: for example, the nodes in
+/// `/a/n1` and `/a/n2` are both reported as being in `/a`.
 fn above(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
     let is_alike = directory.file_name() == wanted.file_name();
     let above = |path: &Path| path.parent().filter(|_| is_alike).unwrap_or(path).to_owned();

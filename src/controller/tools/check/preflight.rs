@@ -26,9 +26,9 @@ use crate::transport::pki::identity::host_principal;
 use crate::wire::error::Failure;
 use std::time::{Duration, Instant};
 
-/// The test logins must begin within this time after the test listeners were started. A test
-/// listener is a temporary SSH server that stands in for a node that is not running. It exits after
-/// [`LISTEN_TIMEOUT`], and the logins must have finished by then.
+/// How long after the start of the test listeners a test login may still begin. A *test listener*
+/// is a temporary SSH server that stands in for a node that is not running. It exits after
+/// [`LISTEN_TIMEOUT`], so this limit leaves 15 seconds for the logins to finish.
 const DIAL_WITHIN: Duration = LISTEN_TIMEOUT.saturating_sub(Duration::from_secs(15));
 
 struct ExaminedHost<'a> {

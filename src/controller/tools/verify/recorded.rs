@@ -73,8 +73,8 @@ pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     Ok(events.iter().filter(|event| event.seq > Some(mark.seq)).cloned().collect())
 }
 
-/// Returns whether `events` starts early enough that nothing after `mark` is missing. It must start
-/// at or before `mark`, or with the first event since the node started.
+/// Returns whether `events` reaches back far enough to include everything after `mark`. Its first
+/// event must either be no later than `mark`, or be the first event since the node started.
 pub fn reaches(events: &[ProtocolEvent], mark: Mark) -> bool {
     let first = events.first().and_then(|event| event.seq);
     first.is_none_or(|first| first == 0 || mark.is_some_and(|mark| first <= mark.seq))

@@ -26,12 +26,13 @@ impl<B: Backend> Executor<B> {
         access.allow(&request.request)
     }
 
-    /// Starts a request that has passed `admit`, and returns `None`. The `done` callback later
-    /// receives the result. It is called once, on any thread, and must not block.
+    /// Tries to start a request that has passed `admit`.
     ///
-    /// If the request needs an async task (see `needs_task`), this function returns the request
-    /// without starting it, and never calls `done`. The caller must then pass the request to
-    /// [`Executor::finish`].
+    /// Returns `None` if the request was started. The `done` callback later receives the result. It
+    /// is called once, on any thread, and must not block.
+    ///
+    /// Returns the request unstarted if it needs an async task (see `needs_task`). `done` is then
+    /// never called, and the caller must pass the request to [`Executor::finish`].
     pub(super) fn start(
         &self,
         access: &Access,
@@ -159,9 +160,11 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// Returns whether a request needs an async task. A list needs one to read page after page. A
-/// request for the keys of a lease needs one to remove from the response the keys that the client
-/// may not read.
+/// Returns whether a request needs an async task. This is the case for:
+///
+/// * a list, which is read page by page;
+/// * a request for the keys of a lease, if the response must be filtered by the client's read
+///   permissions.
 pub(super) fn needs_task(access: &Access, request: &ClientRequest) -> bool {
     request.request.properties().scan().is_some() || access.filters_response(&request.request)
 }

@@ -51,8 +51,9 @@ where
 /// Like `first`, but only the first `preferred` endpoints are believed to be healthy. The remaining
 /// endpoints have failed recently.
 ///
-/// An attempt on a recently failed endpoint is never started early because of the `SILENCE` signal.
-/// A healthy endpoint with high latency also causes that signal, and should still be preferred.
+/// The `SILENCE` signal is ignored if the next endpoint has failed recently. The signal may come
+/// from a healthy endpoint that merely has high latency, and that endpoint is still the better
+/// choice.
 pub(super) async fn first_preferring<T, E, F>(
     endpoints: impl IntoIterator<Item = F>,
     preferred: usize,

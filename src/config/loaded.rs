@@ -148,9 +148,9 @@ const HTTP_PORT_OFFSET: u16 = 1000;
 
 /// Returns the node's default HTTP address.
 ///
-/// Nodes may share a machine, so the SSH ports of all nodes in the cluster are skipped. A node
-/// binds its HTTP port before its SSH port. If two ports collided, the HTTP server would therefore
-/// get the port, and an SSH server would fail to start.
+/// The port is chosen to differ from the SSH port of every node in the cluster, because nodes may
+/// share a machine. A node binds its HTTP port first, so a collision could prevent an SSH server
+/// from starting.
 fn default_http_address(settings: &Settings) -> SocketAddr {
     let listen = &settings.listen;
     let local = listen.iter().map(|address| {
@@ -307,8 +307,8 @@ impl Reader {
         if !self.is_given("id") {
             self.settings.id = me.id;
         } else if ![0, me.id].contains(&self.settings.id) {
-            // The condition above skips id 0, which means that `id` failed to parse. That error has
-            // already been reported.
+            // An id of 0 is not reported here. It means that `id` failed to parse, and that error
+            // has already been reported.
             let (id, name) = (self.settings.id, &me.name);
             let what = format!(
                 "id is {id}, but members has {name} with id {}; remove the line with id",

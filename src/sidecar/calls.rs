@@ -82,10 +82,9 @@ pub(super) async fn serve(
     if let Some(greeting) = dialect.greeting(announced) {
         let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
     }
-    // The mutex `writer` ensures that responses are written one at a time. A response already
-    // counts against `unread` while it waits for the mutex. The mutex holds the cluster ID that was
-    // last sent to the client. If the ID changes, the client is sent a new greeting with the new
-    // ID.
+    // The mutex `writer` ensures that responses are written one at a time. It also stores the
+    // cluster ID that was last sent to the client, so that a new greeting can be sent when the ID
+    // changes. A response that is waiting for the mutex already counts against `unread`.
     let (writer, budget) = (&Mutex::new(announced), &limiter.budget);
     let refusal = permit.as_ref().err();
     let respond = |(RequestFrame { id, timeout, client_request: mut call }, body): (

@@ -46,9 +46,9 @@ impl TermTracker {
     /// Creates the tracker for a node that skipped the log up to `slot` without receiving the
     /// store's data. Such a node does not know the highest term in the skipped entries.
     ///
-    /// Each mark also states a slot that its leader had applied. A leader that had applied `slot`
-    /// has a term at least as high as any skipped entry. The first entry from such a leader
-    /// therefore tells this node the latest term.
+    /// It learns the latest term from the first entry whose mark shows that the proposing leader
+    /// had already applied `slot`. That leader's term is at least as high as the term of any
+    /// skipped entry.
     pub(crate) fn after_unseen(slot: Slot) -> TermTracker {
         TermTracker { latest: None, unseen: Some(slot) }
     }

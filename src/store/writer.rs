@@ -59,9 +59,9 @@ pub(super) struct Writer<'a, E> {
 /// `Writer::changed_keys`.
 #[derive(Debug, Default)]
 pub(super) struct HistoryEdits {
-    /// An `(end, revision)` pair for each lease that expired in this slot. The expiry deleted the
-    /// lease's keys at `revision`, and `end` is the length of `changed_keys` after those deletions.
-    /// The entries of `changed_keys` from the last `end` on were made by the client's command.
+    /// An `(end, revision)` pair for each lease that expired in this slot. The lease's keys were
+    /// deleted at `revision`, and those deletions end at index `end` of `changed_keys`. Any entries
+    /// after the last lease's deletions come from the client's command.
     pub expiry_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,

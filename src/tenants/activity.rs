@@ -40,8 +40,8 @@ const LINES_MAX: u32 = 100;
 /// The records of all tenants. They can be global because a process runs only one node or sidecar.
 static RECORDS: LazyLock<Mutex<Records>> = LazyLock::new(Mutex::default);
 
-/// The start of the current `LOG_INTERVAL` interval, and the number of lines that were logged or
-/// suppressed in that interval.
+/// The start of the current `LOG_INTERVAL`, and the number of lines that have been logged or
+/// suppressed since then.
 static LINES: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
 
 /// In a sidecar, the name under which the sidecar logs in to the nodes. `None` in a node.

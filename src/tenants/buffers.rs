@@ -33,15 +33,15 @@ pub(crate) const BACKPRESSURE_BYTES: usize = 48 << 20;
 /// twice [`BACKPRESSURE_BYTES`].
 const USER_RESERVE_BYTES: usize = 8 << 20;
 
-/// If the users of one certificate together use more than this, none of them is exempt from
-/// backpressure.
+/// If the users of one certificate together use more than this, they all lose the exemption that
+/// `USER_RESERVE_BYTES` describes.
 const CERTIFICATE_RESERVE_BYTES: usize = BACKPRESSURE_BYTES + BACKPRESSURE_BYTES / 2;
 
 /// Under backpressure, each tenant may still start one large request per interval of this length.
 ///
-/// This deliberately lets the usage of a client that never reads its responses keep growing, until
-/// the hard limit is reached and the client's connection is closed. If its requests were blocked
-/// completely, that client could keep the node under backpressure forever.
+/// If large requests were blocked completely, a client that never reads its responses could keep
+/// the node under backpressure forever. Instead, that client's usage keeps growing until the node
+/// reaches the hard limit and closes the client's connection.
 const BACKPRESSURE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The initial and maximum polling intervals of a request that waits for memory.
@@ -50,9 +50,9 @@ const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(2), Duration:
 /// The longest wait for memory.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The node closes the connection with the highest usage, but first multiplies the usage of stalled
-/// connections by this factor. A connection is stalled if it has freed no memory since it was last
-/// considered for closing.
+/// When the node chooses which of a tenant's connections to close, the usage of a stalled
+/// connection is multiplied by this factor. A connection is stalled if it has freed no memory since
+/// it was last considered for closing.
 const STALLED_WEIGHT: usize = 16;
 
 /// Output chunks up to this size are not counted. Their total is negligible, because an SSH channel

@@ -275,8 +275,8 @@ pub(crate) fn encode_framed(
     }
 }
 
-/// Decodes a request's body. This does not check size limits, because a decoding error closes the
-/// whole channel. They are checked later, when an oversized request can get its own error response.
+/// Decodes a request's body. Size limits are checked later, so that an oversized request gets its
+/// own error response. An error from this function would close the whole channel.
 pub(crate) fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
     use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;

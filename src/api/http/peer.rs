@@ -22,10 +22,9 @@ use tokio::time::{sleep, timeout};
 /// How often a half-closed connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the server must have written nothing before it sends the first filler byte. Most
-/// responses are ready sooner and need no filler. The delay doubles for each further byte. The
-/// server sends at most seven filler bytes in a row; after that, only TCP keepalive can detect a
-/// disconnect.
+/// The server sends the first filler byte after this long without output. Most responses are ready
+/// sooner and need no filler. The delay doubles for each further byte. The server sends at most
+/// seven filler bytes in a row; after that, only TCP keepalive can detect a disconnect.
 const FILL_AFTER: Duration = Duration::from_millis(500);
 
 /// How much input is read ahead to detect a half-close. The client may have sent a stray line
@@ -126,9 +125,9 @@ impl Peer {
 
     /// Resolves when a client disconnects while it is waiting for output.
     ///
-    /// The caller must poll this future after each poll of the HTTP connection. Polling the
-    /// connection may call [`Peer::set_filler`] to mark the client as waiting, and that call does
-    /// not wake this future.
+    /// The caller must poll this future after each poll of the HTTP connection. The connection may
+    /// have called [`Peer::set_filler`], which marks the client as waiting but does not wake this
+    /// future.
     pub(crate) async fn gone(&self) {
         poll_fn(|context| self.state().poll_end_of_input(context)).await;
         loop {

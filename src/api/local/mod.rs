@@ -2,11 +2,12 @@
 //! without SSH keys or a network. It works even if every certificate has expired and every peer is
 //! down.
 //!
-//! Only root and the user that runs the node can connect: the file's mode is 0600, and the peer's
+//! Only root and the user that runs the node can connect: the file's mode is 0600, and the client's
 //! UID is checked. These users have all permissions, because they could read the node's files
 //! anyway.
 //!
-//! The same protocol is also served to other users, by a sidecar's socket and by [`accounts`].
+//! Other users connect to separate sockets that use the same protocol: a sidecar's socket, or the
+//! socket in [`accounts`].
 
 pub(crate) mod accounts;
 mod credentials;
@@ -51,8 +52,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A client that reads no output for this long is disconnected, like an SSH client.
 const WRITE_WAIT_MAX: Duration = super::OUTPUT_STALL_MAX;
 
-/// The watchdog reports a stall if the accept loop takes this long to accept one client, or waits
-/// this long because the connection limit is reached.
+/// The watchdog reports a stall if the accept loop spends this long on one accepted connection, or
+/// is blocked this long by the connection limit.
 const ITERATION_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the watchdog configuration for the accept loop.

@@ -41,9 +41,8 @@ pub(crate) struct RecoverArgs {
     revision: Option<u64>,
 }
 
-/// A recovery normally advances the store's revision by a large amount, so that new writes do not
-/// get the same revision numbers as lost writes. This warning is printed if the cluster version is
-/// too old to support that.
+/// The warning that is printed if the cluster version is too old to skip revisions. A recovery
+/// normally skips many revisions, so that new writes do not reuse the revisions of lost writes.
 const CANNOT_JUMP: &str = "below cluster version 4, revisions cannot be skipped: the revisions of \
     lost writes will be reused, so a condition on an old revision may match a different value\n";
 

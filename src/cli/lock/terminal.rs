@@ -32,9 +32,9 @@ impl Terminal {
         // In a pipeline, another stage (such as a pager) may need the terminal. The command then
         // stays in the background until SIGTTIN or SIGTTOU shows that it tried to use the terminal.
         //
-        // That detection fails if SIGTTIN is ignored, as it is inside `$(…)` in an interactive
-        // bash. In that case, the command starts in the foreground even though only its input is a
-        // terminal.
+        // There is one exception. If SIGTTIN is ignored, as it is inside `$(…)` in an interactive
+        // bash, an attempt to read the terminal cannot be detected. The command then starts in the
+        // foreground whenever standard input is a terminal.
         let is_wanted =
             io::stdin().is_terminal() && (io::stdout().is_terminal() || is_ignored(Signal::TTIN));
         let (file, own_group) = (File::open("/dev/tty").ok()?, own_group()?);

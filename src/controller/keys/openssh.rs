@@ -71,12 +71,11 @@ impl ClusterKeys {
     }
 
     /// Returns the content of known_hosts: the cluster's host CAs and revoked host keys. With this
-    /// file, OpenSSH can verify a node even on the first connection. It rejects a revoked key even
-    /// if the key has a valid certificate.
+    /// file, OpenSSH can verify a node even on the first connection. OpenSSH rejects a revoked key
+    /// even if the key has a valid certificate.
     ///
-    /// Fails if a node's public key is unreadable. If known_hosts does not exist yet, also fails if
-    /// its path cannot be expressed in ssh_config syntax. No ssh_config could refer to the file, so
-    /// no client could connect.
+    /// Fails if a node's public key is unreadable. Also fails if known_hosts would be created at a
+    /// path that ssh_config syntax cannot express, because no client could then use the file.
     pub fn known_hosts(&self) -> Result<String, KeysError> {
         let path = self.directory.join(KNOWN_HOSTS);
         if !path.exists() {
@@ -247,14 +246,14 @@ fn is_plain(text: &str) -> bool {
 ///
 /// An ssh_config cannot list several addresses for one host, and ssh needs the node's own name to
 /// verify its certificate. The node must therefore be chosen before connecting. Each node gets a
-/// block `Match host any exec PROBE`, which sets `HostName` if the probe succeeds. The host is then
-/// not `any` any more, so ssh skips the remaining blocks and their probes.
+/// block `Match host any exec PROBE`, which sets `HostName` if the probe succeeds. Once `HostName`
+/// is set, the condition `host any` is false, so ssh skips the remaining blocks and their probes.
 ///
 /// The quick probes of all nodes come first. They are followed by slower probes that need only
 /// OpenSSH's tools and `grep`. If all probes fail, ssh tries the first node and reports its error.
 ///
-/// The keyword is written as `"Match"`, in quotes. OpenSSH accepts that form. The ssh_config parser
-/// in our older releases skips it, but would reject an unquoted `Match`.
+/// The keyword is written as `"Match"`, in quotes, for compatibility with older `paxos` clients.
+/// Their ssh_config parser rejects `Match`, but skips the quoted form. OpenSSH accepts both forms.
 fn any_node(targets: &[SshTarget], all_options: &[String], common: &str, config: &str) -> String {
     let Some(first) = all_options.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");

@@ -163,9 +163,9 @@ impl Signers {
         [ca_file(role), new_ca_file(role)].map(|name| self.directory.join(name))
     }
 
-    /// Returns the file that holds the private key for `wanted`, if any. If no readable file holds
-    /// the key and another file could not be read, returns the read error, because the key might be
-    /// in that file.
+    /// Returns the file that holds the private key for `wanted`, if any. An unreadable key file
+    /// causes an error only if the key is not found in another file. A key file that other users
+    /// can read causes an error immediately.
     fn file_of(&self, role: CaRole, wanted: &PublicKey) -> Result<Option<KeyAt>, KeysError> {
         let mut unusable = Ok(None);
         for path in self.paths(role) {

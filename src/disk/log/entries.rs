@@ -105,7 +105,7 @@ impl Entries {
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
                             self.shared.report_damage(location.in_file().0, Some(slot), &error);
-                            // If any entries were read before the error, return them instead.
+                            // Return the error only if no entry has been read yet.
                             if entries.is_empty() {
                                 return Err(error);
                             }

@@ -2,15 +2,15 @@
 //! node's thread must never block on the disk, because a leader with a hung disk still has to be
 //! able to transfer leadership.
 //!
-//! The node's thread queues a peer's request, and later receives the entries in chunks (*pieces*)
-//! as [`LogEvent::ReadBack`] events. If the queue is full, the request is dropped. The peer treats
+//! The node's thread queues a peer's request, and later receives the entries in chunks, as
+//! [`LogEvent::ReadBack`] events. If the queue is full, the request is dropped. The peer treats
 //! this like a lost message, and sends the request again to this node or to another node.
 //!
 //! When there are no requests, the reader *scrubs* the log: it reads the segment files to check
 //! them for corruption (see `scrub`).
 //!
-//! Like [`super::writer`], the reader does its work in steps, which its owner must call. In
-//! production, a dedicated thread runs the steps. The simulator calls [`Reader::step`] directly.
+//! Like [`super::writer`], the reader works in steps. In production, a dedicated thread runs the
+//! steps. The simulator calls [`Reader::step`] directly.
 
 use super::entries::Entries;
 use super::reader_pace::{ReaderPace, SMALL_CHUNK_BYTES, SMALL_CHUNK_INTERVAL};
@@ -101,8 +101,8 @@ impl LogReadQueue {
 pub struct Reader {
     entries: Entries,
     requests: Arc<LogReadQueue>,
-    /// The part of the current request that has not been read yet, and the number of bytes that the
-    /// response may still contain (its budget).
+    /// The state of the current request: the part that has not been read yet, and the remaining
+    /// *budget*, which is the number of bytes that may still be sent in response.
     left: Option<(LogRead, usize)>,
     scrub: LogScrub,
 }
@@ -140,8 +140,8 @@ impl Reader {
         let chunk_bytes = chunk_bytes.min(allowed);
         let entries = self.entries.read(first, chosen, chunk_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
-        // Subtract the requested chunk size from the budget. If a large value made the chunk larger
-        // than requested, subtract its actual size instead, but at most `CHUNK_BYTES`.
+        // Charge the chunk's actual size to the budget, but no less than `chunk_bytes` and no more
+        // than `CHUNK_BYTES`. A chunk can exceed both sizes if it holds one large value.
         let allowed = allowed.saturating_sub(chunk_bytes.max(bytes_of(&entries).min(CHUNK_BYTES)));
         let more = allowed > 0 && next <= chosen;
         if more {
@@ -153,8 +153,8 @@ impl Reader {
     /// Returns whether reads may be throttled. That is the case only if exactly one request is
     /// pending, and it asks for several chunks.
     ///
-    /// Nodes without a Paxos role request one chunk at a time, and so does a node that reads its
-    /// own log. Their reads are therefore never throttled.
+    /// Requests for a single chunk are never throttled. They come from nodes without a Paxos role,
+    /// or from this node when it reads its own log.
     fn may_throttle(&self) -> bool {
         let state = self.requests.state();
         let mut all = self.left.iter().map(|(read, _)| read).chain(&state.waiting);

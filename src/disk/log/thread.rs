@@ -2,9 +2,9 @@
 //! takes, and sleeps when there is nothing to write.
 //!
 //! If the disk is full, the thread notifies the node, and retries until there is space or the node
-//! stops. Any other write or sync error aborts the process. A panic on this thread also aborts the
-//! process. Otherwise the node would appear alive, but could never persist or send another promise
-//! or vote.
+//! stops. Any other write or sync error aborts the process, and so does a panic on this thread. A
+//! node that kept running without this thread would appear alive, but could never promise or vote
+//! again.
 
 use super::queue::SharedLog;
 use super::writer::{Failure, Spare, Step, Writer};
@@ -85,8 +85,8 @@ impl Preparation {
 
 /// Starts a thread that creates the next segment file in advance, if it is time to do so.
 ///
-/// While the disk is full, the thread retries every `SPARE_RETRY`. Retrying only after the next
-/// write would not work: a node with a full disk rejects new data, so that write might never come.
+/// While the disk is full, the thread retries every `SPARE_RETRY`. It cannot rely on a later log
+/// write to trigger the retry, because a node with a full disk rejects new data.
 fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let (shared, directory) = (Arc::clone(shared), writer.directory().to_owned());

@@ -68,12 +68,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// store includes the effects of slots whose outcomes this node never saw.
     fn skipped_slots(&mut self) {
         self.admission.loaded(&self.node);
-        // This node submits writes in a session, for which the store records each write's outcome.
-        // Some writes may have been executed in the skipped slots, so look up their outcomes now.
+        // Some of this node's pending writes may have been executed in the skipped slots. Look up
+        // their outcomes, which the store records under this node's session.
         //
-        // Skip the lookup if the session was opened after those slots, because the new store does
-        // not contain the session yet. This node can learn of such a session from a peer that is
-        // further ahead. A session's ID is the slot that opened it, so the ID can be compared with
+        // The exception is a session that is newer than the store, so that the store does not
+        // contain it yet. This happens if this node got its session ID from a peer that is further
+        // ahead. The ID is the number of the slot that opened the session, so such an ID is above
         // the applied slot.
         let is_later = matches!(
             self.proposals.outcomes_request(),

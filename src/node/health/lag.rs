@@ -19,9 +19,9 @@ use std::time::Duration;
 /// default timeout of a read.
 pub(crate) const LAGS_AFTER: Duration = Duration::from_secs(5);
 
-/// A smaller delay also counts as lag if it persists: a node lags if it has been continuously
-/// behind by at least `TRAILS_BY` during the last [`LAGS_AFTER`]. Every linearizable read at such a
-/// node must wait about that delay, so reads with short timeouts would always fail there.
+/// A node also lags if it stays at least this far behind for the whole duration of [`LAGS_AFTER`].
+/// Every linearizable read at such a node waits about this long or longer, so reads with short
+/// timeouts would always fail there.
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
 /// How often the highest chosen slot is sampled.
@@ -38,8 +38,8 @@ struct LagSample {
     bytes: u64,
 }
 
-/// Records when slots were chosen. From a node's position in the log, it can then estimate by how
-/// much time and by how many bytes the node is behind.
+/// Records when slots were chosen, in order to estimate how far behind a given log position is,
+/// both in time and in bytes.
 #[derive(Default)]
 pub(crate) struct Lag {
     /// The samples, in slot order.

@@ -12,14 +12,13 @@ use std::time::Duration;
 pub(crate) struct Latencies {
     /// The longest time that a write took.
     pub(crate) write: Option<Duration>,
-    /// The longest request timeout among the writes that timed out, or `None` if no write timed
-    /// out.
+    /// The longest wait among the writes that timed out, or `None` if no write timed out.
     ///
-    /// A write may spend most of its timeout in the local queue, which says little about the speed
-    /// of the cluster. The recorded value is therefore capped at twice the write's time in flight.
-    /// For example, a write with a 10 s timeout that was in flight for 1 s is recorded as 2 s.
+    /// A write's wait is recorded as its timeout or twice its time in flight, whichever is less.
+    /// For example, a write with a 10 s timeout that was in flight for 1 s is recorded as 2 s. The
+    /// cap is needed because time in the local queue says little about the speed of the cluster.
     ///
-    /// A lease renewal that timed out is recorded as zero.
+    /// A lease renewal that timed out is recorded as a write with a wait of zero.
     pub(crate) write_timeout: Option<Duration>,
     /// Whether any linearizable read has completed, including the reads of health checks.
     pub(crate) has_served_read: bool,

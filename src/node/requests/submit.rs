@@ -112,14 +112,16 @@ impl ProposalQueue {
         self.change_session(is_certain, node);
     }
 
-    /// Opens a new session. `is_certain` must be true only if no pending write was executed under
-    /// the old session. If it is false, all writes that were already submitted fail with an unknown
+    /// Opens a new session. Pass true for `is_certain` only if no pending write was executed under
+    /// the old session. Otherwise, all writes that were already submitted fail with an unknown
     /// outcome.
     ///
-    /// Even a write that was submitted a moment ago fails in this way. A session normally lives
-    /// long after executing a write, but there are two exceptions. The store may evict the session
-    /// because there are too many sessions. Or the write may be much older than it seems, because
-    /// the local clock stopped while the machine was suspended.
+    /// This includes a write that was submitted only a moment ago, because even that write may have
+    /// been executed before the session ended:
+    ///
+    /// - The store can evict an active session if there are too many sessions.
+    /// - The write may be much older than it seems, because the local clock stops while the machine
+    ///   is suspended.
     fn change_session(&mut self, is_certain: bool, node: &mut Node<impl World>) {
         self.session.lost();
         if !is_certain {
@@ -168,11 +170,10 @@ impl ProposalQueue {
     /// Returns the session under which to submit a write, or `None` if the write must wait.
     /// `was_sent` is true if the write was submitted before.
     ///
-    /// If the session turns out to have expired, only a node that applies every slot knows that its
-    /// writes were not executed. A node that has no store, or is about to install a snapshot, would
-    /// have to report an unknown outcome. Such a node therefore submits no new writes under a
-    /// session that may have expired. It waits for the writes in flight to finish, and then opens a
-    /// new session.
+    /// A node that has no store, or is about to install a snapshot, does not see the outcome of
+    /// every slot. If its session expires, its writes in flight fail with an unknown outcome. Such
+    /// a node therefore submits no new writes under a session that may have expired. It waits for
+    /// the writes in flight to finish, and then opens a new session.
     fn session_for_write(
         &mut self,
         was_sent: bool,
@@ -227,7 +228,7 @@ impl ProposalQueue {
     ///
     /// - The leader's queue was full.
     /// - Half of the write's timeout has passed.
-    /// - No earlier attempt of the write can still be proposed.
+    /// - Any earlier attempts were rejected too, so the write cannot be executed later.
     pub(crate) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
         self.requests.returned(token);
         let waiting = self.requests.writes.get(&token).filter(|_| why == Rejection::QueueFull);
@@ -368,10 +369,9 @@ impl ProposalQueue {
             peers.follow();
         }
         if leadership.is_some() {
-            // The local replica buffers submitted writes until its next flush, and will then
-            // forward them to the new leader. So resubmit only the writes from before the last
-            // flush. If this node is itself the new leader, nothing is forwarded, so resubmit all
-            // writes.
+            // If this node is the new leader, resubmit all writes. Otherwise, skip the writes that
+            // were submitted after the local replica last flushed its outgoing messages. The
+            // replica still has those writes, and will forward them to the new leader.
             let sent = if status.leading.is_some() { node.now() } else { node.flushed() };
             self.submit_all(sent, node);
             self.requests.elected(node.now());

@@ -35,7 +35,8 @@ pub(crate) const WRITES_WAITING_MAX: usize = with_reserve(pools::WRITES_MAX);
 /// this allows an extra 8 MiB for them.
 const WRITES_WAITING_BYTES_MAX: usize = with_reserve(pools::BYTES_MAX) + (8 << 20);
 
-/// The maximum number of pending reads: the limit for local clients, plus as many forwarded reads.
+/// The maximum number of pending reads. It is twice the limit for local clients, to leave room for
+/// the reads that other nodes forward.
 pub(super) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
 
 /// A write with a request id must be proposed within this time of its arrival, even if its deadline
@@ -45,8 +46,9 @@ const ID_WRITE_AGE_MAX: Duration = Duration::from_nanos(REQUEST_ID_PROPOSED_MAX)
 /// How many times the retry interval of a write may double.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
 
-/// An upper bound, equal to 100 KB/s, on the measured time to send a large write to the leader. The
-/// measurement can be too high, because it includes other writes on the same connection.
+/// Caps the measured time for sending a large write to the leader, at 10 µs per byte (100 KB/s).
+/// The measurement can be too high, because it includes the time for other writes on the same
+/// connection.
 const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
 
 /// The key that a node without a store reads as its health probe. The key need not exist.
@@ -93,8 +95,8 @@ impl WaitingWrite {
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
         let waited = now.saturating_sub(tried);
         self.delivery = self.delivery.filter(|(of, _)| *of == tried);
-        // The send queue is empty, so the write has been delivered. This does not hold during the
-        // first tick, when the write may not even have been queued yet.
+        // The send queue is empty, so record a large write as delivered. Wait one tick before doing
+        // so, because a write that was just submitted may not have entered the queue yet.
         if self.demand.bytes >= BULK_BYTES && waited > TICK {
             let most = DELIVERY_PER_BYTE_MAX * self.demand.bytes as u32;
             self.delivery.get_or_insert((tried, waited.min(most)));
@@ -177,8 +179,8 @@ pub(crate) struct Requests {
     pub(crate) latencies: Latencies,
 }
 
-/// Builds the overload error for a write that was never submitted, or was returned without being
-/// proposed.
+/// Builds the overload error for a write that was never submitted, or whose submission was
+/// rejected.
 pub(crate) fn overloaded(caller: &Caller) -> RequestError {
     caller.activity().refused(Resource::Writes);
     let why = "the write timed out because the cluster is overloaded; nothing was applied: write \
@@ -237,7 +239,8 @@ impl Requests {
         self.window.waits_for_history = waits;
     }
 
-    /// Sets whether expensive writes are delayed because the store has just applied such a write.
+    /// Sets whether expensive writes must wait, because the store has just applied another
+    /// expensive write.
     pub(crate) fn set_cooldown(&mut self, in_cooldown: bool) {
         self.window.in_cooldown = in_cooldown;
     }
@@ -245,8 +248,8 @@ impl Requests {
     /// Returns whether to start a linearizable read in order to free capacity in the write window.
     ///
     /// A write that timed out still occupies the window, because it may be waiting in the log to be
-    /// applied. A linearizable read completes only after a store has caught up with the log. The
-    /// capacity of such writes can then be released.
+    /// applied. Once a later linearizable read completes, a store has applied that backlog, and the
+    /// write can leave the window.
     pub(crate) fn begin_clearing(&mut self) -> bool {
         !self.held.is_empty() && self.window.begin_clearing()
     }
@@ -319,9 +322,9 @@ impl Requests {
 
     /// Removes a write that has completed or timed out. The caller must reply to the client.
     ///
-    /// The write's latency is used to resize the write window, unless the write is so expensive
-    /// that its latency is untypical. Every latency is recorded for deciding which node should
-    /// lead.
+    /// If the write was submitted, its latency is recorded for deciding which node should lead. The
+    /// latency is also used to resize the write window, except for a very expensive write, whose
+    /// latency would be misleading.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
         if let Some(entered) = waiting.entered.filter(|_| waiting.attempts > 0) {
@@ -549,11 +552,12 @@ impl Requests {
     }
 
     /// Returns the writes that are not in flight or appear to be lost. A write appears lost if it
-    /// has had no result for the time `timeout`, which doubles with each attempt. If `timeout` is
-    /// `None`, no write appears lost.
+    /// has had no result for the duration `timeout`, which doubles with each attempt. If `timeout`
+    /// is `None`, no write appears lost.
     ///
-    /// A large write that took the time `t` to reach the leader may wait for `t * (1 + copies)`.
-    /// The leader must forward it to `copies` nodes, and each of those transfers may also take `t`.
+    /// A large write may get more time. If sending it to the leader took `t`, each of the leader's
+    /// transfers to `copies` nodes may take `t` as well. The write is therefore not considered lost
+    /// before `t * (1 + copies)` has passed.
     pub(super) fn lost_writes(
         &mut self,
         timeout: Option<Duration>,

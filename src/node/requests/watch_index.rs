@@ -149,10 +149,9 @@ impl Index {
     pub(super) fn take(&mut self, key: &[u8]) -> Option<u64> {
         let mut node = self.0.as_ref()?;
         while !node.span.keys.contains(key) {
-            // Go left if the left subtree has a span that ends after the key, and otherwise go
-            // right. Going left never misses the only match. If that span does not contain the key,
-            // it must start after the key. All spans in the right subtree start no earlier than
-            // that span, so none of them contains the key either.
+            // Go left if the left subtree has a span S that ends after the key, and otherwise go
+            // right. Skipping the right subtree is safe. Either S contains the key, or S starts
+            // after the key. In the second case, every span on the right also starts after the key.
             node = node.children.iter().flatten().find(|child| child.furthest.ends_after(key))?;
         }
         let span = Arc::clone(&node.span);

@@ -89,8 +89,8 @@ impl Gauges {
         if status.members.is_empty() {
             return;
         }
-        // Two members that both have no role (proposer, acceptor or learner) do not connect to each
-        // other, so export no metrics for such a peer.
+        // If neither this node nor a peer has a role (proposer, acceptor or learner), they do not
+        // connect to each other. Export no metrics for such a peer.
         let is_linked = |member: &&MemberStatus| {
             member.id != status.id && !(status.roles.is_empty() && member.roles.is_empty())
         };

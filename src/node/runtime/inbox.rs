@@ -3,13 +3,11 @@
 //!
 //! It has four queues (*lanes*), so that a flood in one cannot starve the others:
 //!
-//! * `own`: internal events, such as completed disk writes, timer ticks, and the notice that a
-//!   client has finished listing keys;
+//! * `own`: internal events, such as completed disk writes and timer ticks;
 //! * `peers`: messages from other nodes;
 //! * `clients`: client requests;
-//! * `urgent`: lease renewals, and requests for a read-only view of the store. Local reads normally
-//!   use a view that the driver shares with other threads, and request one only if none is
-//!   available.
+//! * `urgent`: lease renewals, and requests for a read-only view of the store. A local read makes
+//!   such a request only if the driver is not already sharing a view with other threads.
 //!
 //! The driver takes the waiting events as one batch, so it wakes up and locks the inbox only once
 //! per batch.
@@ -29,8 +27,8 @@ use std::task::{Poll, Waker};
 /// The maximum number of queued peer messages: a few milliseconds of work for the driver.
 pub const PEER_EVENTS_MAX: usize = 8192;
 
-/// The maximum number of client requests waiting in the inbox. Requests that the driver has already
-/// taken from the inbox are not counted, and far more of those may be in progress.
+/// The limit on queued client requests that `offer_request` enforces. It does not apply to the
+/// requests that the driver has already taken from the inbox, of which there may be far more.
 pub const CLIENT_EVENTS_MAX: usize = 8192;
 
 /// The maximum number of client requests per batch, so that peer and disk events are not delayed
@@ -47,12 +45,11 @@ struct Lanes {
     peers: VecDeque<Event>,
     clients: VecDeque<Event>,
     urgent: VecDeque<Event>,
-    /// The counter that `offer_request` compares with `CLIENT_EVENTS_MAX` to decide whether the
-    /// inbox is full. Requests that arrive through `push_admitted` are limited by permits instead.
+    /// An estimate of how many queued requests came through `offer_request`. That method refuses
+    /// requests once this count reaches `CLIENT_EVENTS_MAX`.
     ///
-    /// Only `offer_request` increments the counter. `take_batch` decrements it for every client
-    /// request that it removes, whichever method queued the request. A full inbox therefore accepts
-    /// one new request for each request that the driver takes.
+    /// The estimate can be too low, because `take_batch` subtracts every client request that it
+    /// removes, including those that came through `push_admitted`.
     without_permit: usize,
     closed: bool,
     /// The driver's waker, while it is waiting. Only the first event of a batch has to wake it.

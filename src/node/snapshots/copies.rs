@@ -3,11 +3,11 @@
 //! Only learners have a *store*, which is a copy of the key-value data. A node without a store
 //! cannot write a snapshot of the data. Before such a node may truncate its log, enough learners
 //! must therefore hold a snapshot that covers the entries. The leader checks this. The required
-//! number is the size of a phase-2 quorum, or all configured learners if there are fewer.
+//! number is the size of a phase-2 quorum, or all configured learners if there are fewer. As an
+//! exception, one learner is enough if a node without a store is out of disk space.
 //!
-//! `members/checks.rs` has a similar rule for removing a learner. The remaining learners that have
-//! durably applied all truncated entries must be as many as a phase-2 quorum. If fewer learners
-//! remain, all of them must have applied those entries.
+//! `members/checks.rs` applies a similar rule before a learner is removed: the required number of
+//! remaining learners must have durably applied all truncated entries.
 
 use super::comparison::DigestExchange;
 use crate::node::state::network::Network;
@@ -26,9 +26,9 @@ use tracing::{error, warn};
 /// proposes it again.
 const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// How often the leader checks whether nodes without a store may truncate their logs. The leader
-/// must react quickly: by the time a node reports low disk space, it can only write another half of
-/// a log segment.
+/// How often the leader checks whether nodes without a store may truncate their logs. The interval
+/// is short because a node that reports low disk space has only half a log segment left to write
+/// to.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Decides, on the leader, when nodes without a store may truncate their logs.

@@ -26,8 +26,9 @@ use std::time::Duration;
 const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 
 /// How long chosen entries may stay in the log without being synced. Normally the next pledge
-/// triggers a sync, but an idle cluster makes no pledges. The removal of a node waits until the
-/// other nodes have synced the chosen entries, so without this timer it could wait for ever.
+/// triggers a sync, but an idle cluster makes no pledges. Without this timer, a membership change
+/// that removes a node could hang, because it waits for the other nodes to sync their chosen
+/// entries.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
 /// Entries that are chosen, and whose records are not durable yet.
@@ -179,17 +180,16 @@ impl<L: Log> AcceptorLog<L> {
         Some(held)
     }
 
-    /// If `record_own_vote` reports that this node has durably voted for its own proposal, records
-    /// the vote.
+    /// If `note` reports that this node has durably voted for its own proposal, records the vote.
     pub(crate) fn record_own_vote(&mut self, note: &Note) {
         if let Note::AcceptedItself { ballot, generation, first, last } = *note {
             self.own_votes.cast(Pledge::Accepted { ballot, generation, first, last });
         }
     }
 
-    /// Takes the vote that this node, as leader, last cast for its own proposal, if the vote is due
-    /// to be reported. The caller must send it to the peers, which need it to detect a rollback of
-    /// this node's log.
+    /// Returns this leader's latest vote for its own proposal, if it is time to report that vote.
+    /// The caller must send the vote to the peers, so that they can later detect a rollback of this
+    /// node's log.
     pub(crate) fn own_vote_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let vote = self.own_votes.take_due(now)?;
         self.memory.pledged(&vote);

@@ -56,9 +56,9 @@ impl<V: Value> Leading<V> {
 
     /// Adds the mark to the no-op that starts the leader's term.
     ///
-    /// Call this right after the election. The leader compares each chosen entry with its own
-    /// pending entry for that slot, and takes a difference as proof of another leader. The no-op
-    /// must have its final form before any such comparison.
+    /// Call this right after the election, before any chosen entry is processed. If a chosen entry
+    /// differs from the leader's own entry for that slot, the leader concludes that there is
+    /// another leader. The no-op must already have its mark when it is compared in this way.
     pub(crate) fn mark_first_noop(&mut self, stamps: Stamps) {
         let Some(mark) = self.marked(None, Slot(0), stamps) else { return };
         if let Some(first_noop) = self.recovered.back_mut() {

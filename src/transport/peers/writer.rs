@@ -33,8 +33,8 @@ use tracing::Dispatch;
 use tracing::instrument::WithSubscriber as _;
 
 /// A snapshot connection is closed when nothing has been queued for this long. Closing may discard
-/// data that is still in flight. That is harmless, because the receiving node waits only half this
-/// long for a snapshot chunk.
+/// data that is still in flight, but the receiver has stopped waiting for that data by then: its
+/// timeout for a snapshot chunk is half of this value.
 const UNUSED_MAX: Duration = Duration::from_secs(128);
 
 /// The reason reported when an idle snapshot connection is closed. It does not count as a failure.
@@ -45,8 +45,8 @@ pub(super) const UNUSED: &str = "it is no longer needed";
 /// two.
 const SLICE_BYTES: usize = 128 << 10;
 
-/// The pause between slices. Timer granularity can extend it to two milliseconds. Even then, the
-/// pauses do not slow a transfer down: they allow twice the rate at which nodes send snapshots.
+/// The pause between slices. It does not slow a transfer down. Even if timer granularity extends it
+/// to two milliseconds, slices can be written at twice the rate at which nodes send snapshots.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A receipt is requested each time this many bytes have been written. On a link of 100 KB/s, that
@@ -215,8 +215,8 @@ impl<'a> Writer<'a> {
         (self.bytes, self.next_probe) = (0, self.requested + PROBE_INTERVAL);
     }
 
-    /// Waits for `write` to complete. Returns `None` if neither the write completes nor a receipt
-    /// arrives within `limit`. Each receipt restarts this timeout.
+    /// Waits for `write` to complete. Returns `None` after `limit` has passed without any progress.
+    /// Each receipt counts as progress, and restarts the timeout.
     ///
     /// A fixed timeout would not work on a low-bandwidth link. The write may be blocked until the
     /// peer extends the SSH flow-control window. The peer does so only after it has received half a

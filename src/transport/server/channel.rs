@@ -12,8 +12,8 @@
 //! gives the handler the chance to restore the full window once the input has been read.
 //!
 //! The server also pauses between socket reads, so that the client sends only a few hundred of
-//! these tiny packets per second. The other channels keep working, and the buffered input never
-//! exceeds twice the full window size.
+//! these tiny packets per second. The connection's other channels keep working, although their
+//! input may be slowed too. The buffered input never exceeds twice the full window size.
 
 use super::session::Lifecycle;
 use super::stdin::StdinFeed;

@@ -24,9 +24,9 @@ const STDERR: u32 = 1;
 /// Creates a `Shortcut`, which writes small messages directly to the channel, bypassing the queue
 /// of [`write_output`].
 ///
-/// If `has_reserve` is set, the shortcut never uses up the channel's SSH flow-control window. A
-/// [`WindowReserve`] needs the remaining window to send single bytes that test whether the client
-/// is still reading.
+/// Set `has_reserve` if the channel has a [`WindowReserve`], which sends single bytes to test
+/// whether the client is still reading. The shortcut then leaves room for those bytes in the
+/// channel's SSH flow-control window.
 pub(super) fn shortcut_to(write: &Arc<ChannelWriteHalf<Msg>>, has_reserve: bool) -> Arc<Shortcut> {
     Arc::new(if has_reserve { Shortcut::within_window(write) } else { Shortcut::to(write) })
 }

@@ -5,12 +5,11 @@
 //! Handlers treat both alike, and do not depend on SSH.
 //!
 //! While a session waits for the network, it holds no resource that other sessions need. Input goes
-//! into a bounded buffer that applies backpressure to the client. Output goes through a bounded
-//! queue to a single writer task.
+//! into a bounded buffer that applies backpressure to the client. Output normally goes through a
+//! bounded queue to a single writer task.
 //!
-//! The writer task is never cancelled. A write that is cancelled partway may have reserved space in
-//! the SSH flow-control window for data that is never sent, and that space would be lost
-//! permanently.
+//! The writer task is never cancelled while its channel is open. If a write were cancelled partway,
+//! the space that it had reserved in the SSH flow-control window could be lost permanently.
 
 use super::probe::Probe;
 use super::stdin::{STDIN_HIGH_WATER_BYTES, StdinFeed, stdin};
@@ -139,8 +138,8 @@ impl Output {
         self.life.is_closed()
     }
 
-    /// Sends a liveness probe and waits for the client's response. Never returns if the session has
-    /// closed.
+    /// Sends a liveness probe and waits for the client's response. If the session has closed, this
+    /// future never completes.
     pub(crate) async fn ping(&self) {
         if let Some(probe) = &self.probe {
             probe.ping().await;

@@ -15,9 +15,8 @@ const PREFIXES: [(Code, &str); 4] = [
     (Code::NoLease, "there is no lease"),
 ];
 
-/// Returns the message to send to an old release, together with the failure's general code. If the
-/// failure has an exact code, the returned message always starts with that code's prefix from
-/// `PREFIXES`.
+/// Returns the failure's message in the form that an old release expects. If the failure has an
+/// exact code, the returned message always starts with that code's prefix from `PREFIXES`.
 pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
     match PREFIXES.iter().find(|(exact, _)| exact == code) {
         Some((_, start)) if !message.starts_with(start) => format!("{start}: {message}").into(),

@@ -49,9 +49,8 @@ impl<'de> Deserialize<'de> for Moment {
         let text = String::deserialize(deserializer)?;
         let time: SystemTime = humantime::parse_rfc3339(&text).map_err(serde::de::Error::custom)?;
         let span = time.duration_since(UNIX_EPOCH).map_err(serde::de::Error::custom)?;
-        // The parsed time can exceed `LAST_MICROSECOND` if it is a leap second at the end of the
-        // year 9999. Clamp it as `text` does, so that formatting and parsing the result gives the
-        // same value again.
+        // A leap second at the end of the year 9999 would exceed `LAST_MICROSECOND`. Clamp the time
+        // as `Moment::text` does, so that the value survives a round trip through JSON.
         Ok(Moment(Moment::since_epoch(span).0.min(LAST_MICROSECOND)))
     }
 }

@@ -81,12 +81,13 @@ impl DataCommand {
         Ok(())
     }
 
-    /// Prepares the command for forwarding to a node. If the value cannot be passed as an argument,
-    /// this replaces it with `-` and returns it, and the caller must send it on standard input.
-    /// Otherwise returns `None`.
+    /// Prepares the command for forwarding to a node. Returns the value if the caller must send it
+    /// on standard input, and replaces its argument with `-`. Returns `None` if the value can stay
+    /// an argument.
     ///
-    /// A value cannot be passed as an argument if `fits` returns false for it. Neither can the
-    /// value `-`, which the node would take as an instruction to read standard input.
+    /// Standard input is needed if `fits` returns false for the value. It is also needed for the
+    /// literal value `-`, because the node would take that argument as an instruction to read
+    /// standard input.
     pub(crate) fn take_value(&mut self, fits: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
         let value = self.value_mut().filter(|value| **value == STDIN || !fits(value))?;
         Some(std::mem::replace(value, STDIN.to_vec()).into())

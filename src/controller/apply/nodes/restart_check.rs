@@ -18,9 +18,9 @@ const CREDENTIALS: [&str; 3] =
 impl NodeManager<'_> {
     /// Fails if the node could not start again after being stopped.
     ///
-    /// If `with_settings` is true, the settings file is validated too. A deployment passes false,
-    /// because it has just written that file. The file may be meant for a new binary, in which case
-    /// the running node could wrongly reject it.
+    /// If `with_settings` is true, the running node is also asked to validate its settings file. A
+    /// deployment passes false, because it may have just written settings that only the new binary
+    /// understands.
     pub(crate) fn must_be_restartable(
         &self,
         node: &NodeSpec,
@@ -58,8 +58,9 @@ impl NodeManager<'_> {
 
     /// Tests the disk by rewriting the pid file, and returns the problem, if any.
     ///
-    /// A full disk is not reported if the node has the same binary as this controller, because this
-    /// version can start without writing the pid file. Older versions cannot.
+    /// As an exception, a full disk is not reported if the node has the same binary as this
+    /// controller. The current version can start without writing its pid file, whereas older
+    /// versions cannot.
     fn disk_problem(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;

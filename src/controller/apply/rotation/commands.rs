@@ -115,7 +115,7 @@ impl Issuer {
     pub(crate) fn prepare(&self, signing: Signing) -> Result<(), KeysError> {
         if let Signing::NewCa(role) = signing {
             // Get the old CA key's passphrase now, because the new CA key will be encrypted with
-            // it.
+            // the same passphrase.
             self.signers.passphrase(role, self.keys.signing_key(role)?)?;
         }
         self.load_signers(&signing.cas())?;
@@ -164,7 +164,8 @@ impl Issuer {
             }
         }
         let is_uncertified = |name: &String| {
-            // Unreadable certificates will be reissued.
+            // Treat a node with unreadable certificates as uncertified, because the deployment will
+            // reissue them.
             cluster.topology.node(name).is_some_and(|node| {
                 !self.keys.is_certified(&node.name, node.id, now).unwrap_or(false)
             })

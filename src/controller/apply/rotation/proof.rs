@@ -118,9 +118,9 @@ fn missing_since(
     node: &str,
     query: impl FnOnce() -> BTreeMap<String, NodeResponse>,
 ) -> Option<String> {
-    // A message arrived after `since` if its reported age is less than `within`. Compute `within`
-    // before the query. Otherwise it would include the duration of the query, and a message from
-    // before `since` could pass the check.
+    // Each node reports how long ago it last heard from each peer. If that time is less than
+    // `within`, the message arrived after `since`. Compute `within` before the query: a value
+    // computed afterwards would be larger, and could let an older message pass the check.
     let within = since.elapsed();
     missing_link(&query(), node, within)
 }

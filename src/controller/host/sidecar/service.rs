@@ -56,9 +56,9 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     }
     let sidecar = Sidecar { paths, group: group_name(setup), account };
     let directory = Confined::open_own(&paths.settings_directory())?;
-    // Write a test file to check for free disk space. On a full disk, the sidecar would be stopped
-    // and could not be started again. If a crash leaves the test file behind, uninstalling the
-    // sidecar deletes it.
+    // Check for free disk space by writing a test file, because a stopped sidecar could not be
+    // started again on a full disk. If a crash leaves this file behind, it is deleted when the
+    // sidecar is uninstalled.
     let trial = format!(".{SETTINGS}.room");
     if paths.identity().find().is_some() {
         directory.write(&trial, &vec![0; FREE_BYTES_MIN], 0o600)?;
@@ -69,9 +69,9 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     // The sidecar's Unix group can read the access token. If the group changes, replace the token,
     // because members of the old group may have copied it.
     //
-    // The order below matters. `write_settings` records the new group first, and only then does the
-    // group get read access. Even if this function is interrupted, the record therefore shows the
-    // next deployment which group may know the token.
+    // `write_settings` must record the new group before that group gets read access. If this
+    // function is interrupted, the next deployment can then still tell which group may know the
+    // token.
     let makes_token = if directory.has(TOKEN)? { changes_group } else { setup.needs_token };
     if makes_token {
         let token = hex(&rand::rng().random::<[u8; 32]>());

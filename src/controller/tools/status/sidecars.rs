@@ -28,8 +28,8 @@ pub(crate) struct SidecarStatus {
     certificate_expires: Option<String>,
     /// When the TLS certificate or the client CA expires, whichever is first.
     tls_expires: Option<String>,
-    /// Warnings about the TLS and password files. The sidecar uses copies of these files, and there
-    /// is a warning for each original that differs from its copy or is unusable.
+    /// Warnings about the TLS and password files, of which the sidecar uses copies. A file gets a
+    /// warning if it is unusable, or differs from the sidecar's copy.
     warnings: Vec<String>,
     /// A message that lists the sidecar's ports without TLS, and the networks that may connect to
     /// them.

@@ -5,13 +5,12 @@
 //! flags. The CLI therefore records them in a global [`Invocation`], and a [`Command`] adds them
 //! when it is formatted. There are two ways to put a command in a hint:
 //!
-//! * Code that runs in the user's own process calls `ctl_hint!` or `paxos_hint!`, which add the
-//!   flags at once. The resulting text is never searched for commands, so it may safely contain
-//!   user data such as keys and paths.
 //! * Nodes and agents (the remote helpers of `paxos-ctl`) do not know the user's flags. They put
 //!   each command in double quotes or backticks. On the user's side, [`decode`] finds the quoted
 //!   commands and adds the flags. Such a hint must never contain a key from the store: `decode`
 //!   would treat a quoted key such as "paxos status" as a command, and alter it.
+//! * Code that runs in the user's own process calls `ctl_hint!` or `paxos_hint!`, which add the
+//!   flags at once. Such a hint does not pass through `decode`, so it may contain keys and paths.
 //!
 //! `tests/tidy.rs` checks that every command in a hint is written in one of these two ways.
 

@@ -1,5 +1,6 @@
-//! `paxos trace`: shows how the value of a log slot was chosen. The client gives either a slot
-//! number, or a key to trace that key's latest write. Both forms require the admin permission.
+//! `paxos trace`: shows how the value of a log slot was chosen. The client specifies either a slot
+//! number or a key. A key selects the slot of its latest write. Both forms require the admin
+//! permission.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, with_deadline};

@@ -21,11 +21,10 @@ const QUERIES_MAX: usize = 8;
 
 /// Returns the bytes stored under `prefix`, if the report already has a row for that prefix.
 fn listed_bytes(usage: &Usage, prefix: &Bytes) -> Option<u64> {
-    // Like a directory listing, the report has a row for each group of keys that share the next
-    // path component, and a row for each remaining key. Only a group's row covers all keys under a
-    // prefix. For example, in a report on `app/`, the row `app/x/` is a group, but the row `app/x`
-    // is a single key and does not include `app/xy`. An empty path component forms no group, so the
-    // row `app//` is a single key too.
+    // The report is like a directory listing. In a report on `app/`, the row `app/x/` is a group
+    // that covers all keys under that prefix. The row `app/x` is a single key and does not include
+    // `app/xy`, so it cannot be used here. A group needs a non-empty name, so `app//` is a single
+    // key too.
     let is_group = prefix.ends_with(b"/") && prefix.len() > usage.total.name.len() + 1;
     let mut rows = usage.parts.iter().filter(|_| is_group).chain([&usage.total]);
     rows.find(|row| row.name == *prefix).map(|row| row.bytes)

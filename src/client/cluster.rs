@@ -34,9 +34,8 @@ use tokio::task::JoinSet;
 /// election.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
 
-/// A request's remaining time is divided among the nodes that it may try, so that one unresponsive
-/// node cannot use up all of that time. This is the maximum number of shares, even if there are
-/// more nodes.
+/// The maximum number of parts into which a request's remaining time is divided. Each attempt gets
+/// one part, so that one unresponsive node cannot use up all of the time.
 const SHARES_MAX: usize = 3;
 
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
@@ -143,10 +142,9 @@ pub struct Cluster<N> {
 
 /// The connection that all requests share.
 ///
-/// The future that is returned to the application must never hold the `current` lock or the
-/// `connecting` lock across an await. The application may stop polling that future without dropping
-/// it, as can happen to a watch in a `select!`. The lock would then stay held and block all other
-/// requests.
+/// A request's future must never hold the `current` lock or the `connecting` lock across an await.
+/// The application may stop polling that future without dropping it, for example in a `select!`
+/// loop. The lock would then stay held and block all other requests.
 #[derive(Default)]
 struct Link {
     current: Mutex<Current>,
@@ -336,8 +334,8 @@ impl<N: Opens> Cluster<N> {
                 // `connection` keeps it open until this attempt has finished.
                 Ok((client, connection, generation)) => {
                     let left = left_until(deadline);
-                    // Divide a renewal's time into at least two shares, so that it can be retried
-                    // on a new connection even if there is only one node.
+                    // Reserve time for at least two attempts of a renewal, so that it can be
+                    // retried on a new connection even if there is only one node.
                     let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
                     let limit =
                         if call.is_retryable() { attempt_timeout(left, shares) } else { left };
@@ -370,10 +368,9 @@ impl<N: Opens> Cluster<N> {
                 Err(NoChannel::Failed(reason)) => last = Some(RetryReason::Unserved(reason)),
             }
             let wait = backoff.next_wait();
-            // Do not retry a rate-limited write in the last quarter of its timeout. If the node
-            // admitted the write just before the deadline, the response would arrive too late. The
-            // caller would then get `unknown_outcome` instead of `busy`, which guarantees that
-            // nothing was applied.
+            // Do not retry a rate-limited write in the last quarter of its timeout. Failing now
+            // returns `busy`, which tells the caller that nothing was applied. A retry so close to
+            // the deadline could time out instead, and return the less useful `unknown_outcome`.
             let is_throttled = matches!(&last, Some(RetryReason::Busy(it)) if it.is_rate_limited());
             let reserve =
                 if is_throttled && !may_be_applied { timeout / 4 } else { Duration::ZERO };
@@ -448,12 +445,12 @@ impl<N: Opens> Cluster<N> {
     }
 
     /// Returns the current channel, or connects to the next node. Only one caller connects at a
-    /// time, and the others wait, each until its own `deadline` at most.
+    /// time. The others wait in a queue, each until its own `deadline` at most.
     ///
-    /// When its turn comes, a caller gives up if less time than `least` remains until its deadline.
-    /// Callers get their turns in order of arrival, so the next caller is usually close to its
-    /// deadline. Without the minimum, one caller after another would start a handshake and then
-    /// abandon it. That would add load to busy nodes and delay all other callers.
+    /// A caller does not start to connect unless `least` or more remains until its deadline. The
+    /// caller at the front of the queue has waited longest, so it is often almost out of time.
+    /// Without this minimum, one caller after another would start a handshake and then abandon it.
+    /// That would add load to busy nodes and delay all other callers.
     pub(super) async fn channel(
         &self,
         deadline: Instant,

@@ -339,8 +339,8 @@ fn name(key: Value) -> String {
 }
 
 /// Combines the entries written in a mapping (`own`) with the mappings that its merge key `<<`
-/// refers to. If a key occurs more than once, the entry in `own` is used, or else the entry in the
-/// first merged mapping that has the key.
+/// refers to. For duplicate keys, `own` takes precedence over the merged mappings, and an earlier
+/// merged mapping over a later one.
 fn merge(own: Vec<Entry>, merged: Node) -> Result<Vec<Entry>, YamlFault> {
     let mappings = match merged.value {
         Value::List(items) => items.into_iter().map(|item| item.value).collect(),

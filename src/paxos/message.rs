@@ -6,8 +6,8 @@
 //!   If an acceptor forgot a pledge in a crash, two values could be chosen for one slot.
 //! * A [`Statement`] is any other message. It may be sent immediately, because the sender can
 //!   safely forget it in a crash. This holds even for `Prepare` and `Accept`: a restarted proposer
-//!   never reuses a ballot, so it cannot contradict them. An `Accept` does not imply the leader's
-//!   own vote, which is a separate pledge.
+//!   never reuses a ballot, so it cannot propose a different value under the same ballot. An
+//!   `Accept` does not imply the leader's own vote, which is a separate pledge.
 //!
 //! The names follow "Paxos Made Simple" and "Paxos Made Moderately Complex". These types are not
 //! the wire format; the `wire` module has separate, versioned types.
@@ -36,9 +36,9 @@ pub trait Value: Clone + Eq + Hash + Debug {
         false
     }
 
-    /// Returns whether the command is so expensive to apply that the leader proposes only one such
-    /// command at a time. This must be called before [`Value::take_ticks_left`], which may remove
-    /// the flag from the command.
+    /// Returns whether the command is flagged as expensive to apply. The leader proposes only one
+    /// such command at a time. Call this before [`Value::take_ticks_left`], which may remove the
+    /// flag along with the deadline.
     fn goes_alone(&self) -> bool {
         false
     }
@@ -212,17 +212,18 @@ pub enum Statement<V> {
     HeartbeatAck {
         /// The heartbeat's ballot.
         ballot: Ballot,
-        /// The heartbeat's round. A follower also sends this message unprompted, to request a read
-        /// index. It then sets the top bit of this field; see `follower::direct_read`.
+        /// The heartbeat's round. If the top bit is set, the message is not a response to a
+        /// heartbeat, but a follower's request for a read index; see `follower::direct_read`.
         round: u64,
         /// The sender's voter generation, or `None` if it does not vote.
         generation: Option<VoterGeneration>,
         /// The sender's highest promise, which may not be durable yet.
         promised: Ballot,
-        /// The ballot of a newer leader, if the sender follows one.
+        /// The ballot of the leader that the sender follows. It is normally set only if it is
+        /// higher than the heartbeat's ballot.
         ///
-        /// A member without a Paxos role also sets this field if it follows the leader that sent
-        /// the heartbeat. The field then holds the heartbeat's ballot, as a confirmation.
+        /// As an exception, a member without a Paxos role sets it whenever it has a leader. The
+        /// leader sends fewer heartbeats to such a member once it knows that the member follows it.
         hears: Option<Ballot>,
         /// The health of the sender's disk.
         disk: DiskHealth,

@@ -1,7 +1,7 @@
 //! Timeouts, jitter and backoff for the Paxos core, all measured in ticks.
 //!
 //! The core never reads a clock. The node's event loop calls `Replica::tick` at a fixed rate, and
-//! supplies a new [`Timing`] when the measured round-trip and disk times change.
+//! supplies a new [`Timing`] when the measured network delays change.
 
 /// The protocol's timeouts, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -42,9 +42,9 @@ impl Timing {
         CLIENT_HEARTBEAT.div_ceil(self.heartbeat)
     }
 
-    /// Returns the ticks of silence after which a client considers its leader dead. The result is
-    /// two client heartbeat intervals, so that one heartbeat may be lost, plus one election
-    /// timeout, so that the next may be late.
+    /// Returns the ticks of silence after which a client considers its leader dead. This is two
+    /// client heartbeat intervals plus one election timeout. It tolerates one lost heartbeat
+    /// followed by a late one.
     pub(super) fn client_silence(&self) -> u32 {
         let between = self.heartbeats_per_client().saturating_mul(self.heartbeat);
         between.saturating_mul(2).saturating_add(self.election)
@@ -96,12 +96,11 @@ pub(super) struct Backoff {
 /// The maximum number of doublings, which gives 16 times the base wait.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// The cap on the wait, in ticks. On a fast network, the wait reaches about this value after
-/// `DOUBLINGS_MAX` doublings. On a slow network, the base wait is already long, and the cap stops
-/// the doubling earlier.
+/// The usual cap on the wait, in ticks. It matters on a slow network, where the base wait is
+/// already long. On a fast network, `DOUBLINGS_MAX` doublings give about the same value.
 const WAIT_MAX: u32 = 200;
 
-/// The wait may always double this many times, even if it then exceeds `WAIT_MAX`.
+/// As an exception to `WAIT_MAX`, the wait may always double at least this many times.
 const DOUBLINGS_MIN: u32 = 2;
 
 impl Backoff {

@@ -71,8 +71,9 @@ impl Style {
         if let Style::Lines(format) = self { format } else { Format::Json }
     }
 
-    /// Appends one event to `out`. `id` is set if this event completes a revision, and holds that
-    /// revision. A client that has received the event can resume the stream at revision `id + 1`.
+    /// Appends one event to `out`. If this is the last event of its revision, `id` holds that
+    /// revision. A client that has received the event can then resume the stream at revision
+    /// `id + 1`.
     pub(crate) fn write(
         self,
         out: &mut Vec<u8>,

@@ -20,8 +20,8 @@ pub enum Upkeep {
     RevisionJump(u64),
     /// Drops the changes before this revision, because the history is too old or too large.
     Compact(u64),
-    /// A no-op that lets more leases expire. Applying any log entry expires only a limited number
-    /// of leases, so a backlog needs extra entries.
+    /// A no-op that lets more leases expire. The store removes only a limited number of expired
+    /// leases per log entry, so extra entries are needed when many leases expire at once.
     EndLeases,
     /// Sets the history's memory limit. Before the store applies a slot, it compacts the history if
     /// the history exceeds this limit. Requires cluster version 5.
@@ -49,11 +49,12 @@ impl<E: Engine> Writer<'_, E> {
             }
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
-            // Below `REVISION_JUMP_VERSION`, some nodes may run an older release that ignores this
-            // command. All other nodes must then ignore it too, or the stores would diverge.
+            // Below cluster version `REVISION_JUMP_VERSION`, some nodes may run an older release
+            // that ignores this command. All other nodes must then ignore it too, or the stores
+            // would diverge.
             //
-            // The command can be in the log at such a version if the recovery ran on a node that
-            // stores no data, because that node does not know the cluster version.
+            // This case can occur if the recovery ran on a node that stores no data, because such a
+            // node may not know the cluster version.
             Upkeep::RevisionJump(_) if self.meta.cluster_version < REVISION_JUMP_VERSION => {}
             Upkeep::RevisionJump(to) if to <= self.meta.revision => {}
             Upkeep::RevisionJump(to) => {

@@ -5,21 +5,22 @@
 //!
 //! * russh's session loop does not read while it flushes. If both ends have more to send than the
 //!   kernel's buffers hold, they deadlock. The wrapper therefore buffers the data that the kernel
-//!   does not accept, so the loop can keep reading. Every later read, write or flush also drains
-//!   this buffer, and a write only waits when the buffer is full.
+//!   does not accept, so the loop can keep reading. Every later read, write or flush also tries to
+//!   send the buffered data.
 //! * russh makes two system calls to read each packet. With read-ahead, one call reads many
 //!   packets.
 //!
-//! SSH flow control allows each channel only one window of outstanding data. A write buffer with
-//! space for one window per channel therefore never fills up. Only one end of the connection needs
-//! such a buffer: that end always keeps reading, so the other end's writes complete too.
+//! A write would still wait if the write buffer were full. That cannot happen if the buffer has
+//! space for one SSH window per channel, because flow control allows no more data to be
+//! outstanding. Only one end of the connection needs such a buffer: that end always keeps reading,
+//! so the other end's writes complete too.
 //!
 //! A [`SocketControl`] can throttle reads for backpressure (see [`THROTTLE_PAUSE`] and
 //! `server/channel.rs`). It can also abort the connection by making the stream fail, which is the
 //! only way to stop russh's tasks from outside.
 //!
-//! Outgoing data is only copied when the network cannot keep up. Each thread has one spare read
-//! buffer, which a connection borrows until russh has consumed the data in it.
+//! Outgoing data is copied into the write buffer only when the network cannot keep up. Each thread
+//! has one spare read buffer, which a connection borrows until russh has consumed the data in it.
 
 use super::counters::Traffic;
 use crate::tenants::buffers::{BufferBudget, ConnectionBudget, Reservation};

@@ -7,10 +7,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The maximum number of concurrent workers per tenant (a user of the cluster). The pool holds one
-/// more permit than this, so that one tenant cannot block all others. A node therefore runs at most
-/// two workers in total. The limit is low because parsing a request can use many times the
-/// request's size in memory.
+/// The maximum number of concurrent workers per tenant (a user of the cluster). The limit is low
+/// because parsing a request can use many times the request's size in memory.
+///
+/// `Pool` adds one spare permit, so that one tenant cannot block all others. A node therefore runs
+/// at most two workers in total.
 const WORKERS_MAX: usize = 1;
 
 #[derive(Debug)]

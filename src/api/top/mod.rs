@@ -56,9 +56,9 @@ impl<B: Backend> Source for NodeSource<'_, B> {
         let NodeSource { executor, access } = *self;
         let moment =
             |at: SystemTime| Moment::since_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
-        // Collecting statistics takes a lock that all views share, so do it in a separate task. The
-        // current future is not polled while the client is not reading output. If it held the lock
-        // during that time, it would block all other views.
+        // Collect the statistics in a separate task, because that takes a lock which all views
+        // share. This future is suspended whenever the client stops reading output. If it held the
+        // lock itself, one slow client could block all other views.
         let (samples, backend) = (Arc::clone(&executor.samples), executor.backend().clone());
         let gathered = tokio::spawn(async move { samples.of_cluster(&backend).await }).await;
         let (node, peers) = gathered.map_err(|_| stopping())?;

@@ -171,8 +171,8 @@ pub(super) struct Issue {
     force_command: Option<String>,
 }
 
-/// The `keys rotate` options that conflict with `--until`. `--until` stops a rotation at an
-/// intermediate stage, but these options select rotations that have only one stage.
+/// The `keys rotate` options that conflict with `--until`. They select rotations that have no
+/// intermediate stage at which `--until` could pause.
 const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
 
 impl KeysVerb {
@@ -341,8 +341,8 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         source_addresses: wanted.source_address.clone(),
         force_command: wanted.force_command.clone(),
     };
-    // Write the ssh_config first. This step fails if a path cannot be expressed in ssh_config
-    // syntax, and such a failure should not leave a signed certificate behind.
+    // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
+    // expressed in ssh_config syntax, and no certificate should be issued in that case.
     let private = public_key.as_deref().and_then(private_half);
     let ssh_config =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;

@@ -13,8 +13,9 @@
 //! The command may itself run `paxos lock`, which creates a second process group with its own
 //! guard. [`nesting`] forwards the outer lock's deadline to that inner guard.
 //!
-//! Invariant: the lock is never released while a process is still running in the command's group or
-//! in the group of a nested lock.
+//! Invariant: `paxos lock` never releases the lock while a process is still running in the
+//! command's group or in the group of a nested lock. If a process survives SIGKILL, the lock is
+//! left to expire.
 
 pub(super) mod ear;
 pub(super) mod gate;

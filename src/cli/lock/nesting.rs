@@ -124,8 +124,8 @@ impl InnerGuards {
     }
 
     /// Waits for the inner guards, and returns whether each has confirmed that its command's
-    /// process group has exited. Call this after the deadline has passed. The inner guards know the
-    /// deadline, so they stop their commands without a further request.
+    /// process group has exited. Call this only after the deadline has passed, because it is the
+    /// deadline that makes the inner guards kill their commands.
     pub(super) async fn are_gone(&mut self) -> bool {
         let ending =
             tokio::time::timeout(HELPER_TIMEOUT, std::mem::take(&mut self.links).join_all());

@@ -12,9 +12,9 @@ pub(crate) const TERMINATING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::
 /// The signals other than SIGHUP that services commonly use for reloading.
 pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
-/// Job control signals that some servers, such as gunicorn, use as commands. `paxos` catches these
-/// signals and forwards them to the command that it runs. Their default action would suspend
-/// `paxos`, which would then stop renewing its lease.
+/// Job control signals to which some servers, such as gunicorn, give their own meaning. `paxos`
+/// catches these signals and forwards them to the command that it runs. If they were not caught,
+/// they would suspend `paxos`, which would then stop renewing its lease.
 pub(crate) const SUSPENDING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
 /// The signals that a terminal can send to a whole process group.

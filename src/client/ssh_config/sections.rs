@@ -59,10 +59,10 @@ pub(super) struct Value<'a> {
 }
 
 impl Value<'_> {
-    /// Parses the arguments, more leniently than `ssh`. If the quotes are unbalanced, the whole
-    /// text counts as one argument. If the text has several arguments, the field `one` holds the
-    /// whole text. In both cases, the text is most likely a path that the user did not quote, such
-    /// as `keys/o'brien/key` or `/my keys/id`.
+    /// Parses the arguments. Unlike `ssh`, this tolerates paths that the user did not quote:
+    ///
+    /// * If the quotes are unbalanced, as in `keys/o'brien/key`, the whole text is one argument.
+    /// * If there are several arguments, as in `/my keys/id`, the field `one` holds the whole text.
     pub(super) fn of(text: &str) -> Value<'_> {
         let all = arguments(text).unwrap_or_else(|_| vec![text.to_owned()]);
         let one = if let [one] = &all[..] { one.clone() } else { text.to_owned() };

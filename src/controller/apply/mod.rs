@@ -1,7 +1,7 @@
 //! The part of `paxos-ctl` that modifies hosts.
 //!
-//! This code reads only the locations of nodes and sidecars from the inventory. It gets permissions
-//! and settings from the steps of a deployment plan, so it can only apply what the plan contains.
+//! This code uses the inventory only to locate nodes and sidecars. Permissions and settings come
+//! from the steps of a deployment plan, so that only what the plan contains can be applied.
 //!
 //! [`deploy`] executes plans. [`nodes`] locks hosts, and stops and restarts nodes. [`rotation`]
 //! delivers keys, and [`recover`] recovers from quorum loss. [`kubernetes`] writes manifests and

@@ -57,9 +57,9 @@ impl HostGroups {
             if is_grouped {
                 direct.remove(UNGROUPED);
             } else if groups.contains_key(host) && !direct.contains(UNGROUPED) {
-                // This host belongs in `ungrouped`, but a group has the same name as the host.
-                // Ansible then makes that group a child of `ungrouped`, and does not add the host.
-                // Do the same.
+                // This host would normally be added to `ungrouped`. But if a group has the same
+                // name as the host, Ansible adds that group to `ungrouped` instead. Reproduce this
+                // quirk.
                 adopted.push(host.clone());
             } else {
                 direct.insert(UNGROUPED.to_owned());

@@ -53,9 +53,9 @@ pub(crate) fn gather(
         let numbered = Vec::from_iter(found.lists.accounts().map(|(who, _)| who));
         let unresolved = members.as_ref().and_then(|members| unresolved(node, members));
         let numbers = look_up(&*cluster.host, &NodePaths::of(node), &named, &numbered);
-        // Ignore a lookup failure if the inventory lists no accounts for this node. The deployment
-        // then only has to remove the UIDs and GIDs that currently have access, and it does not
-        // need their names for that.
+        // Ignore a failed lookup if the inventory lists no Unix accounts for this node. The
+        // deployment can then only remove access, and the numeric UIDs and GIDs are enough for
+        // that.
         let numbers = numbers
             .or_else(|why| if named.is_empty() { Ok(Some([].into())) } else { Err(why.into()) });
         (numbers.transpose(), unresolved)
@@ -65,9 +65,8 @@ pub(crate) fn gather(
         (found.accounts, found.unresolved) = results;
     }
     if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
-        // The plan warns if `limits` contains an unknown user, and uses the names in issued
-        // certificates to recognise known users. Ignore read errors, because at worst they cause a
-        // false warning.
+        // Collect the names in issued certificates, so that the plan can warn about an unknown user
+        // in the setting `limits`. Ignore read errors, because at worst they cause a false warning.
         let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
@@ -147,7 +146,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
 
         facts.nodes.insert(node.name.clone(), found);
     }
-    // Ignore an unknown root key on a host, unless most of the reachable hosts have one.
+    // Believe that the root key has changed only if most reachable hosts report an unknown one.
     let results = facts.nodes.values_mut().filter(|found| found.unreachable.is_none());
     ignore_minority_roots(results.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
@@ -316,9 +315,9 @@ fn query_running_nodes(
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();
     facts.voteless = voteless(&responses, facts.leader.as_deref());
-    // The leader may report a node as connected although that node is stopped on its host. The
-    // leader must then be connected to a clone of the node. If the leader lists the node as unable
-    // to vote, this describes the clone, so remove the node from the list.
+    // If a node is stopped on its host but the leader reports it as connected, the leader must be
+    // connected to a clone. Remove such a node from `voteless` (the nodes that cannot vote),
+    // because the leader's report is about the clone.
     facts.voteless.retain(|name| {
         let is_stopped = |it: &NodeFacts| it.running.is_none() && it.unreachable.is_none();
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);

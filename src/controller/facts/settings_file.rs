@@ -34,9 +34,9 @@ struct SettingsText<'a> {
 /// Once the cluster exists, `peers` always lists the nodes with which the cluster was created. So
 /// adding or removing a node in the inventory does not change the other nodes' settings.
 ///
-/// Optional settings are written only if the inventory sets them. The node might run the first
-/// release of `paxos`, which does not know these settings and would reject the file. A node applies
-/// the defaults for missing settings itself.
+/// Optional settings are omitted unless the inventory sets them, and the node then uses its
+/// defaults. This keeps the file readable by the first release of `paxos`, which rejects these
+/// settings.
 ///
 /// # Errors
 /// Returns the serialiser's message if a path is not valid UTF-8.

@@ -243,8 +243,8 @@ pub(crate) struct SidecarFacts {
     /// The key IDs of the sidecar's valid certificates that grant more permissions than the
     /// inventory does.
     pub wider_certificates: BTreeSet<String>,
-    /// Whether `wider_certificates` is not empty and can be revoked without a prompt. A revocation
-    /// is signed with the cluster's root key, which may need a passphrase.
+    /// Whether there are `wider_certificates`, and they can be revoked without prompting for the
+    /// passphrase of the cluster's root key.
     pub can_revoke_wider: bool,
 }
 
@@ -259,9 +259,10 @@ fn wider_certificates(
     let (wanted, now) = (sidecar.grant(rights.clone()), SystemTime::now());
     let recorded = keys.wider_certificates(&wanted, now)?.into_iter().map(|issued| issued.key_id);
     // Also check the certificate on the host. It is missing from the local records if it was issued
-    // from another copy of the keys directory. Consider it only if its key ID contains this
-    // sidecar's name. The returned certificates get revoked, so without this condition a malicious
-    // host could have another user's certificate revoked by presenting it.
+    // from another copy of the keys directory.
+    //
+    // Its key ID must contain this sidecar's name, because the returned certificates get revoked.
+    // Otherwise a malicious host could present another user's certificate to get it revoked.
     let on_host = certificate_in(installed);
     let cluster = &keys.trust_bundle().cluster;
     let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {

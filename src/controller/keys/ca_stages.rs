@@ -5,8 +5,8 @@
 //!
 //! Throughout a rotation, the new key is stored next to the old key as `ROLE-authority.new` (or
 //! `root.new`). The rotation is unfinished for as long as the matching `.new.pub` file exists.
-//! Making the new CA the signer changes only the bundle, and renames no file. So after a crash,
-//! every key that the bundle lists is still in either the old key's file or the `.new` file.
+//! Switching to the new CA for signing changes only the bundle, and renames no file. A crash during
+//! the switch therefore cannot lose either key.
 //!
 //! A key must never be deleted while the bundle lists it.
 
@@ -104,7 +104,8 @@ impl ClusterKeys {
     }
 }
 
-/// Maps the stage of every CA of `role`. A CA is removed if `stage` returns `None`.
+/// Replaces the stage of every CA of `role` with the result of the function `stage`. Removes the CA
+/// if the result is `None`.
 fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<CaStage>) {
     bundle.ca_keys.retain_mut(|ca| {
         if ca.role != role {
@@ -159,7 +160,8 @@ impl Issuer {
         }
     }
 
-    /// Removes from the bundle whichever CA of `role` is not the signer.
+    /// Removes the CA of `role` that is not the signer from the bundle. This is the old CA, or the
+    /// new CA in a rollback.
     ///
     /// If that CA is a root key, it is also revoked. Otherwise an operator with an outdated copy of
     /// the keys directory could install the removed key on a node again, and the node would accept
@@ -199,10 +201,10 @@ impl Issuer {
         let phase = self.keys.phase(role)?;
         let (old, new) = (ca_file(role), new_ca_file(role));
         if phase == Phase::DroppingOld && !exists(&directory.join(&new))? {
-            // Normally the loop below disposes of the old private key by renaming the `.new` file
-            // over it. Here that file is missing, because the new key is stored elsewhere or an
-            // interrupted command has already renamed it. So delete the old key explicitly, if it
-            // is still there.
+            // There is no `.new` private key file for the loop below to rename over the old private
+            // key, so delete the old key explicitly. The file is missing if the new key is stored
+            // elsewhere, such as in an ssh-agent, or if an interrupted command has already renamed
+            // it. In the second case, this call does nothing.
             self.delete_retired_key(role, &directory.join(&old))?;
         }
         // Handle the `.pub` file last, because it marks the rotation as unfinished.

@@ -207,9 +207,9 @@ impl ClusterKeys {
         Ok(theirs)
     }
 
-    /// Returns the usable certificates of `grant.name` that allow more than `grant` does. If there
-    /// are any, the result also includes the person's usable certificates whose permissions are
-    /// unknown.
+    /// Returns the usable certificates of `grant.name` that allow more than `grant` does.
+    /// Certificates with unknown permissions are included too, but only if at least one certificate
+    /// is known to allow more.
     pub(crate) fn wider_certificates(
         &self,
         grant: &PersonGrant,
@@ -343,10 +343,10 @@ impl ClusterKeys {
     /// Returns the bundle entry that revokes a single certificate. If the bundle already has such
     /// an entry, that entry is returned.
     fn revocation_of_one(&self, role: CaRole, serial: u64, key_id: &str) -> Revocation {
-        // Older releases took serials from a counter, so two copies of the keys directory may have
-        // given the same serial to different people. To affect only one of them, revoke by key ID
-        // (`NAME@CLUSTER/SERIAL`). A manually signed certificate may have a key ID of another form,
-        // and is then revoked by serial.
+        // Prefer the key ID (`NAME@CLUSTER/SERIAL`) if the serial may not be unique. Older releases
+        // took serials from a counter, so two copies of the keys directory may have given the same
+        // serial to different people. If the key ID does not have that form, as in a manually
+        // signed certificate, use the serial anyway.
         let is_from_counter = serial < RANDOM_SERIALS.start
             && key_id.ends_with(&format!("/{serial}"))
             && !key_id.contains(char::is_whitespace);
@@ -445,9 +445,10 @@ impl Issuer {
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
         if let Some(earlier) = self.keys.signed_for(target, cause)? {
-            // An earlier attempt that could not read the cluster version fell back to
-            // `Coverage::Recorded`. Revoke again with `AllCopies`, unless the person has been
-            // issued a new certificate since then, because that certificate must stay valid.
+            // An earlier attempt of this command has signed a revocation, so normally return that.
+            // The exception is an attempt that fell back to `Coverage::Recorded`, because it could
+            // not read the cluster version. In that case revoke again with `AllCopies`, unless this
+            // would also revoke a certificate issued since that attempt.
             let can_widen = earlier.misses_other_copies
                 && coverage == Coverage::AllCopies
                 && !matches!(self.keys.would_change_bundle(target, now), Ok(true));

@@ -8,9 +8,9 @@
 //! Above that limit, the oldest view is revoked. One view retains at most one copy of the store, so
 //! a single reader never reaches the limit, however slow it is.
 //!
-//! The memory that a view retains is an estimate. It is the size of the rows that were replaced
-//! after the view was taken and before the next view was taken. The estimate is capped at the size
-//! that the store had when the view was taken.
+//! The retained memory is only estimated. Each replaced row is charged to the last view that was
+//! taken before the replacement. A view's total is capped at the size that the store had when the
+//! view was taken.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

@@ -24,9 +24,9 @@ const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// How long a file stays marked as damaged before a peer's request triggers another verification.
 ///
-/// A damaged file is not sent to peers, but the cause may have been a transient read error. Without
-/// a second verification, such an error would block transfers until this node writes a new
-/// snapshot, which may never succeed.
+/// A file marked as damaged is not sent to peers, but the mark may be due to a transient read
+/// error. Without a second verification, transfers would stay blocked until this node manages to
+/// write a new snapshot.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// Reads chunks of snapshots for peers.
@@ -178,9 +178,9 @@ impl SnapshotSender {
         }
     }
 
-    /// Removes obsolete snapshots. The log continues from the newest snapshot at or before the slot
-    /// `needed`, so all older snapshots are obsolete. A snapshot that a peer is still reading is
-    /// kept.
+    /// Removes obsolete snapshots. The node needs the newest snapshot at or before the slot
+    /// `needed`, as the starting point for replaying its log. All snapshots older than that one are
+    /// removed, unless a peer is still reading them.
     pub(super) fn remove_before(&mut self, needed: Slot, now: Duration) {
         let Some(needed) = self.slots().rfind(|slot| *slot <= needed) else { return };
         let is_obsolete = |held: &mut ServedSnapshot| {

@@ -1,9 +1,9 @@
 //! Rate limits on the writes of each tenant at this node. A tenant is either a client certificate,
 //! or one of several users who share the certificate of a proxy.
 //!
-//! Whether a write is admitted does not depend on its own cost. Instead, each admitted write delays
-//! the tenant's later writes by `cost / rate`. For example, at 1 MiB/s, a write of 1 MiB adds a
-//! delay of one second. Even a very large write is therefore admitted eventually.
+//! A write is charged only after it is admitted, by delaying the tenant's later writes by
+//! `cost / rate`. For example, at 1 MiB/s, a write of 1 MiB adds a delay of one second. A write's
+//! own cost never blocks it, so even a very large write is admitted eventually.
 
 use crate::config::tenants::Rate;
 use crate::store::request::{Part, Request};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The burst size: a tenant may keep writing until its accumulated delay exceeds this time. The
-/// value equals ten ticks of the node's timer, which is too short for a burst to affect other
+/// value (ten ticks of the node's timer) is small enough that a burst does not affect other
 /// tenants.
 const BURST: Duration = Duration::from_millis(100);
 

@@ -3,10 +3,10 @@
 //! Lag is measured in seconds and not in slots, because a few large slots can take minutes to
 //! transfer over a slow link.
 //!
-//! A slot that is expensive to apply delays the stores of all nodes at the same time. If that delay
-//! counted as lag, every node would become unready, and a load balancer would drop them all. So
-//! while the store applies such a slot, a node counts as lagging only if chosen slots are missing
-//! from its log. Slots that are merely waiting to be applied are ignored.
+//! Lag normally includes slots that a node has received but not yet applied to its *store* (its
+//! copy of the data). As an exception, such slots are ignored while the store is applying an
+//! expensive slot. An expensive slot delays all nodes at the same time, so otherwise every node
+//! would become unready, and a load balancer would drop them all.
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use super::service::Service;
@@ -62,8 +62,8 @@ impl fmt::Display for Unready {
 
 /// How far this node is behind, and whether it is ready.
 pub(crate) struct Readiness {
-    /// The current lag. It is measured on the oldest chosen slot that this node lacks, as the time
-    /// since the node learned that the slot was chosen.
+    /// The current lag: how long ago this node learned of the oldest chosen slot that it still
+    /// lacks.
     behind: Duration,
     /// The slot that this node must reach to count as caught up after startup. It is the highest
     /// slot that was chosen when this node first saw a leader.
@@ -154,8 +154,8 @@ impl Readiness {
 /// cases:
 ///
 /// * A store is applying an expensive slot.
-/// * The leader is transferring batches to a quorum slowly but steadily, and no other node is known
-///   to be a better leader.
+/// * The leader's batches are reaching a quorum, but slowly, and no other node is known to be a
+///   better leader.
 fn waits_for_load(node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let Some(replica) = node.replica() else { return false };
     let (leader, has_store) = (replica.status().leader, node.applied.store().is_some());

@@ -10,13 +10,13 @@ use tracing::{error, info, warn};
 #[doc(hidden)]
 pub use crate::released::v0_4::status::Runner;
 
-/// The watchdog reports the loop as stalled if one batch of events takes this long. Even a full
-/// inbox takes far less time on any machine. If a leader stalled for this long, its followers would
-/// already have started an election.
+/// The watchdog reports the loop as stalled if one batch of events takes this long. Processing even
+/// the largest batch takes far less time on any machine. If a leader stalled for this long, its
+/// followers would already have started an election.
 const ITERATION_MAX: Duration = Duration::from_secs(2);
 
-/// Returns the watchdog settings for the event loop. The loop wakes up on every timer tick, even
-/// without requests, so the time limit applies at all times.
+/// Returns the watchdog settings for the event loop. The time limit also applies on an idle node,
+/// because the loop wakes up on every timer tick.
 pub fn watched() -> Watched {
     Watched {
         name: NODE_LOOP.to_owned(),

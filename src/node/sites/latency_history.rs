@@ -20,8 +20,8 @@ pub(super) const COMPARED_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of samples in a period. There is about one per second.
 const SAMPLES_MAX: usize = 64;
 
-/// A period is compared only if it has at least this many samples with a measured latency. A sample
-/// from a second without requests has none.
+/// A period is compared only if it has at least this many samples. Samples without a measured
+/// latency, such as those from idle seconds, do not count.
 const SAMPLES_MIN: usize = 3;
 
 /// The requests of one kind during one sampling interval.

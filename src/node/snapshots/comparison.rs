@@ -32,12 +32,12 @@ use tracing::error;
 /// hour, and five minutes of that hour are left for writing the snapshots.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(55 * 60);
 
-/// The interval between comparisons during a dispute. It is about the time that writing a large
-/// snapshot takes.
+/// The interval between comparisons during a dispute. It is about the time needed to write a large
+/// snapshot.
 ///
-/// Digests can be compared only if they are for the same slot. If a store has no snapshot at the
-/// slot of the other stores' snapshots, it cannot help to form a majority. The leader therefore
-/// keeps requesting new snapshots from all stores until that store takes part.
+/// Only digests for the same slot can be compared. A store that missed the latest snapshot
+/// therefore cannot help to form a majority. The leader keeps requesting new snapshots until all
+/// up-to-date stores have reported a digest for the same slot.
 const DISPUTE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
@@ -67,9 +67,9 @@ pub(super) struct DigestExchange {
 }
 
 impl DigestExchange {
-    /// Restores the state at startup, from the persisted `saved` and the loaded snapshot, if any.
-    /// Notes are written only at cluster version 4 or later, so non-empty notes show that the
-    /// cluster has reached that version.
+    /// Restores the state at startup, from the persisted state `saved` and the loaded snapshot, if
+    /// any. State is persisted only at cluster version 4 or later, so a non-empty `saved` shows
+    /// that the cluster has reached that version.
     pub(super) fn new(me: NodeId, saved: StoreNotes, loaded: Option<&Loaded>) -> DigestExchange {
         let mut held = HeldSnapshots::new(me, saved.clone());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
@@ -265,8 +265,9 @@ impl DigestExchange {
 
     /// Sends the periodic report if it is due, and returns whether it was due.
     ///
-    /// The extra report after each new snapshot does not reset the timer. If it did, frequent
-    /// snapshots under load would keep the timer from ever firing.
+    /// Other reports, such as the one after each new snapshot, must not reset the timer. The caller
+    /// also uses this timer to run `request_snapshots`, which frequent snapshots would otherwise
+    /// postpone forever.
     pub(super) fn report_if_due(
         &mut self,
         own: &OwnSnapshots,
@@ -379,15 +380,14 @@ impl DigestExchange {
 
     /// Returns the members from which this node must not accept a snapshot with data.
     ///
-    /// During a dispute, a recent snapshot may be corrupted. But this node cannot refuse all
-    /// snapshots: it must be able to catch up, because its digest may be needed to form a majority.
-    /// It therefore accepts snapshots only from peers that report their own store as disputed. That
-    /// is safe because such a peer knows about the dispute, and so sends only an older snapshot
-    /// that a majority has confirmed.
+    /// During a dispute, a recent snapshot may be corrupted. But this node must still be able to
+    /// catch up, because its digest may be needed to form a majority. So it accepts snapshots only
+    /// from peers whose reports show that they know about the dispute (`is_disputed`). Such a peer
+    /// sends only snapshots that a majority has confirmed; see `withholds`.
     ///
-    /// If this node's configuration is outdated, it cannot know whether the dispute has been
-    /// resolved. It then ignores the dispute, and relies on the sender to withhold a disputed
-    /// snapshot.
+    /// As an exception, a node with an outdated configuration ignores the dispute, because it
+    /// cannot know whether the dispute has been resolved. It relies on the sender to withhold a
+    /// disputed snapshot.
     pub(super) fn excluded_sources(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
         let mut excluded = self.held.outvoted_peers();
         if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
@@ -429,9 +429,9 @@ impl DigestExchange {
         self.held.is_in_doubt() && !self.held.stores().contains(&node.id())
     }
 
-    /// Records that a peer's snapshot was discarded instead of installed. In preparation for the
-    /// installation, `copies` has already marked the local store as a copy of the peer's store. If
-    /// this node still has its original store, this function removes that mark.
+    /// Records that a peer's snapshot was discarded instead of installed. If this node still has
+    /// its original store, undoes `begin_copy`, which marked that store as a copy of the peer's
+    /// store.
     pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
             self.held.cancel_copy();

@@ -6,9 +6,9 @@
 //! A node starts from its newest snapshot. If it later needs entries that every log has truncated,
 //! it continues from a peer's snapshot.
 //!
-//! An entry's *stamp* is the replicated time at which it was proposed, and its *mark* identifies
-//! the leader that proposed it. An entry is *void* (has no effect) if an earlier slot holds an
-//! entry from a newer leader.
+//! *Replicated time* is the cluster-wide clock by which leases expire. An entry's *stamp* is the
+//! replicated time at which it was proposed, and its *mark* identifies the leader that proposed it.
+//! An entry is *void* (has no effect) if an earlier slot holds an entry from a newer leader.
 
 use super::backlog::{Backlog, LargeSlot, Prepared};
 use super::cluster_clock::ClusterClock;
@@ -105,14 +105,15 @@ pub(crate) struct Applied {
     cluster_version: u16,
     validator: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
-    /// True from the adoption of a rebuilt store until the node's status shows that store. During
-    /// that time, the published view is the only sign to readers that this node has a store, so
-    /// `withdraw` must not remove it.
+    /// True after `adopt`, until the node's published status shows that the node has a store. In
+    /// the meantime, `withdraw` must keep the view published, or readers would conclude that the
+    /// node has no store.
     is_store_new: bool,
     bundles: watch::Sender<Option<Published>>,
     /// The snapshot schedule, or `None` if this node never joined a cluster.
     snapshots: Option<DueSnapshots>,
-    /// The id of the batch of lease renewals in the last slot, unless that entry was void.
+    /// If the last applied slot held a batch of lease renewals and was not void, the id of that
+    /// batch.
     renewed: Option<(u64, u64)>,
 }
 
@@ -139,8 +140,8 @@ impl Applied {
             snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
             renewed: None,
         };
-        // If this node needs a store, ignore a snapshot that has none. Such a snapshot was taken
-        // before the node became a learner.
+        // If this node needs a store, ignore a snapshot that contains no store. Such a snapshot was
+        // taken before the node became a learner.
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some() || !with_store) {
             applied.resume_from(loaded, Duration::ZERO);
         }
@@ -262,8 +263,8 @@ impl Applied {
         store.prefetch(&keys.collect::<Vec<_>>());
     }
 
-    /// Returns the cluster version if it is too new for this binary. Old versions are accepted,
-    /// because every log starts at version 1.
+    /// Returns the cluster version if it is too new for this binary. There is no check for versions
+    /// that are too old, because every log starts at version 1.
     fn too_new(&self) -> Option<u16> {
         Some(self.cluster_version).filter(|version| *version > Build::own().cluster_versions.1)
     }
@@ -309,8 +310,8 @@ impl Applied {
         self.large.take_if(|large| large.is_done())?.take()
     }
 
-    /// Applies slots until the work limit for one iteration of the event loop is reached. Each
-    /// entry with a stamp sets this node's clock for replicated time.
+    /// Applies slots until the work limit for one iteration of the event loop is reached. This
+    /// node's estimate of replicated time is synchronized with the entries' stamps.
     pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(SlotTask)) {
         while let Some(prepared) = self.prepare(&offload) {
             self.apply(prepared, Some(now));
@@ -484,8 +485,8 @@ impl Applied {
 
     /// Returns whether nodes without a store can tell the current cluster version from the log.
     pub(crate) fn is_version_reported(&self) -> bool {
-        // Marks were introduced in version 4, so any entry with a mark reveals that version. Only
-        // later versions need to be announced.
+        // An entry with a mark implies version 4, which introduced marks. Only later versions need
+        // an `Upkeep::Version` entry to announce them.
         let reported = self.reported_version.max(COORDINATION_VERSION);
         self.order.latest().is_some() && self.cluster_version <= reported
     }

@@ -104,8 +104,8 @@ pub struct Measured {
 /// Computes the protocol timeouts from the measurements.
 ///
 /// Sync times are ignored, because a slow disk cannot make any of these timeouts expire. Heartbeats
-/// never wait for a disk. A promise does, but a candidate keeps waiting for it as long as the
-/// acceptor still responds to messages.
+/// never wait for a disk. Promises do, but a candidate waits beyond the request timeout for an
+/// acceptor that still responds to other messages.
 ///
 /// The heartbeat interval is taken from the settings, and does not adapt. Each follower derives its
 /// election timeout from the heartbeat intervals that it has seen. If the leader lengthened the

@@ -416,9 +416,9 @@ impl MemberChange {
 
 /// Suggests quorum sizes that allow the number of acceptors to change from `before` to `after`.
 ///
-/// It keeps `phase1`, lowered to the smaller number of acceptors if necessary, and looks for a
-/// phase 2 size that is valid for both numbers. If there is none, it returns majority quorums,
-/// because those adapt automatically when the number of acceptors changes.
+/// The phase 1 size is the minimum of `phase1`, `before` and `after`. The phase 2 size is the
+/// smallest that is valid both before and after the change. If there is no such size, majority
+/// quorums are suggested instead, because they adapt automatically to the number of acceptors.
 fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
     let (fewest, most) = (before.min(after), before.max(after));
     let phase1 = phase1.min(fewest);
@@ -563,8 +563,7 @@ mod tests {
         let own = ProposerId::new(4).ok();
         assert_eq!((roles.acceptor, roles.proposer), (Some(VoterGeneration(104)), own));
         // Node 103 cannot use its node ID as its proposer ID, because the maximum is 99. It gets
-        // the lowest free proposer ID, which is 0. Proposer ID 1 is not free yet, because the
-        // previous configuration still lists the removed node 1.
+        // the lowest free proposer ID, which is 0.
         let gone = MemberChange::Remove { name: "n1".to_owned() };
         configurations
             .chosen(Slot(1), apply(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());

@@ -69,11 +69,13 @@ impl<'a> Availability<'a> {
         let mut spare: Vec<i64> = working.proposers.iter().map(spare_votes).collect();
         spare.sort_unstable_by(|a, b| b.cmp(a));
         let fully_linked = working.acceptors.len() as i64 - self.election_quorum() as i64;
-        // `spare` holds, for each proposer, how many more acceptors it reaches than an election
-        // needs. It is sorted highest first. Suppose that `k` nodes fail. At least one of the first
-        // `k + 1` proposers survives. That proposer had at least `spare[k]` spare votes, and has
-        // lost at most `k` votes. It can therefore be elected if `spare[k] >= k`. The largest such
-        // `k` is a lower bound on the margin, and is exact if no link is broken.
+        // `spare` holds each proposer's spare votes: the acceptors that it reaches, minus those
+        // that an election needs. It is sorted highest first.
+        //
+        // If `k` nodes fail, at least one of the first `k + 1` proposers survives. That proposer
+        // had at least `spare[k]` spare votes, and has lost at most `k` votes. It can therefore be
+        // elected if `spare[k] >= k`. The largest such `k` is a lower bound on the margin, and is
+        // exact if no link is broken.
         let bound = spare.iter().zip(0..).map(|(spare, k)| (*spare).min(k)).max();
         let mut margin = bound.unwrap_or(fully_linked.min(-1));
         if margin >= 0
@@ -207,8 +209,9 @@ impl<'a> Availability<'a> {
 
     /// Returns the smallest number of node failures that prevents any election.
     ///
-    /// Tries every set of failed acceptors. Any surviving proposer that still reaches a quorum
-    /// would have to fail too, so these proposers are added to the size of the set.
+    /// For every set of failed acceptors, this counts those acceptors plus the proposers that could
+    /// still be elected, because those proposers would have to fail too. The result is the lowest
+    /// count.
     fn failures_to_prevent_election(&self, working: &Working<'_>) -> i64 {
         let mask = |includes: &dyn Fn(&str) -> bool| -> u32 {
             let acceptors = working.acceptors.iter().enumerate();

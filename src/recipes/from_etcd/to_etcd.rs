@@ -3,7 +3,8 @@
 //! The keys cannot keep their revisions, because etcd assigns a new revision to every write. A
 //! client may still remember an outdated revision of a key from this cluster. If etcd happened to
 //! give the key that same revision, the client's compare-and-swap would wrongly succeed. The export
-//! therefore starts only if etcd's revision is at least as high as the cluster's.
+//! therefore starts only if etcd's revision is at least as high as the cluster's. The user can
+//! raise the revision of an empty etcd with `etcdutl snapshot restore --bump-revision`.
 
 use super::source::{Source, read_error};
 use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};

@@ -31,9 +31,8 @@ const NO_LEADER: Status = Status::fixed(UNKNOWN, "election: no leader");
 const NOT_LEADER: Status = Status::fixed(UNKNOWN, "election: not leader");
 const NO_LEADER_KEY: Status = Status::fixed(UNKNOWN, "\"leader\" field must be provided");
 
-/// Converts a failure into the status that etcd would return. Inside etcd, the Lock and Election
-/// services are built on etcd's client library. They pass on that library's errors with the gRPC
-/// code `Unknown`, instead of the original code.
+/// Converts a failure into the status that etcd would return. etcd's Lock and Election services
+/// report errors such as a missing lease with the gRPC code `Unknown`, unlike its other services.
 fn refusal(failure: Failure) -> Status {
     match failure.code {
         Code::Lost => EXPIRED,

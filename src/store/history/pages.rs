@@ -16,15 +16,15 @@ const PAGE_CHANGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
 /// The maximum number of changes examined for one page, including those that do not match the
-/// request. Examining this many takes about a millisecond. If the requested key is long, each
-/// comparison counts more than once.
+/// request. Examining this many takes about a millisecond. Fewer are examined if the requested key
+/// is long, because comparing keys then takes longer.
 const PAGE_WORK_MAX: usize = 64 * 1024;
 
 /// The cost of adding a [`Change`] to a page, where examining one change costs 1.
 const CHANGE_WORK: usize = 8;
 
 /// A page reports how much free space the history has. The figure is rounded down to a multiple of
-/// `memory limit / ROOM_STEPS`, because an exact figure would reveal the size of other users'
+/// `bytes_max / FREE_SPACE_STEPS`, because an exact figure would reveal the size of other users'
 /// changes.
 const FREE_SPACE_STEPS: u64 = 64;
 
@@ -102,7 +102,7 @@ impl History {
 
     /// Returns how many bytes the history can grow before the change at `index` is compacted.
     /// Compaction starts when the history reaches `bytes_max`, and drops the oldest changes until
-    /// `bytes_max / FREED_PART` bytes are free.
+    /// `bytes_max / FREED_DIVISOR` bytes are free.
     fn headroom_from(&self, index: usize, bytes_max: u64) -> u64 {
         let goal = bytes_max - bytes_max / FREED_DIVISOR;
         let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));

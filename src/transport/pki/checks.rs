@@ -69,10 +69,9 @@ pub(crate) fn check_signature<'a>(
         let (ca, cluster) = (print.to_string(), cluster.to_owned());
         return Err(Refusal::UnknownCa { key_id, ca, role, cluster });
     }
-    // Only the signature should be checked here, because `check_dates` gives more specific errors
-    // for the dates. `validate_at` checks both, so give it a time at which the dates are valid: the
-    // start of the validity period. If that period is empty, the certificate is reported as badly
-    // signed, but it would have been rejected anyway.
+    // `validate_at` checks both the signature and the dates, but the dates are left to
+    // `check_dates`, which gives more specific errors. So pass the start of the validity period as
+    // the time. (A certificate that is never valid is therefore reported as badly signed.)
     certificate
         .validate_at(certificate.valid_after(), [&print])
         .map_err(|_| Refusal::BadSignature(key_id))

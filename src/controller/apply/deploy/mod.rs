@@ -122,8 +122,8 @@ pub(crate) fn apply(
     let exclusive = match first.map(Step::of_sidecar) {
         None => None,
         Some(None) => Some(ClusterLock::of_all(cluster, what)?),
-        // Sidecar steps come last, so this plan has no other steps. Sidecars have no locks of their
-        // own, so lock the hosts of the nodes.
+        // The first step is a sidecar step. Such steps always come last, so the plan changes only
+        // sidecars. Lock the nodes' hosts anyway, because sidecars have no locks of their own.
         Some(Some(_)) => Some(ClusterLock::of_installed(cluster, what, false)?),
     };
     let state = cluster.state()?;
@@ -169,8 +169,8 @@ impl<'a> Deployer<'a> {
             let Some(step) = step.without(&failed) else { continue };
             let is_early = step.action == Action::SendProgram;
             if let Some(exclusive) = exclusive.take_if(|_| !is_early) {
-                // Locking a host requires the `paxos` binary there, so new hosts could not be
-                // locked earlier. The binary has been sent by now.
+                // Now that the `paxos` binary has been sent, lock the new hosts too. A host cannot
+                // be locked without that binary.
                 exclusive.extend()?;
                 self.check_plan(all_steps)?;
             }
@@ -186,7 +186,8 @@ impl<'a> Deployer<'a> {
             }
         }
         if exclusive.is_some() && !of_sidecars.is_empty() {
-            // The loop above has not checked the plan, so check it before the sidecar steps.
+            // The loop above checks the plan only if it runs a step other than `SendProgram`. It
+            // ran no such step, so check the plan now.
             self.check_plan(all_steps)?;
         }
         if let Some(steps) = unprepared {
@@ -305,8 +306,8 @@ impl<'a> Deployer<'a> {
     fn wait(&mut self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         match self.manager()?.wait_with_grace(nodes, Duration::ZERO) {
             // The failure may be due to clock skew, which makes nodes reject certificates. If so,
-            // report the skew instead. The clock check in `apply` could have missed it, because it
-            // skips nodes that are not running.
+            // report the skew instead. The earlier clock check in `apply` covered only the nodes
+            // that were already running.
             Err(failure) if failure.code != Code::Interrupted => {
                 KeyManager::of(self.cluster).must_agree_on_time().and(Err(failure))
             }
@@ -353,8 +354,8 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// When a cluster is created, the state file records the cluster version to which it is to be
-    /// raised. If the current `version` has reached that target, marks the raise as done.
+    /// Clears the pending version raise (`raise_to`) in the state file, if the cluster's current
+    /// `version` has reached that target. The target is recorded when a cluster is created.
     fn record_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
         if let Some(state) = &mut self.state
             && state.clear_reached_raise(version)
@@ -367,8 +368,9 @@ impl<'a> Deployer<'a> {
     fn install(&self, node: &NodeSpec, settings: Option<&str>) -> Result<(), Failure> {
         self.check_lists(node)?;
         let mut files = self.issuer.keys().credentials(&node.name)?;
-        // Write back the node's current list of people, so that the file exists even if the list is
-        // empty. `paxos-ctl` 0.3.0 treats a missing file as a wrong list.
+        // Write the node's list of authorised people back unchanged, to ensure that the file
+        // exists. If the file is missing, `paxos-ctl` 0.3.0 considers the list out of date, even if
+        // it should be empty.
         let text = self.facts.nodes[&node.name].lists.people.clone();
         files.push(KeyFile { name: identity::PEOPLE, mode: 0o644, text });
         KeyManager::of(self.cluster).install(node, &files)?;

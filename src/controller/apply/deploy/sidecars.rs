@@ -41,7 +41,8 @@ impl Deployer<'_> {
     ) -> Result<(), Failure> {
         let (mut failed_restart, mut pause) = (None, Duration::ZERO);
         let all_steps = steps;
-        // Urgent steps run even if a node or another sidecar has failed.
+        // Steps that may withdraw access are urgent. They run even if a node or another sidecar has
+        // failed.
         let is_urgent =
             |step: &Step| matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))));
         for steps in

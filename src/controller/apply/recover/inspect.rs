@@ -245,8 +245,9 @@ impl<'a> Recovery<'a> {
         for node in &running {
             let report = responses.get(&node.name).and_then(|response| response.as_ref().ok());
             unresponsive.extend(report.is_none().then(|| node.name.clone()));
-            // For each node that knows a leader, use the highest chosen slot among those nodes.
-            // Their reported slots differ only because they were queried at different times.
+            // Treat all nodes that have a leader as equally up to date, by giving each the highest
+            // chosen slot among them (`led_to`). Their reports differ only because they were
+            // queried at different times.
             let chosen = report
                 .map_or(0, |report| report.leader.as_ref().map_or(report.chosen_slot, |_| led_to));
             let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
@@ -295,8 +296,9 @@ impl<'a> Recovery<'a> {
         Ok((survivors, found))
     }
 
-    /// Checks that the nodes declared lost are really gone. A node whose host is reachable and
-    /// still has its log could vote again. Nodes already recorded as lost are not checked.
+    /// Checks that the nodes declared lost are really gone. Fails if such a node's host is
+    /// reachable and still has the log, because the node could then vote again. Skips nodes that
+    /// the state file already records as lost.
     fn must_be_gone(&self) -> Result<(), Failure> {
         let mut named = Vec::new();
         for name in self.lost.iter().filter(|name| self.state.lost(name).is_none()) {

@@ -54,8 +54,8 @@ use survivors::Decision;
 pub(crate) struct SurvivorReport {
     /// The surviving nodes, starting with those whose logs are the best basis for the recovery.
     pub survivors: Vec<Survivor>,
-    /// Whether every acknowledged write is certain to be on some survivor. This is the case if too
-    /// few voters were lost to have chosen a write on their own.
+    /// Whether every acknowledged write is certain to be on some survivor. This is the case if the
+    /// lost voters alone do not form a write quorum.
     pub loses_nothing: bool,
     /// The nodes to declare lost.
     pub lost: Vec<String>,
@@ -74,8 +74,8 @@ pub(crate) struct Survivor {
     /// Whether the node is running. The log of a running node is not read, so the other fields are
     /// then based on the node's status report.
     pub running: bool,
-    /// Whether the node is a voter. A stopped node counts as a voter only if it still has the log
-    /// with which it voted. For a running node, only the membership is checked.
+    /// Whether the node is a voter. A stopped node counts as a voter only if its log has not been
+    /// wiped or replaced. For a running node, only its role is checked.
     pub votes: bool,
     /// All slots up to this slot are chosen. `None` if the node is running but unresponsive.
     pub chosen_slot: Option<u64>,
@@ -109,8 +109,8 @@ pub(crate) struct Recovered {
 pub(crate) struct RecoveredSlots {
     /// The last recovered slot.
     pub last: u64,
-    /// The number of slots that no survivor knew to be chosen, and that the recovery filled with a
-    /// value that a survivor had voted for.
+    /// The number of slots that the recovery filled from a survivor's vote, because no survivor
+    /// knew which value had been chosen.
     pub taken_over: u64,
     /// Number of slots for which no survivor had a value.
     pub empty: u64,
@@ -257,8 +257,8 @@ impl<'a> Recovery<'a> {
         Ok(host.receive(&paths, names::UNSAFE_RECOVERY, 0o600, text.as_bytes())?)
     }
 
-    /// Starts a survivor at its inventory address. If the log has a different address, the next
-    /// deployment updates the log.
+    /// Starts a survivor at its address from the inventory. If the cluster's membership lists a
+    /// different address, the next deployment corrects the membership.
     fn start(&self, node: &NodeSpec) -> Result<(), Failure> {
         let (cluster, members) = (self.cluster, self.state.known().members);
         let moves = |node: &NodeSpec| {

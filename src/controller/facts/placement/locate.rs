@@ -84,8 +84,10 @@ pub(crate) struct Stray {
 pub(crate) enum Evidence {
     Runs,
     HasData,
-    /// The node may or may not be elsewhere. Either the host on which it was deployed cannot be
-    /// inspected, or that host and the host in the inventory may be one machine with two names.
+    /// The node may or may not be elsewhere. There are two cases:
+    ///
+    /// * The host on which the node was deployed cannot be inspected.
+    /// * The node was found at both locations, but they may be one host under two names.
     Unknown,
 }
 

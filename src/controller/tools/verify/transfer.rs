@@ -94,8 +94,8 @@ impl Transfer {
     }
 }
 
-/// The text of an error that clients must never see. It is in lower case, because responses are
-/// converted to lower case before they are searched for it.
+/// The text of an error that clients must never see. It is in lower case for a case-insensitive
+/// search.
 const FORBIDDEN_ERROR: &str = "not the leader";
 
 /// Checks that requests succeed during a leadership transfer.

@@ -142,7 +142,7 @@ fn users(etcd: &Installation) -> Vec<String> {
         let file = if is_plain_name(name) { name.clone() } else { format!("_{number}") };
         let password = format!(", password_file: /etc/etcd/passwords/{file}");
         let password = if etcd.trusts_names { "" } else { &password };
-        lines.push(format!("  {}: {{permissions: {}{password}}}", json!(name), json!(permissions)));
+        lines.push(format!("  {}: {{rights: {}{password}}}", json!(name), json!(permissions)));
     }
     lines
 }

@@ -110,7 +110,7 @@ fn the_log_file_is_rotated_at_its_limit() {
 fn a_flood_of_failed_logins_writes_few_lines() {
     let mut node = Node::with("");
     fail_logins(node.start(&[]), 500);
-    let lines = node.ask("logs --lines 32768 --grep unauthenticated").lines().count();
+    let lines = node.ask("logs --lines 32768 --grep authentication").lines().count();
     assert!((1..250).contains(&lines), "{lines} lines");
 }
 

@@ -70,7 +70,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1000,
           value_parser = RangedU64ValueParser::<u64>::new().range(1..=KEYS_MAX))]
     keys: u64,
-    /// Only deletes the keys that killed runs left under _bench/; do not use during another
+    /// Only deletes leftover benchmark keys under _bench/; do not use during another
     /// benchmark
     #[arg(long)]
     clean: bool,

@@ -258,8 +258,8 @@ impl<B: Backend> Executor<B> {
         let signed = Bytes::from(bundle.text.clone());
         let operation = Operation::PublishBundle { epoch: bundle.epoch, signed };
         operation.check_limits(VALUE_BYTES_MAX).map_err(|error| {
-            let hint = "the bundle stays on the nodes' disks, but only nodes that paxos-ctl can \
-                reach receive it";
+            let hint = "paxos-ctl still copies the bundle to each reachable node, but the other \
+                nodes do not get it";
             Failure::new(Code::TooLarge, error.to_string(), hint)
         })?;
         tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishing the bundle");

@@ -38,7 +38,7 @@ impl SlowRenewals {
         !self.attempts.is_empty() && matches!(failure.code, Code::NoQuorum | Code::Busy)
     }
 
-    /// Sends the renewal, and waits for the response. If no response has arrived by the time
+    /// Sends the renewal, and waits for the response. If no response has arrived at the instant
     /// `until`, returns an error so that the caller can retry. The attempt then keeps running in
     /// the background, and times out at `deadline`.
     pub(super) async fn attempt(

@@ -47,7 +47,7 @@ impl<'a> JoinAttempts<'a> {
                 Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
                 Err(failure) => {
                     self.pending_lease = earlier;
-                    // `NoSpace` does not prove that the lease is missing. An earlier attempt may
+                    // The lease may exist even after a `NoSpace` error. An earlier attempt may
                     // have created it, and a full store can still reject this retry.
                     let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
                     if failure.code != Code::ConditionFailed && !may_exist {

@@ -55,7 +55,7 @@ impl OwnCondition {
         self.vitals.synced(took, now);
     }
 
-    /// Evaluates the condition and reports it to the peers, if either is due. `link_rate` is the
+    /// Periodically evaluates the condition, and reports it to the peers. `link_rate` is the
     /// measured rate at which this node can send data to a quorum, in bytes per second. It is
     /// copied into the [`Condition`].
     pub(crate) fn tick(

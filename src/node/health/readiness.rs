@@ -5,8 +5,8 @@
 //!
 //! Lag normally includes slots that a node has received but not yet applied to its *store* (its
 //! copy of the data). As an exception, such slots are ignored while the store is applying an
-//! expensive slot. An expensive slot delays all nodes at the same time, so otherwise every node
-//! would become unready, and a load balancer would drop them all.
+//! expensive slot. An expensive slot delays all nodes at the same time. Without the exception,
+//! every node would become unready, and a load balancer would drop them all.
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use super::service::Service;

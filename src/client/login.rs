@@ -18,15 +18,20 @@ use std::time::{Duration, Instant};
 /// message.
 const NOT_TRUSTED: &str = " is not trusted: ";
 
+/// A login that times out or cannot connect says nothing about the host key. It ends a series of
+/// failed verifications only if the last of them is this old. Otherwise, an occasional timeout on a
+/// slow link would keep the client from ever reporting the untrusted key.
+const UNTRUSTED_GAP_MAX: Duration = Duration::from_secs(10);
+
 /// A node's endpoint and the result of the last login there.
 pub(super) struct NodeConnector {
     endpoint: NodeEndpoint,
     name: String,
     refused_key: AtomicBool,
     logged_in: AtomicBool,
-    /// When the current series of failed host key verifications began. Reset to `None` when a login
-    /// succeeds or fails for a different reason.
-    untrusted_since: Mutex<Option<Instant>>,
+    /// The times of the first and the last failure in the current series of failed host key
+    /// verifications.
+    untrusted_series: Mutex<Option<(Instant, Instant)>>,
     /// Set if the client is a proxy (a sidecar) that acts on behalf of a user. Holds the name of
     /// the SSH subsystem to request, which encodes that user's name and permissions.
     delegation: Option<Arc<str>>,
@@ -37,13 +42,13 @@ pub(super) struct NodeConnector {
 impl NodeConnector {
     /// Creates the state for `endpoint`, without connecting.
     pub(super) fn new(endpoint: NodeEndpoint) -> NodeConnector {
-        let (refused_key, untrusted_since) = (AtomicBool::new(false), Mutex::default());
+        let (refused_key, untrusted_series) = (AtomicBool::new(false), Mutex::default());
         NodeConnector {
             name: endpoint.name(),
             endpoint,
             refused_key,
             logged_in: AtomicBool::new(false),
-            untrusted_since,
+            untrusted_series,
             delegation: None,
             group: None,
         }
@@ -83,10 +88,13 @@ impl NodeConnector {
         self.logged_in.load(Ordering::Relaxed)
     }
 
-    /// Returns how long verification of the node's host key has been failing, or `None` if it did
-    /// not fail in the last login attempt.
+    /// Returns how long verification of the node's host key has been failing, or `None` if it is
+    /// not failing.
     pub(super) fn untrusted_for(&self) -> Option<Duration> {
-        self.untrusted_since.lock().unwrap_or_else(PoisonError::into_inner).map(|it| it.elapsed())
+        self.untrusted_series
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .map(|(first, _)| first.elapsed())
     }
 
     pub(super) fn endpoint(&self) -> &NodeEndpoint {
@@ -121,6 +129,18 @@ async fn open_local_rpc(socket: &NodeEndpoint, limit: Duration) -> Result<RpcCli
     tokio::time::timeout(limit, opening).await.unwrap_or_else(late)
 }
 
+/// Updates the first and the last time of a series of failed host key verifications, after a login.
+fn update_series(
+    series: Option<(Instant, Instant)>,
+    is_untrusted: bool,
+    now: Instant,
+) -> Option<(Instant, Instant)> {
+    if is_untrusted {
+        return Some((series.map_or(now, |(first, _)| first), now));
+    }
+    series.filter(|(_, last)| now < *last + UNTRUSTED_GAP_MAX)
+}
+
 impl Opens for NodeConnector {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
         let opened = match &self.endpoint {
@@ -134,8 +154,9 @@ impl Opens for NodeConnector {
         self.logged_in.store(opened.is_ok(), Ordering::Relaxed);
         let opened = opened.map_err(|error| error.to_string());
         let is_untrusted = opened.as_ref().is_err_and(|why| why.contains(NOT_TRUSTED));
-        let mut since = self.untrusted_since.lock().unwrap_or_else(PoisonError::into_inner);
-        *since = is_untrusted.then(|| since.unwrap_or_else(Instant::now));
+        let mut since = self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_verified = opened.is_ok() || refused;
+        *since = update_series(since.filter(|_| !is_verified), is_untrusted, Instant::now());
         opened
     }
 
@@ -145,5 +166,25 @@ impl Opens for NodeConnector {
 
     fn refused_key(&self) -> bool {
         self.refused_key.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_outage_ends_a_series_of_failed_verifications() {
+        for timeouts in 0..20 {
+            let start = Instant::now();
+            let at = |seconds| start + Duration::from_secs(seconds);
+            let mut series = update_series(None, true, start);
+            for second in 1..=timeouts {
+                series = update_series(series, false, at(second));
+            }
+            let now = at(timeouts + 1);
+            let first = if timeouts < UNTRUSTED_GAP_MAX.as_secs() { start } else { now };
+            assert_eq!(update_series(series, true, now), Some((first, now)));
+        }
     }
 }

@@ -46,10 +46,12 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     for flag, default, what in [
         ("--seeds", 20_000, "seeds of the simulator"),
+        ("--generated-seeds", 2_000, "seeds with generated faults in the simulator"),
         ("--hunt-seeds", 10_000, "most seeds for a bug, with special schedules"),
         ("--ordinary-seeds", 1_000, "most seeds for a bug, without them"),
         ("--minutes", 30, "of the soak, and of the faults in namespaces"),
         ("--generated-runs", 100, "runs with generated faults in namespaces"),
+        ("--sequences", 200, "sequences of operations"),
         ("--requests", 100_000, "of each comparison with etcd"),
     ]:
         add(flag, type=positive, default=default, metavar="N", help=f"{what} (default: {default})")

@@ -57,6 +57,7 @@ class Part:
     # Each must match, and its matches are added up. `summary` uses their names.
     patterns: dict[str, str]
     summary: str
+    failed_seed = r"^seed \d+(?= failed)"
     # Whether exit status 69 of the command means that it cannot run on this machine.
     may_skip = True
 
@@ -86,7 +87,7 @@ class Part:
 
     def read(self, status: int, output: str) -> dict[str, int]:
         if status != 0:
-            seeds = sorted(set(re.findall(r"^seed \d+(?= failed)", output, re.M)))
+            seeds = sorted(set(re.findall(self.failed_seed, output, re.M)))
             raise Failed(", ".join(seeds) or f"exit status {status}")
         figures = {}
         for name, pattern in self.patterns.items():
@@ -144,6 +145,18 @@ class Simulator(Part):
 
     def extent(self, done: list[Piece]) -> str:
         return f"{counted(covered(done), 'seed')} from {self.first_seed}"
+
+
+class GeneratedSimulator(Simulator):
+    name, piece_size = "generated-sim", 200
+    title = "[generated faults in the simulator](#generated-faults-in-the-simulator)"
+    patterns = {"seeds": r"^(\d+) of \d+ seeds passed", "reported": r"^status reported (\d+) of",
+                "outages": r"^status reported \d+ of (\d+) outages"}
+    summary = "{seeds:,} passed; {reported:,} of {outages:,} outages reported"
+    failed_seed = r"^seed \d+(?=: \[)"
+
+    def command(self, piece: Piece) -> list[str]:
+        return [*super().command(piece), "--scenario", "generated_faults"]
 
 
 class Hunt(Simulator):
@@ -321,6 +334,21 @@ class GeneratedHealth(Nemesis):
         return super().result(passed) + (f", reported within {longest:.1f} s" if longest else "")
 
 
+class Operations(Part):
+    name, title = "operations", "[sequences of operations](#sequences-of-operations)"
+    piece_size = 20
+    patterns = {"sequences": r"^(\d+) of \d+ sequences passed"}
+    summary = "{sequences:,} passed"
+    jobs = 4
+
+    def command(self, piece: Piece) -> list[str]:
+        return ["scripts/operations", "--seed", str(self.first_seed + piece.offset),
+                "--runs", str(piece.size), "--jobs", str(self.jobs), "--programs", programs()]
+
+    def extent(self, done: list[Piece]) -> str:
+        return f"{counted(covered(done), 'seed')} from {self.first_seed}"
+
+
 class Differential(Part):
     name, title, piece_size = "differential", "[comparison with etcd](#etcds-api)", 25_000
     patterns = {"requests": r"(\d+) requests without a difference"}
@@ -401,10 +429,11 @@ class MixedControllers(WithOldRelease):
 
 def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
-        Simulator: options.seeds, Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
+        Simulator: options.seeds, GeneratedSimulator: options.generated_seeds,
+        Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
         Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
         Health: 2 if options.with_witness else 1, GeneratedHealth: options.generated_runs,
-        Differential: options.requests, EtcdTests: 1,
+        Operations: options.sequences, Differential: options.requests, EtcdTests: 1,
         Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),
     }
     return [part(options, first_seed, goal) for part, goal in goals.items()]

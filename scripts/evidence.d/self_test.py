@@ -16,8 +16,9 @@ from table import BEGIN, END, PAGE
 HERE = Path(__file__).resolve().parent
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
-            "scripts/etcd-tests", "target/cargo", "target/sim/planted/paxos-sim"]
-ROWS = 13
+            "scripts/etcd-tests", "scripts/operations", "target/cargo",
+            "target/sim/planted/paxos-sim"]
+ROWS = 15
 
 
 class EvidenceTest(unittest.TestCase):
@@ -78,6 +79,17 @@ class EvidenceTest(unittest.TestCase):
         page = self.page_after("generated-health --generated-runs 3", 1, "001 --programs",
                                "echo seed 1001 failed; exit 1")
         self.assertRegex(page, "3 seeds from .*seed 1001.*2 passed; 4 outages, .* within 4.5 s")
+
+    def test_simulated_faults_are_counted_and_a_failure_shows_its_seed(self) -> None:
+        page = self.page_after("generated-sim --generated-seeds 600", 1, "200..",
+                               "echo 'seed 207: [margin] at 9.0 s'; exit 1")
+        self.assertRegex(page, r"600 seeds from .*seed 207\. .* 400 passed; 16 of 18 outages")
+
+    def test_sequences_are_counted_and_a_failure_shows_its_seed(self) -> None:
+        page = self.page_after("operations --sequences 45", 1, "020 --runs",
+                               "echo seed 26 passed; echo seed 27 failed; exit 1")
+        self.assertRegex(page, r"45 seeds from .*: seed 27\. The other runs: 25 passed")
+        self.assertIn("| 45 passed", self.page_after("operations --sequences 45 --retry"))
 
     def test_every_missed_bug_is_named_below_the_table(self) -> None:
         page = self.page_after("ordinary --ordinary-seeds 1", 0, "--list", "seq -f 'bug hard%g' 6")

@@ -10,6 +10,8 @@ case $call in
 *--list) printf 'histories::some\nbug easy\nbug hard\n' ;;
 *"--hunt hard"*--ordinary) echo "hard    MISSED by 1 of 1 hunts" && exit 1 ;;
 *--hunt*) echo "bug      3 seeds  by 1 x watches: wrong" ;;
+sim*generated_faults) printf '200 of 200 seeds passed\nstatus reported 8 of 9 outages\n' ;;
+operations*) echo "$4 of $4 sequences passed, in 7 CPU seconds" ;;
 sim*)
     [[ $call =~ ([0-9]+)\.\.([0-9]+) ]]
     echo "$((BASH_REMATCH[2] - BASH_REMATCH[1])) seeds, 700 acknowledged writes (1 repeated" \

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
 # The commits of the releases that today's programs must work with: 0.3.0 and 0.4.0.
 RELEASES = ["a6b87cf7", "c0deeed0"]
+RELEASES_SECTION = "../reference/compatibility.md#earlier-releases"
 
 
 @dataclass
@@ -407,19 +408,19 @@ class WithOldRelease(Part):
 
 
 class Upgrade(WithOldRelease):
-    name, title = "upgrade", "[upgrade and rollback](#earlier-releases)"
+    name, title = "upgrade", f"[upgrade and rollback]({RELEASES_SECTION})"
     patterns = {"writes": r"^all held: (\d+) writes"}
     summary = "{writes:,} concurrent writes, none failed, lost or applied twice"
 
 
 class MixedPrograms(WithOldRelease):
-    name, title = "mixed-programs", "[old and new clients, sidecars and nodes](#earlier-releases)"
+    name, title = "mixed-programs", f"[old and new clients, sidecars and nodes]({RELEASES_SECTION})"
     patterns = {"combinations": r"^all held: (\d+) combinations"}
     summary = "{combinations:,} combinations work"
 
 
 class MixedControllers(WithOldRelease):
-    name, title = "mixed-controllers", "[old and new controllers](#earlier-releases)"
+    name, title = "mixed-controllers", f"[old and new controllers]({RELEASES_SECTION})"
     patterns = {"deployments": r"^all held: (\d+) deployments"}
     summary = "{deployments:,} interrupted deployments resumed"
 

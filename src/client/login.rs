@@ -20,8 +20,9 @@ const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A login that times out or cannot connect says nothing about the host key. It ends a series of
 /// failed verifications only if the last of them is this old. Otherwise, an occasional timeout on a
-/// slow link would keep the client from ever reporting the untrusted key.
-const UNTRUSTED_GAP_MAX: Duration = Duration::from_secs(10);
+/// slow link would keep the client from ever reporting the untrusted key. The value exceeds two
+/// login timeouts through a bastion.
+const UNTRUSTED_GAP_MAX: Duration = Duration::from_secs(60);
 
 /// A node's endpoint and the result of the last login there.
 pub(super) struct NodeConnector {
@@ -29,6 +30,8 @@ pub(super) struct NodeConnector {
     name: String,
     refused_key: AtomicBool,
     logged_in: AtomicBool,
+    /// Whether host key verification failed in the last login.
+    is_untrusted: AtomicBool,
     /// The times of the first and the last failure in the current series of failed host key
     /// verifications.
     untrusted_series: Mutex<Option<(Instant, Instant)>>,
@@ -48,6 +51,7 @@ impl NodeConnector {
             endpoint,
             refused_key,
             logged_in: AtomicBool::new(false),
+            is_untrusted: AtomicBool::new(false),
             untrusted_series,
             delegation: None,
             group: None,
@@ -88,12 +92,13 @@ impl NodeConnector {
         self.logged_in.load(Ordering::Relaxed)
     }
 
-    /// Returns how long verification of the node's host key has been failing, or `None` if it is
-    /// not failing.
+    /// Returns how long verification of the node's host key has been failing, or `None` if it did
+    /// not fail in the last login attempt.
     pub(super) fn untrusted_for(&self) -> Option<Duration> {
         self.untrusted_series
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+            .filter(|_| self.is_untrusted.load(Ordering::Relaxed))
             .map(|(first, _)| first.elapsed())
     }
 
@@ -155,6 +160,7 @@ impl Opens for NodeConnector {
         let opened = opened.map_err(|error| error.to_string());
         let is_untrusted = opened.as_ref().is_err_and(|why| why.contains(NOT_TRUSTED));
         let mut since = self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_untrusted.store(is_untrusted, Ordering::Relaxed);
         let is_verified = opened.is_ok() || refused;
         *since = update_series(since.filter(|_| !is_verified), is_untrusted, Instant::now());
         opened
@@ -175,7 +181,7 @@ mod tests {
 
     #[test]
     fn only_a_lasting_outage_ends_a_series_of_failed_verifications() {
-        for timeouts in 0..20 {
+        for timeouts in 0..120 {
             let start = Instant::now();
             let at = |seconds| start + Duration::from_secs(seconds);
             let mut series = update_series(None, true, start);

@@ -131,7 +131,7 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
         "\"app\": {rights: \"write:/app/,write:/both/\"}",
         "etcd's authentication is on",
         "paxos_sidecar_etcd_client_cert_auth: false",
-        "password_file: /etc/etcd/passwords/app",
+        "{rights: \"write:/app/,write:/both/\", password_file: /etc/etcd/passwords/app}",
         "left out \"single\"",
     ] {
         assert!(said.contains(line), "{said}");

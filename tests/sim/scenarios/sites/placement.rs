@@ -112,7 +112,7 @@ pub fn a_leader_that_an_operator_named_stays_until_the_next_election(runner: &Ru
         world.rest(MEASURED_AFTER);
         transfer(&mut world, nodes[seed as usize % 3], Some(nodes[1]));
         assert_eq!(serve(&mut world, &nodes, 150), nodes[1]);
-        assert_all_say(&world, "an operator named it");
+        assert_all_say(&world, "an operator chose it");
         let next = transfer(&mut world, nodes[1], None);
         set_distances(&mut world, &nodes, remote(if next == nodes[0] { 0 } else { 2 }));
         assert_ne!(serve(&mut world, &nodes, 120), next);

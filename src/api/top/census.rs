@@ -182,7 +182,7 @@ impl Census {
     }
 
     /// Returns up to `rows_max` of the busiest tenants. If `only` is given, the report covers just
-    /// that tenant and, for a sidecar, its users.
+    /// that tenant. If that tenant is a sidecar, the report also covers the sidecar's users.
     pub(super) fn report(&self, only: Option<&str>, rows_max: usize) -> UsersReport {
         let mut rows =
             self.rows.iter().filter(|(it, _)| only.is_none_or(|name| it.is_covered_by(name)));

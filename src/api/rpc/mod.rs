@@ -12,22 +12,21 @@
 //! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
 //! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
 
+mod state;
+
 use super::access::Access;
-use super::alarm::Alarm;
 use super::executor::{Executor, GRACE};
 use super::load::frames::{Reader, corrupt, is_large, is_renewal};
 use super::load::size::{self, Size};
 use super::load::{self, LISTS_MAX};
 use super::node::Backend;
 use super::{data, fail, finish, send};
-use crate::store::events::{Events, Position};
+use crate::store::events::Events;
 use crate::store::request::{Effect, Response};
 use crate::tenants::Resource;
-use crate::tenants::buffers::Reservation;
 use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
-use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::{self, Dialect, RequestFrame};
 use crate::wire::words::request::Format;
@@ -36,14 +35,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
-use std::collections::{BTreeMap, VecDeque};
+use state::{Call, Deferred, Handling, IN_FLIGHT_MAX, ReadyFrame, State};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
-
-/// The maximum number of requests per channel whose responses have not been sent. Further requests
-/// wait, which applies backpressure to the client.
-const IN_FLIGHT_MAX: usize = 1024;
 
 /// The maximum number of watch polls (long polls for key changes) per channel. They mostly wait, so
 /// they do not count towards `IN_FLIGHT_MAX`.
@@ -56,12 +51,6 @@ const RENEWALS_MAX: usize = 1024;
 /// lets the node find and serve a lease renewal that was sent after those requests.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
-/// The fixed memory overhead of a queued frame.
-const WAITING_FRAME_BYTES: usize = 64;
-
-/// How many reads may be repeated concurrently after their responses were dropped to save memory.
-const REPEATS_MAX: usize = 4;
-
 /// Responses up to this size are never dropped: even `IN_FLIGHT_MAX` of them take little memory.
 const SMALL_REPLY_BYTES: usize = 1024;
 
@@ -71,137 +60,12 @@ const OUTPUT_BYTES: usize = 64 << 10;
 /// The approximate size of a response, excluding its value.
 const RESPONSE_BYTES: usize = 64;
 
-/// A request whose response has not been sent yet.
-struct Call {
-    id: u64,
-    bytes: usize,
-    name: &'static str,
-    writes: bool,
-    started: Instant,
-    /// If the request is still running at this time, the driver is assumed to be stuck and the
-    /// request fails. `None` for a list request, which has its own timers.
-    overdue: Option<Instant>,
-    role: Handling,
-    /// The size of the response, set when the request completes.
-    size: Size,
-}
-
-/// How a request's response is handled.
-enum Handling {
-    /// The response is always kept, and is sent in order of completion.
-    Plain,
-    /// A lease renewal, whose response is sent ahead of the others.
-    Renewal,
-    /// A watch poll and its start position. If the channel is full, the response omits the events,
-    /// and the client polls again from that position.
-    Poll(Position),
-    /// A read and its frame. If the channel is full, a large response is dropped and the read is
-    /// repeated later.
-    Read(Bytes),
-    /// A repeated read, whose response is kept regardless of its size.
-    Repeated,
-}
-
 /// The result of decoding a large frame.
 enum Decoded {
     /// The request, its memory use, and the result of the limit and permission checks.
     Request(Box<RequestFrame>, usize, Result<(), Failure>),
     /// The id and the error of a request that was rejected before it was fully decoded.
     Refused(u64, Failure),
-}
-
-/// A request that the channel's task must run, because it cannot go directly to the driver.
-struct Deferred {
-    ticket: u64,
-    request: Box<ClientRequest>,
-    deadline: Instant,
-}
-
-/// A frame that is ready to be decoded and started.
-struct ReadyFrame {
-    body: Bytes,
-    is_repeated: bool,
-    /// How long the frame was queued.
-    waited: Duration,
-}
-
-#[derive(Default)]
-struct State {
-    /// The running requests, keyed by an internal number (a ticket) because a client may reuse its
-    /// own ids. Boxing saves memory, because ascending keys leave the B-tree's nodes half empty.
-    running: BTreeMap<u64, Box<Call>>,
-    last_ticket: u64,
-    /// The number of watch polls in `running`.
-    polls: usize,
-    /// Responses waiting to be encoded. They refer to the store's values instead of copying them.
-    unsent: VecDeque<(Box<Call>, Result<Response, Failure>)>,
-    /// The total size of all requests in flight and of the responses in `unsent`.
-    bytes: usize,
-    /// The total size of the responses in `unsent`.
-    unsent_bytes: usize,
-    /// Requests that wait to be run by the channel's task. The task runs only a few of the requests
-    /// in `lists` at a time, but starts all those in `others` immediately.
-    lists: VecDeque<Deferred>,
-    others: Vec<Deferred>,
-    /// Frames queued because the channel is full or a large frame is ahead of them.
-    waiting: VecDeque<(Bytes, Instant)>,
-    waiting_bytes: usize,
-    /// Reads to repeat because their responses were dropped. `repeats` counts those now running.
-    dropped: VecDeque<(Bytes, Instant)>,
-    repeats: usize,
-    /// Whether a frame taken from the queue is being decoded.
-    is_decoding: bool,
-    /// The memory charged to the connection's budget, for queued frames and unsent responses. Keys
-    /// and values that a response shares with the store are not charged.
-    held: Reservation,
-    /// Whether more input is being processed, which means that more responses will follow.
-    has_more: bool,
-    /// Whether input is paused until the channel has capacity.
-    is_paused: bool,
-    alarm: Alarm,
-    /// The decoding error that stopped the input, if there was one.
-    corrupt: Option<Failure>,
-}
-
-impl State {
-    fn in_flight(&self) -> usize {
-        self.running.len() - self.polls + self.unsent.len()
-    }
-
-    fn has_space(&self, output: &Output) -> bool {
-        self.in_flight() < IN_FLIGHT_MAX && !load::is_full(self.bytes, output.holder())
-    }
-
-    /// Returns whether a new frame must queue behind earlier frames.
-    fn has_queue(&self) -> bool {
-        self.waiting_bytes > 0 || self.is_decoding
-    }
-
-    fn enqueue(&mut self, body: Bytes, is_dropped: bool) {
-        let bytes = WAITING_FRAME_BYTES + body.len();
-        self.waiting_bytes += bytes;
-        self.held.set(self.held.bytes() + bytes);
-        if is_dropped { &mut self.dropped } else { &mut self.waiting }
-            .push_back((body, Instant::now()));
-    }
-
-    /// Dequeues the next frame if the channel has capacity for it.
-    fn next_frame(&mut self, output: &Output) -> Option<ReadyFrame> {
-        if self.waiting_bytes == 0 || self.is_decoding || !self.has_space(output) {
-            return None;
-        }
-        let is_repeated = !self.dropped.is_empty();
-        let (body, since) = match is_repeated {
-            true => self.dropped.pop_front_if(|_| self.repeats < REPEATS_MAX)?,
-            false => self.waiting.pop_front()?,
-        };
-        let bytes = WAITING_FRAME_BYTES + body.len();
-        self.waiting_bytes -= bytes;
-        self.held.set(self.held.bytes() - bytes);
-        // Hold later frames back until this one has started.
-        self.is_decoding = true;
-        Some(ReadyFrame { body, is_repeated, waited: since.elapsed() })
-    }
 }
 
 /// The requests of one channel.
@@ -540,7 +404,7 @@ pub(super) async fn serve<B: Backend>(
     if let Some(greeting) = dialect.greeting(executor.backend().cluster_id()) {
         let _gone = send(&output, greeting).await;
     }
-    let state = Mutex::new(State { held: output.holder().hold(0), ..State::default() });
+    let state = Mutex::new(State::new(&output));
     let (wake_task, mailbox) = (Notify::new(), Mailbox::own());
     let calls =
         Calls { executor, access, dialect, output: output.clone(), state, wake_task, mailbox };

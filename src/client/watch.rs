@@ -42,7 +42,8 @@ impl WatchOptions {
 /// A stream of events. The stream fails over between nodes automatically, and waits while the
 /// cluster is down. It ends after returning an error.
 ///
-/// The stream fetches events only when it is polled, so events do not accumulate in the background.
+/// A node sends only a limited number of events ahead of the reader, so a stream that is not polled
+/// does not keep growing in the background.
 pub struct Watch<T = Event>(BoxStream<'static, Result<T, Error>>);
 
 impl<T> Watch<T> {

@@ -49,7 +49,7 @@ impl Renewal {
 #[inline]
 pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), DecodeError> {
     let _too_many_parts = rpc_size::refusal(body);
-    let RequestFrame { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
+    let RequestFrame { id, timeout, client_request: asked, .. } = rpc::decode_framed(body)?;
     let _beyond_a_limit = asked.check();
     Ok((id, timeout, asked))
 }

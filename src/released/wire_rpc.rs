@@ -204,7 +204,7 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 /// # Errors
 /// Fails if the body is malformed or has an unknown version.
 pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
-    let RequestFrame { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
+    let RequestFrame { id, timeout, client_request: asked, .. } = rpc::decode_framed(body)?;
     let newer = DecodeError::Kind { what: rpc::REQUEST, found: rpc::ANY_REQUEST };
     Ok(Request { id, timeout, call: Call::of(asked).ok_or(newer)? })
 }

@@ -87,7 +87,7 @@ pub(super) async fn serve(
     // changes. A response that is waiting for the mutex already counts against `unread`.
     let (writer, budget) = (&Mutex::new(announced), &limiter.budget);
     let refusal = permit.as_ref().err();
-    let respond = |(RequestFrame { id, timeout, client_request: mut call }, body): (
+    let respond = |(RequestFrame { id, timeout, client_request: mut call, .. }, body): (
         RequestFrame,
         Option<Charge>,
     )| async move {

@@ -9,9 +9,7 @@ pub(crate) use crate::store::command::Condition;
 pub(crate) use crate::store::command::PRINCIPAL_BYTES_MAX;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
 pub use crate::store::events::Event;
-#[cfg(test)]
-pub(crate) use crate::store::events::Events;
-pub(crate) use crate::store::events::{Poll, Position};
+pub(crate) use crate::store::events::{Events, Poll, Position};
 pub(crate) use crate::store::history::CHANGE_OVERHEAD;
 pub use crate::store::history::lookback::Change;
 pub(crate) use crate::store::history::lookback::{Changes, Lookback};

@@ -149,10 +149,10 @@ macro_rules! mirrors {
         $sight enum $mirror $body
         mirrors!($mirror, $kind);
     )*};
-    ($(struct $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
+    ($($sight:vis struct $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
         #[derive(Serialize, Deserialize)]
         #[serde(remote = $name)]
-        struct $mirror $body
+        $sight struct $mirror $body
         mirrors!($mirror, $kind);
     )*};
     ($mirror:ident, $kind:ty) => {
@@ -331,7 +331,7 @@ mirrors! {
         changed: (u64, u64),
     }
 
-    struct PollMirror for Poll = "Poll" {
+    pub(super) struct PollMirror for Poll = "Poll" {
         watcher: u64,
         #[serde(with = "via")] keys: KeyRange,
         #[serde(with = "via")] from: Position,

@@ -4,6 +4,8 @@
 //! flight, and responses may arrive in any order. To match them up, each request starts with a
 //! number, `id`, which the client chooses and the response repeats.
 //!
+//! A watch poll that carries `Credit` is the only request that can have several responses.
+//!
 //! A write may also have a *request id*. This is a separate string, which lets the cluster
 //! recognize a retry and apply the write only once.
 //!
@@ -20,10 +22,11 @@ use super::event_frame::EventsFields;
 use super::flat::{self, flat_struct};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
 use super::log::command::WireCondition;
-use super::mirrors::{RequestMirror, ResponseMirror};
+use super::mirrors::{PollMirror, RequestMirror, ResponseMirror};
 use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};
 pub(crate) use crate::paxos::ballot::ClusterId;
+use crate::store::events::{Events, Poll};
 use crate::store::request::{Page, Record};
 use crate::store::versions::NEWEST;
 use crate::store::view::KeyValue;
@@ -45,6 +48,7 @@ const DELETE: u8 = 2;
 const GET: u8 = 3;
 const LIST: u8 = 4;
 pub(crate) const ANY_REQUEST: u8 = 5;
+const POLL_WITH_CREDIT: u8 = 6;
 
 const WRITTEN: u8 = 1;
 const VALUE: u8 = 2;
@@ -53,6 +57,10 @@ const FAILED: u8 = 4;
 const ANY_RESPONSE: u8 = 5;
 const EVENTS: u8 = 6;
 const FAILED_EXACTLY: u8 = 7;
+const CONTINUED_EVENTS: u8 = 8;
+
+/// The flag in a greeting by which a server offers to push watch events; see [`Credit`].
+pub(crate) const OFFERS_PUSH: u8 = 1;
 
 /// The variant of the protocol that a channel uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -78,11 +86,21 @@ impl Dialect {
     /// sidecar sends another greeting with the new ID. Older clients ignore both the ID and any
     /// further greeting.
     pub(crate) fn greeting(self, cluster: Option<ClusterId>) -> Option<Bytes> {
+        self.greeting_with(cluster, None)
+    }
+
+    /// Like `greeting`, but ends with a byte of `flags`, which older clients ignore.
+    pub(crate) fn greeting_with(
+        self,
+        cluster: Option<ClusterId>,
+        flags: Option<u8>,
+    ) -> Option<Bytes> {
         (self == Dialect::Second).then(|| {
             let mut out = Vec::new();
             put_frame(FrameKind::Hello, &mut out, |out| {
                 out.extend(NEWEST.to_be_bytes());
                 out.extend(cluster.iter().flat_map(|id| id.0.to_be_bytes()));
+                out.extend(flags);
             });
             out.into()
         })
@@ -103,6 +121,29 @@ pub(crate) fn greeted_cluster(body: &[u8]) -> Option<ClusterId> {
     Some(ClusterId(u128::from_be_bytes(*bytes)))
 }
 
+/// Returns whether the body of a greeting has the flag [`OFFERS_PUSH`].
+pub(crate) fn offers_push(body: &[u8]) -> bool {
+    let at = size_of::<u16>() + greeted_cluster(body).map_or(0, |_| size_of::<u128>());
+    body.get(at).is_some_and(|flags| flags & OFFERS_PUSH != 0)
+}
+
+/// How much a server may send in response to one watch poll. The page that reaches either limit is
+/// the last. The server may also stop earlier; [`is_continued`] tells the client whether it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Credit {
+    pub(crate) pages: u16,
+    pub(crate) bytes: u32,
+}
+
+impl Credit {
+    /// Returns the credit that is left after a page of `bytes`, or `None` if it is used up.
+    pub(crate) fn after_page(self, bytes: usize) -> Option<Credit> {
+        let pages = self.pages.saturating_sub(1);
+        let bytes = self.bytes.saturating_sub(u32::try_from(bytes).ok()?);
+        (pages > 0 && bytes > 0).then_some(Credit { pages, bytes })
+    }
+}
+
 /// A decoded request frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RequestFrame {
@@ -110,7 +151,13 @@ pub(crate) struct RequestFrame {
     pub(crate) id: u64,
     pub(crate) timeout: Duration,
     pub(crate) client_request: ClientRequest,
+    /// Set only for a watch poll.
+    pub(crate) credit: Option<Credit>,
 }
+
+/// Fields: id, timeout in milliseconds, credit in pages, credit in bytes, poll.
+#[derive(Serialize, Deserialize)]
+struct CreditFields(u64, u32, u16, u32, #[serde(with = "PollMirror")] Poll);
 
 /// Fields: id, timeout in milliseconds, request id, request.
 #[derive(Serialize, Deserialize)]
@@ -198,9 +245,32 @@ pub(crate) fn put_request(
     id: u64,
     timeout: Duration,
     client_request: &ClientRequest,
+    credit: Option<Credit>,
     out: &mut Vec<u8>,
 ) {
-    put_frame(FrameKind::Request, out, |out| encode_framed(id, timeout, client_request, out));
+    put_frame(FrameKind::Request, out, |out| match (credit, &client_request.request) {
+        (Some(Credit { pages, bytes }), client_request::Request::Watch(poll)) => {
+            let fields = CreditFields(id, millis(timeout), pages, bytes, poll.clone());
+            encode(RPC_VERSION, POLL_WITH_CREDIT, &fields, out);
+        }
+        _ => encode_framed(id, timeout, client_request, out),
+    });
+}
+
+fn millis(timeout: Duration) -> u32 {
+    u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
+}
+
+/// Appends a complete frame with a page that another response to the same request will follow.
+pub(crate) fn put_continued(id: u64, page: &Events, out: &mut Vec<u8>) {
+    put_frame(FrameKind::Answer, out, |out| {
+        flat::encode(RPC_VERSION, CONTINUED_EVENTS, &EventsFields::of(id, page), out);
+    });
+}
+
+/// Returns whether another response to the same request follows the response with this body.
+pub(crate) fn is_continued(body: &[u8]) -> bool {
+    body.starts_with(&[RPC_VERSION, CONTINUED_EVENTS])
 }
 
 /// Appends a complete response frame to `out`.
@@ -244,7 +314,7 @@ pub(crate) fn encode_framed(
     out: &mut Vec<u8>,
 ) {
     use client_request::Request::{Delete, Get, List, Put};
-    let timeout = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    let timeout = millis(timeout);
     let request_id = client_request.request_id.as_deref();
     match &client_request.request {
         Put { key, value, condition, lease: Attach::None } => {
@@ -280,6 +350,7 @@ pub(crate) fn encode_framed(
 pub(crate) fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
     use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;
+    let mut credit = None;
     let AnyRequestFields(id, timeout, request_id, request) = match kind {
         PUT => {
             let PutFields(id, timeout, key, value, condition, request_id) =
@@ -312,12 +383,17 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
             let scan = Scan { prefix, after, limit, detail, consistency, at };
             AnyRequestFields(id, timeout, None, List(scan))
         }
+        POLL_WITH_CREDIT => {
+            let CreditFields(id, timeout, pages, bytes, poll) = decode(REQUEST, fields)?;
+            credit = Some(Credit { pages, bytes });
+            AnyRequestFields(id, timeout, None, client_request::Request::Watch(poll))
+        }
         ANY_REQUEST => decode(REQUEST, fields)?,
         found => return Err(DecodeError::Kind { what: REQUEST, found }),
     };
     let timeout = Duration::from_millis(u64::from(timeout)).min(TIMEOUT_MAX);
     let client_request = ClientRequest { request, request_id: request_id.map(str::to_owned) };
-    Ok(RequestFrame { id, timeout, client_request })
+    Ok(RequestFrame { id, timeout, client_request, credit })
 }
 
 fn consistency(local: bool) -> Consistency {
@@ -416,7 +492,7 @@ pub(crate) fn decode_response(
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure { code, message, hint, revision })))
         }
-        EVENTS => {
+        EVENTS | CONTINUED_EVENTS => {
             let (id, page) = flat::decode::<EventsFields<'_>>(RESPONSE, fields)?.into_page(body);
             Ok((id, Ok(Response::Events(page))))
         }
@@ -456,6 +532,11 @@ mod tests {
         for cluster in [None, Some(ClusterId(7))] {
             let body = Dialect::Second.greeting(cluster).unwrap().slice(HEADER_BYTES..);
             assert_eq!((greeted_version(&body), greeted_cluster(&body)), (NEWEST, cluster));
+            assert!(!offers_push(&body));
+            let greeting = Dialect::Second.greeting_with(cluster, Some(OFFERS_PUSH)).unwrap();
+            let body = &greeting[HEADER_BYTES..];
+            assert_eq!((greeted_version(body), greeted_cluster(body)), (NEWEST, cluster));
+            assert!(offers_push(body));
         }
     }
 
@@ -468,7 +549,10 @@ mod tests {
             client_request::Request::Delete { key: "k".into(), condition: Condition::Revision(9) };
         let client_request = ClientRequest { request, request_id: Some("r".to_owned()) };
         let timeout = Duration::from_millis(100);
-        assert_eq!(decode_framed(&body), Ok(RequestFrame { id: 7, timeout, client_request }));
+        assert_eq!(
+            decode_framed(&body),
+            Ok(RequestFrame { id: 7, timeout, client_request, credit: None })
+        );
         let body = Bytes::from_static(b"\x01\x05\x92\x07\x81\xa7Written\x91\x03");
         assert_eq!(decode_response(&body), Ok((7, Ok(Response::Written { revision: 3 }))));
     }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-struct To(mpsc::Sender<Bytes>);
+pub(crate) struct To(pub(crate) mpsc::Sender<Bytes>);
 
 impl Sends for To {
     async fn send(&mut self, bytes: Bytes) -> bool {
@@ -33,7 +33,7 @@ impl Sends for To {
     }
 }
 
-struct From(mpsc::Receiver<ChannelEvent>);
+pub(crate) struct From(pub(crate) mpsc::Receiver<ChannelEvent>);
 
 impl Receives for From {
     async fn next(&mut self) -> ChannelEvent {

@@ -4,14 +4,24 @@
 //! `cluster_version_7/` was written by the first `paxos-ctl` that supported this version, and must
 //! never be written again. Bundles 2 and 3 both revoked `alice`. Her certificates were issued
 //! before, between and after these revocations, by other copies of the keys directory.
+//!
+//! The folder also has handwritten frames of pushed watch events, which belong to the same release.
 
+use crate::client;
+use paxos_ssh::client::KeyRange;
+use paxos_ssh::client::rpc::RpcClient;
+use paxos_ssh::internal::client::Submit;
 use paxos_ssh::internal::transport::Bundle;
+use paxos_ssh::store::events::{Poll, Position};
+use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh::transport::client::ChannelEvent;
 use paxos_ssh::transport::pki::bundle::{self as released, BundleError};
 use paxos_ssh::transport::pki::certify::{Certificate, PublicKey};
 use paxos_ssh::transport::pki::identity::{Refusal, Trust};
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::mpsc;
 
 fn sample(file: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_7");
@@ -47,4 +57,29 @@ fn the_released_types_never_hold_a_revoked_name() {
     assert_eq!((bundle.epoch, bundle.revocations.len()), (3, 0));
     bundle.revocations.push(released::Revocation::KeyId("alice before-epoch 2".to_owned()));
     assert!(bundle.signed_by(&[]).is_err());
+}
+
+#[tokio::test]
+async fn a_poll_with_credit_gets_several_pages() {
+    let ((to, mut requests), (responses, from)) = (mpsc::channel(4), mpsc::channel(4));
+    let client = RpcClient::start(client::To(to), client::From(from));
+    let respond = |frames: &'static [u8]| responses.send(ChannelEvent::Stdout(frames.into()));
+    let node = async {
+        requests.recv().await.unwrap();
+        respond(include_bytes!("cluster_version_7/greeting-and-page")).await.unwrap();
+        let request = requests.recv().await.unwrap();
+        assert_eq!(request[..], include_bytes!("cluster_version_7/poll-with-credit")[..]);
+        respond(include_bytes!("cluster_version_7/pushed-pages")).await.unwrap();
+    };
+    let watch = async {
+        for revision in 1..=3 {
+            let (keys, from) = (KeyRange::prefix("k"), Position::at(revision));
+            let poll = Poll { watcher: 9, keys, from, previous: false, wait_millis: 10_000 };
+            let result = client.submit(Request::Watch(poll).into(), Duration::from_secs(60)).await;
+            let Ok(Response::Events(page)) = result else { panic!("{result:?}") };
+            assert!(page.events.iter().map(|event| event.revision).eq([revision]));
+        }
+    };
+    tokio::join!(node, watch);
+    assert!(requests.is_empty());
 }

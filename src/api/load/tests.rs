@@ -211,7 +211,7 @@ async fn settle() {
 fn frames(requests: impl IntoIterator<Item = Request>) -> Vec<u8> {
     let mut out = Vec::new();
     for (id, request) in (0..).zip(requests) {
-        rpc::put_request(id, Duration::from_secs(3600), &request.into(), &mut out);
+        rpc::put_request(id, Duration::from_secs(3600), &request.into(), None, &mut out);
     }
     out
 }

@@ -12,6 +12,7 @@
 //! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
 //! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
 
+mod push;
 mod state;
 
 use super::access::Access;
@@ -22,7 +23,7 @@ use super::load::{self, LISTS_MAX};
 use super::node::Backend;
 use super::{data, fail, finish, send};
 use crate::store::events::Events;
-use crate::store::request::{Effect, Response};
+use crate::store::request::{Effect, Request, Response};
 use crate::tenants::Resource;
 use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::{Output, Stdin};
@@ -35,6 +36,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
+use push::Push;
 use state::{Call, Deferred, Handling, IN_FLIGHT_MAX, ReadyFrame, State};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -66,6 +68,12 @@ enum Decoded {
     Request(Box<RequestFrame>, usize, Result<(), Failure>),
     /// The id and the error of a request that was rejected before it was fully decoded.
     Refused(u64, Failure),
+}
+
+/// Encoded responses, and the polls to resume once those responses have been sent.
+struct Replies {
+    frames: Vec<u8>,
+    pushes: Vec<Push>,
 }
 
 /// The requests of one channel.
@@ -201,7 +209,7 @@ impl<B: Backend> Calls<B> {
 
     fn start(
         self: &Arc<Self>,
-        RequestFrame { id, timeout, client_request: request }: RequestFrame,
+        RequestFrame { id, timeout, client_request: request, credit }: RequestFrame,
         frame: ReadyFrame,
         bytes: usize,
         admitted: Result<(), Failure>,
@@ -212,13 +220,15 @@ impl<B: Backend> Calls<B> {
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
         let role = match facts.effect {
             Effect::Write { .. } => Handling::Plain,
-            Effect::Watch(poll) => Handling::Poll(poll.from),
+            Effect::Watch(poll) => {
+                Handling::Poll(poll.from, self.lock().pushes.start(id, poll, timeout, credit))
+            }
             Effect::Renew(_) => Handling::Renewal,
             _ if frame.is_repeated => Handling::Repeated,
             _ => Handling::Read(frame.body),
         };
         let (name, writes, is_poll) =
-            (data::name(&request), facts.writes(), matches!(role, Handling::Poll(_)));
+            (data::name(&request), facts.writes(), matches!(role, Handling::Poll(..)));
         let (bytes, size) = (if is_poll { 0 } else { bytes }, Size::default());
         let ticket =
             self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
@@ -235,9 +245,7 @@ impl<B: Backend> Calls<B> {
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }
-        // The driver holds `done`. A weak reference lets the channel be freed on a disconnect.
-        let calls = Arc::downgrade(self);
-        let done = move |result| calls.upgrade().map_or((), |calls| calls.dispatch(ticket, result));
+        let done = self.callback(ticket);
         if let Some(request) = self.executor.start(&self.access, request, deadline, done) {
             let deferred = Deferred { ticket, request, deadline };
             match overdue {
@@ -248,6 +256,31 @@ impl<B: Backend> Calls<B> {
         }
     }
 
+    /// Returns the function with which the driver completes a request. Its weak reference lets the
+    /// channel be freed on a disconnect.
+    fn callback(self: &Arc<Self>, ticket: u64) -> impl FnOnce(Result<Response, Failure>) + use<B> {
+        let calls = Arc::downgrade(self);
+        move |result| calls.upgrade().map_or((), |calls| calls.dispatch(ticket, result))
+    }
+
+    /// Polls for the next page on the client's behalf, and checks its permissions again.
+    fn resume(self: &Arc<Self>, push: Box<Push>) {
+        let (request, started) = (Request::Watch(push.poll.clone()).into(), Instant::now());
+        let (id, next, deadline) = (push.id, push.poll.from, started + push.timeout);
+        let is_replaced = self.lock().pushes.is_replaced(&push);
+        let (name, role) = (data::name(&request), Handling::Poll(next, Some(push)));
+        let (overdue, size) = (Some(deadline + GRACE), Size::default());
+        let call = Call { id, bytes: 0, name, writes: false, started, overdue, role, size };
+        let ticket = self.enter(call, false);
+        if is_replaced {
+            return self.end(ticket, Ok(Response::Events(Events { events: Vec::new(), next })));
+        }
+        match self.executor.admit(&self.access, &request) {
+            Ok(()) => self.executor.submit(&self.access, request, deadline, self.callback(ticket)),
+            Err(failure) => self.end(ticket, Err(failure)),
+        }
+    }
+
     fn enter(&self, call: Call, has_more: bool) -> u64 {
         let state = &mut *self.lock();
         if call.overdue.is_some_and(|overdue| state.alarm.bring_forward(overdue)) {
@@ -255,7 +288,7 @@ impl<B: Backend> Calls<B> {
         }
         state.has_more = has_more;
         state.bytes += call.bytes;
-        state.polls += usize::from(matches!(call.role, Handling::Poll(_)));
+        state.polls += usize::from(matches!(call.role, Handling::Poll(..)));
         state.repeats += usize::from(matches!(call.role, Handling::Repeated));
         state.last_ticket += 1;
         state.running.insert(state.last_ticket, Box::new(call));
@@ -271,20 +304,22 @@ impl<B: Backend> Calls<B> {
     }
 
     /// Completes a request. Does nothing if the request has already timed out.
-    fn end(&self, ticket: u64, mut result: Result<Response, Failure>) {
-        let state = &mut *self.lock();
+    fn end(self: &Arc<Self>, ticket: u64, mut result: Result<Response, Failure>) {
+        let mut guard = self.lock();
+        let state = &mut *guard;
         let Some(mut call) = state.running.remove(&ticket) else { return };
         let mut size = result.as_ref().map(Size::of).unwrap_or_default();
         let is_too_much = size.total() > SMALL_REPLY_BYTES
             && load::is_full(state.unsent_bytes, self.output.holder());
         match &mut call.role {
-            Handling::Poll(next) => {
+            Handling::Poll(next, push) => {
                 state.polls -= 1;
                 // Drop the events rather than buffer them for a slow client, which will poll again.
                 if is_too_much || state.unsent_bytes >= load::CHANNEL_BYTES_MAX {
                     let none = Events { events: Vec::new(), next: *next };
                     (result, size) = (result.map(|_| Response::Events(none)), Size::default());
                 }
+                push.take_if(|push| !state.pushes.advance(push, &result, size.shared));
             }
             Handling::Read(body) if is_too_much => {
                 state.bytes -= call.bytes;
@@ -303,6 +338,10 @@ impl<B: Backend> Calls<B> {
             if state.has_queue() {
                 self.wake_task.notify_one();
             }
+            drop(guard);
+            if let Some(push) = call.take_push() {
+                self.resume(push);
+            }
             return;
         }
         call.size = size;
@@ -319,19 +358,19 @@ impl<B: Backend> Calls<B> {
     fn send_direct(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
         bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);
-            rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
+            call.put_response(result, self.dialect, &mut out);
             self.output.try_stdout(out.into())
         }
     }
 
     /// Encodes and returns the next small responses. For a large response, puts a future that
     /// encodes it into `large`, or stops if `large` already holds a future.
-    fn next_replies(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
-        let mut out = Vec::new();
+    fn next_replies(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Replies>>) -> Replies {
+        let (mut out, mut pushes) = (Vec::new(), Vec::new());
         while out.len() < OUTPUT_BYTES {
             let mut state = self.lock();
             let may_go = |(call, _): &mut (Box<Call>, _)| large.is_none() || !call.size.is_large();
-            let Some((call, result)) = state.unsent.pop_front_if(may_go) else { break };
+            let Some((mut call, result)) = state.unsent.pop_front_if(may_go) else { break };
             state.bytes -= call.bytes + call.size.total();
             state.unsent_bytes -= call.size.total();
             let held = state.held.bytes() - call.size.own;
@@ -342,24 +381,39 @@ impl<B: Backend> Calls<B> {
                 *large = Some(Box::pin(Arc::clone(self).encode_large(*call, result)));
             } else {
                 out.reserve(RESPONSE_BYTES + call.size.shared);
-                rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
+                call.put_response(&result, self.dialect, &mut out);
+                pushes.extend(call.take_push().map(|push| *push));
             }
         }
-        out
+        Replies { frames: out, pushes }
+    }
+
+    /// Sends responses, and resumes their polls. Returns false if the client has disconnected.
+    async fn send_replies(self: &Arc<Self>, Replies { frames, pushes }: Replies) -> bool {
+        if send(&self.output, frames.into()).await.is_err() {
+            return false;
+        }
+        for push in pushes {
+            self.resume(Box::new(push));
+        }
+        true
     }
 
     async fn encode_large(
         self: Arc<Self>,
-        call: Call,
+        mut call: Call,
         result: Result<Response, Failure>,
-    ) -> Vec<u8> {
-        let (Call { id, size, .. }, holder) = (call, self.output.holder());
+    ) -> Replies {
+        let (size, holder) = (call.size, self.output.holder());
         let _held = (holder.hold(size.own), holder.reserve(size.shared).await);
         let dialect = self.dialect;
-        let encode = move || {
+        let mut encode = move || {
             let mut out = Vec::with_capacity(RESPONSE_BYTES + size.shared);
-            rpc::put_response(id, result.as_ref(), dialect, &mut out);
-            out
+            call.put_response(&result, dialect, &mut out);
+            Replies {
+                frames: out,
+                pushes: call.take_push().map(|push| *push).into_iter().collect(),
+            }
         };
         // A response with few items is cheap to encode, because its values are only copied.
         if size.own <= size::INLINE_RESPONSE_BYTES_MAX {
@@ -369,7 +423,7 @@ impl<B: Backend> Calls<B> {
     }
 
     /// Runs a deferred request on the channel's task, and completes it.
-    async fn finish(&self, Deferred { ticket, request, deadline }: Deferred) {
+    async fn finish(self: &Arc<Self>, Deferred { ticket, request, deadline }: Deferred) {
         let (executor, access) = (&self.executor, &self.access);
         let result = match request.request.properties().scan() {
             Some(_) => executor.run_list(access, &request, deadline, self.output.holder()).await,
@@ -379,7 +433,7 @@ impl<B: Backend> Calls<B> {
     }
 
     /// Fails the requests that the driver has not completed in time, and schedules the next check.
-    fn fail_overdue(&self, now: Instant) {
+    fn fail_overdue(self: &Arc<Self>, now: Instant) {
         let late: Vec<(u64, bool)> = {
             let state = &mut *self.lock();
             let running = state.running.iter();
@@ -401,7 +455,8 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: Output,
 ) {
-    if let Some(greeting) = dialect.greeting(executor.backend().cluster_id()) {
+    let cluster = executor.backend().cluster_id();
+    if let Some(greeting) = dialect.greeting_with(cluster, Some(rpc::OFFERS_PUSH)) {
         let _gone = send(&output, greeting).await;
     }
     let state = Mutex::new(State::new(&output));
@@ -421,8 +476,8 @@ pub(super) async fn serve<B: Backend>(
         decoding = decoding.or_else(|| calls.start_waiting());
         let has_ended = stdin.resume();
         let responses = calls.next_replies(&mut encoding);
-        let has_sent = !responses.is_empty();
-        if has_sent && send(&output, responses.into()).await.is_err() {
+        let has_sent = !responses.frames.is_empty();
+        if has_sent && !calls.send_replies(responses).await {
             return;
         }
         let (failure, is_idle, alarm) = {
@@ -450,7 +505,7 @@ pub(super) async fn serve<B: Backend>(
             Some(()) = OptionFuture::from(decoding.as_mut()) => decoding = None,
             Some(response) = OptionFuture::from(encoding.as_mut()) => {
                 encoding = None;
-                if send(&output, response.into()).await.is_err() {
+                if !calls.send_replies(response).await {
                     return;
                 }
             }

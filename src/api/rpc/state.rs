@@ -1,5 +1,6 @@
 //! The state of one RPC channel: its running requests, queued frames and unsent responses.
 
+use super::push::{Push, Pushes};
 use crate::api::alarm::Alarm;
 use crate::api::load::{self, size::Size};
 use crate::store::events::Position;
@@ -8,6 +9,7 @@ use crate::tenants::buffers::Reservation;
 use crate::transport::server::session::Output;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
+use crate::wire::rpc::{self, Dialect};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -37,6 +39,31 @@ pub(super) struct Call {
     pub(super) size: Size,
 }
 
+impl Call {
+    /// Appends the frame of this request's response to `out`.
+    pub(super) fn put_response(
+        &self,
+        result: &Result<Response, Failure>,
+        dialect: Dialect,
+        out: &mut Vec<u8>,
+    ) {
+        match (&self.role, result) {
+            (Handling::Poll(_, Some(_)), Ok(Response::Events(page))) => {
+                rpc::put_continued(self.id, page, out);
+            }
+            _ => rpc::put_response(self.id, result.as_ref(), dialect, out),
+        }
+    }
+
+    /// Takes the poll that must be resumed once the response has been sent.
+    pub(super) fn take_push(&mut self) -> Option<Box<Push>> {
+        match &mut self.role {
+            Handling::Poll(_, push) => push.take(),
+            _ => None,
+        }
+    }
+}
+
 /// How a request's response is handled.
 pub(super) enum Handling {
     /// The response is always kept, and is sent in order of completion.
@@ -45,7 +72,8 @@ pub(super) enum Handling {
     Renewal,
     /// A watch poll and its start position. If the channel is full, the response omits the events,
     /// and the client polls again from that position.
-    Poll(Position),
+    /// The second field is set while the poll has credit for a further page.
+    Poll(Position, Option<Box<Push>>),
     /// A read and its frame. If the channel is full, a large response is dropped and the read is
     /// repeated later.
     Read(Bytes),
@@ -76,6 +104,7 @@ pub(super) struct State {
     pub(super) last_ticket: u64,
     /// The number of watch polls in `running`.
     pub(super) polls: usize,
+    pub(super) pushes: Pushes,
     /// Responses waiting to be encoded. They refer to the store's values instead of copying them.
     pub(super) unsent: VecDeque<(Box<Call>, Result<Response, Failure>)>,
     /// The total size of all requests in flight and of the responses in `unsent`.

@@ -12,6 +12,8 @@
 //! If the channel breaks, every call in flight fails with [`RpcError::Lost`]. That error means that
 //! the node may have received the request.
 
+mod pushed;
+
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
 use crate::advice::rounded;
@@ -24,9 +26,10 @@ use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{FrameDecoder, FrameKind};
 use crate::wire::rpc::Dialect;
-use crate::wire::rpc::{self, ClusterId, RequestFrame};
+use crate::wire::rpc::{self, ClusterId, Credit, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
+use pushed::{BusyWatches, Source, UNUSED_MAX};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -123,6 +126,7 @@ impl PendingCall {
 struct RpcState {
     next_id: u64,
     waiting: BTreeMap<u64, PendingCall>,
+    watches: BusyWatches,
     /// Requests that did not fit into the writer's queue. `refill` queues them later.
     ///
     /// Awaiting `Sender::send` instead could block other calls. tokio reserves free queue capacity
@@ -160,32 +164,54 @@ impl Shared {
         if let Some(reason) = &state.broken {
             return Err(RpcError::NotSent(reason.clone()));
         }
-        if state.alarm.is_none_or(|alarm| until < alarm) {
-            state.alarm = Some(until);
-            self.alarm_moved.notify_one();
-        }
+        self.set_alarm(state, until);
         state.next_id += 1;
         let waiting = PendingCall { limit: (limit, until), reply: None, caller: None };
         state.waiting.insert(state.next_id, waiting);
         Ok((state.next_id, state.waiting.len() == 1))
     }
 
-    fn poll_reply(&self, id: u64, context: &Context<'_>) -> Poll<RpcResult> {
+    /// Ensures that `expire_calls` runs no later than `until`.
+    fn set_alarm(&self, state: &mut RpcState, until: Instant) {
+        if state.alarm.is_none_or(|alarm| until < alarm) {
+            state.alarm = Some(until);
+            self.alarm_moved.notify_one();
+        }
+    }
+
+    /// Decides how the call `id` gets its response.
+    fn source(&self, id: u64, request: &Request, timeout: Duration) -> Source {
+        let Request::Watch(poll) = request else { return Source::Request(None) };
+        let state = &mut *self.lock();
+        state.watches.poll(id, poll, timeout, &mut state.waiting)
+    }
+
+    fn poll_reply(&self, id: u64, request: &Request, context: &Context<'_>) -> Poll<RpcResult> {
         let mut state = self.lock();
         let waiting = state.waiting.get_mut(&id).expect("only its caller removes a call");
-        if waiting.reply.is_none() {
+        let Some(reply) = waiting.reply.take() else {
             waiting.caller = Some(context.waker().clone());
+            return Poll::Pending;
+        };
+        if matches!(request, Request::Watch(poll) if state.watches.note(poll, &reply)) {
+            self.set_alarm(&mut state, Instant::now() + UNUSED_MAX);
         }
-        waiting.reply.take().map_or(Poll::Pending, Poll::Ready)
+        Poll::Ready(reply)
     }
 
     /// Sends a small request directly if the writer task is idle. Returns whether it was sent.
-    fn send_directly(&self, id: u64, timeout: Duration, call: &ClientRequest) -> bool {
+    fn send_directly(
+        &self,
+        id: u64,
+        timeout: Duration,
+        call: &ClientRequest,
+        credit: Option<Credit>,
+    ) -> bool {
         let bytes = REQUEST_BYTES + call.request.bytes();
         self.shortcut.as_ref().is_some_and(|shortcut| {
             bytes <= SHORTCUT_BYTES_MAX && {
                 let mut out = Vec::with_capacity(bytes);
-                rpc::put_request(id, timeout, call, &mut out);
+                rpc::put_request(id, timeout, call, credit, &mut out);
                 shortcut.try_write(out.into())
             }
         })
@@ -212,8 +238,9 @@ impl Shared {
                 continue;
             }
             let state = &mut *self.lock();
+            let next_check = state.watches.expire(alarm, &mut state.waiting);
             let times = state.waiting.values().map(|waiting| waiting.limit.1);
-            state.alarm = times.filter(|until| *until > alarm).min();
+            state.alarm = times.filter(|until| *until > alarm).chain(next_check).min();
             for waiting in state.waiting.values_mut().filter(|waiting| waiting.limit.1 <= alarm) {
                 let reason = format!("no response within {}", rounded(waiting.limit.0));
                 waiting.reply(Err(RpcError::Lost(reason)));
@@ -363,7 +390,7 @@ impl RpcClient {
     /// An [`RpcError`]. Only [`RpcError::NotSent`] and certain errors from the cluster guarantee
     /// that nothing was applied.
     pub(crate) async fn send(&self, call: &ClientRequest, timeout: Duration) -> RpcResult {
-        let mut call = Cow::Borrowed(call);
+        let (request, mut call) = (&call.request, Cow::Borrowed(call));
         if self.dialect == Dialect::First && !call.request.note().is_empty() {
             call.to_mut().request.drop_note();
         }
@@ -382,11 +409,15 @@ impl RpcClient {
         let (id, is_alone) = self.shared.enter(timeout)?;
         // This guard unregisters the call on every exit path, including cancellation.
         let _entry = Entry { shared: &self.shared, id };
-        let reply = poll_fn(|context| self.shared.poll_reply(id, context));
-        if is_alone && self.shared.send_directly(id, timeout, &call) {
+        let reply = poll_fn(|context| self.shared.poll_reply(id, request, context));
+        let Source::Request(credit) = self.shared.source(id, request, timeout) else {
+            return reply.await;
+        };
+        if is_alone && self.shared.send_directly(id, timeout, &call, credit) {
             return reply.await;
         }
-        match self.queue.try_send(RequestFrame { id, timeout, client_request: call.into_owned() }) {
+        let client_request = call.into_owned();
+        match self.queue.try_send(RequestFrame { id, timeout, client_request, credit }) {
             Ok(()) => reply.await,
             Err(TrySendError::Closed(_)) => {
                 Err(RpcError::NotSent("the channel is closed".to_owned()))
@@ -439,10 +470,11 @@ async fn write(
             // would therefore hold only one request.
             tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
-            while let Some(RequestFrame { id, timeout, client_request: call }) = next.take() {
+            while let Some(RequestFrame { id, timeout, client_request: call, credit }) = next.take()
+            {
                 // Skip the request if its caller has been cancelled.
                 if shared.lock().waiting.contains_key(&id) {
-                    rpc::put_request(id, timeout, &call, &mut out);
+                    rpc::put_request(id, timeout, &call, credit, &mut out);
                 }
                 if out.len() < WRITE_BYTES {
                     next = requests.try_recv().ok();
@@ -530,15 +562,20 @@ fn dispatch_responses(
             FrameKind::Answer => {}
             FrameKind::Hello => {
                 shared.lock().cluster_id = rpc::greeted_cluster(&frame.body);
+                shared.lock().watches.is_offered = rpc::offers_push(&frame.body);
                 shared.greeted.send_replace(Some(rpc::greeted_version(&frame.body)));
                 continue;
             }
             other => return Err(format!("the node sent a frame of kind {other:?}")),
         }
         let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
+        let result = result.map_err(|failure| RpcError::Failed(failure.received()));
+        let state = &mut *shared.lock();
         // The call is missing from `waiting` if it has timed out or was cancelled.
-        if let Some(waiting) = shared.lock().waiting.get_mut(&id) {
-            waiting.reply(result.map_err(|failure| RpcError::Failed(failure.received())));
+        if let Some(watcher) = state.watches.watcher_of(id) {
+            state.watches.receive(watcher, result, &frame.body, &mut state.waiting);
+        } else if let Some(waiting) = state.waiting.get_mut(&id) {
+            waiting.reply(result);
         }
     }
     Ok(())

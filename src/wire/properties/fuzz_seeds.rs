@@ -95,7 +95,7 @@ fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     seeds.add(RECORD, "record", |record| Some(written(|out| encode_record(&record, out))));
     // Writes are encoded differently in RPC frames than in the log, so cover them again.
     seeds.covered.clear();
-    seeds.add(REQUEST, "request", |RequestFrame { id, timeout, client_request: asked }| {
+    seeds.add(REQUEST, "request", |RequestFrame { id, timeout, client_request: asked, .. }| {
         Some(written(|out| encode_framed(id, timeout, &asked, out)))
     });
     seeds.add(

@@ -6,6 +6,7 @@ use super::written;
 use crate::paxos::proposer::mark::Mark;
 use crate::store::answer::{Answer, Purpose, Question};
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
+use crate::store::events::{Events, Poll};
 use crate::store::leases::Renewal;
 use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::Requester;
@@ -17,7 +18,9 @@ use crate::store::request::{Request, Response};
 use crate::store::txn::{Attach, Op, OpResult, TXN_DEPTH_MAX, Txn, TxnResult};
 use crate::store::versions::{NEWEST, TENANTS_VERSION};
 use crate::wire::error::{Failure, general};
-use crate::wire::frame::{HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUERIES_PROTOCOL, TENANTS_PROTOCOL};
+use crate::wire::frame::{
+    HEADER_BYTES, HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUERIES_PROTOCOL, TENANTS_PROTOCOL,
+};
 use crate::wire::log::command::{decode_command, encode_command, request_number};
 use crate::wire::log::marks::*;
 use crate::wire::log::record::{
@@ -33,7 +36,8 @@ use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use crate::wire::peer::store_claim::StoreClaim;
 use crate::wire::rpc::{
-    Dialect, RequestFrame, decode_framed, decode_response, encode_framed, encode_response,
+    Credit, Dialect, RequestFrame, decode_framed, decode_response, encode_framed, encode_response,
+    is_continued, put_continued, put_request,
 };
 use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
@@ -84,6 +88,22 @@ fn check_request(mut framed: RequestFrame) {
         }
     }
     check_decoding(&bytes, decode_framed, &framed);
+}
+
+fn check_credit(id: u64, poll: Poll, credit: Option<Credit>) {
+    let (timeout, client_request) = (Duration::from_secs(1), Request::Watch(poll).into());
+    let frame = written(|out| put_request(id, timeout, &client_request, credit, out));
+    let expected = RequestFrame { id, timeout, client_request, credit };
+    check_decoding(&frame.slice(HEADER_BYTES..), decode_framed, &expected);
+}
+
+/// Checks that a continued page decodes like a last page, and can be distinguished from one.
+fn check_continued(id: u64, page: Events) {
+    let continued = written(|out| put_continued(id, &page, out)).slice(HEADER_BYTES..);
+    let response = Response::Events(page);
+    let last = written(|out| encode_response(id, Ok(&response), Dialect::Second, out));
+    assert!(is_continued(&continued) && !is_continued(&last));
+    check_decoding(&continued, decode_response, &decode_response(&last).expect("a page decodes"));
 }
 
 fn check_response(id: u64, mut response: Result<Response, Failure>, dialect: Dialect) {
@@ -200,6 +220,12 @@ proptest! {
     }
 
     #[test]
+    fn pushed_events(seed: u64) {
+        for_all(seed, |(id, poll, credit), _| check_credit(id, poll, credit));
+        for_all(seed, |(id, page), _| check_continued(id, page));
+    }
+
+    #[test]
     fn responses(seed: u64) {
         for_all(seed, |(id, response, dialect), _| check_response(id, response, dialect));
     }
@@ -245,7 +271,8 @@ proptest! {
 /// Checks a write in all three encodings: RPC frame, log command and forwarded peer request.
 fn check_everywhere(request: Request) {
     let (timeout, requester) = (Duration::from_secs(1), Requester::default());
-    check_request(RequestFrame { id: 1, timeout, client_request: request.clone().into() });
+    let client_request = request.clone().into();
+    check_request(RequestFrame { id: 1, timeout, client_request, credit: None });
     let command = Command {
         session: SessionId(1),
         sequence: 1,

@@ -19,7 +19,7 @@ use crate::store::usage::{Usage, UsagePart};
 use crate::store::view::KeyValue;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{Dialect, RequestFrame};
+use crate::wire::rpc::{Credit, Dialect, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ conversions! {
 // Requests.
 generators! {
     enum Dialect { First, Second }
-    struct RequestFrame { id, timeout = timeout, client_request }
+    struct RequestFrame { id, timeout = timeout, client_request, credit = no_credit }
+    struct Credit { pages, bytes }
     struct ClientRequest { request, request_id }
     enum Request {
         Put { key = not_empty, value, condition, lease },
@@ -170,6 +171,11 @@ generators! {
     }
     struct HistoryLimit { node, bytes }
     struct Renewal { batch, leases }
+}
+
+/// Only a poll can have credit, so credit has a property test of its own.
+fn no_credit(_: &mut Source) -> Option<Credit> {
+    None
 }
 
 fn timeout(source: &mut Source) -> Duration {

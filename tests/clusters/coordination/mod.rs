@@ -8,6 +8,7 @@ mod locks;
 mod long_lived;
 mod processes;
 mod programs;
+mod pushed;
 mod recipes;
 mod round_trips;
 mod services;

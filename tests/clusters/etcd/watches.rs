@@ -9,15 +9,17 @@ use super::{
 };
 use crate::beside_others;
 use crate::harness::{Cluster, poll_until};
-use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::block_in_place;
+use tokio_util::sync::CancellationToken;
 
 #[test]
 fn a_killed_node_causes_no_error_no_repeat_and_no_gap_and_progress_keeps_its_place() {
     let _others = beside_others();
     let cluster = Cluster::found();
-    let (sidecar, is_over) = (Server::sidecar(&cluster), AtomicBool::new(false));
+    let (sidecar, finished) = (Server::sidecar(&cluster), CancellationToken::new());
     let faults = || {
+        // The guard stops the load even if this thread panics.
+        let _guard = finished.clone().drop_guard();
         for _ in 0..3 {
             for node in [cluster.leader(), "node1"] {
                 cluster.kill(node);
@@ -25,7 +27,6 @@ fn a_killed_node_causes_no_error_no_repeat_and_no_gap_and_progress_keeps_its_pla
                 cluster.wait_healthy();
             }
         }
-        is_over.store(true, Ordering::Relaxed);
     };
     let load = async {
         let client = sidecar.grpc().await;
@@ -33,7 +34,7 @@ fn a_killed_node_causes_no_error_no_repeat_and_no_gap_and_progress_keeps_its_pla
         stream.send(&create(WatchCreate { key: "k0".into(), ..Default::default() }));
         assert!(stream.next::<WatchResponse>().await.created);
         let (mut writes, mut reached, mut of_one_key, mut reports) = (0, 1, 1, 0);
-        while !is_over.load(Ordering::Relaxed) {
+        while !finished.is_cancelled() {
             stream.send(&ask_for_progress());
             let keys = ["k0", "k1", "k2", "k3"];
             futures::future::join_all(keys.map(|key| put(&client, key, "v"))).await;

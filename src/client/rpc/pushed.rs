@@ -225,7 +225,8 @@ mod tests {
                 let poll = Poll { watcher, keys, from, previous: false, wait_millis: 1 };
                 watches.note(&poll, &page());
                 watches.poll(watcher, &poll, GRACE, waiting);
-                if let Some(watcher) = watches.watcher_of(watcher).filter(|id| id % 2 == 0) {
+                if let Some(watcher) = watches.watcher_of(watcher).filter(|id| id.is_multiple_of(2))
+                {
                     watches.receive(watcher, page(), &body, waiting);
                 }
                 assert!(watches.by_watcher.len() <= WATCHES_MAX);

@@ -5,6 +5,10 @@
 //! never be written again. Bundles 2 and 3 both revoked `alice`. Her certificates were issued
 //! before, between and after these revocations, by other copies of the keys directory.
 //!
+//! `stamps/` has the same files with the stamps that release 0.5.0 writes, which include a random
+//! number. They were signed with `ssh-keygen`. There, `alice-between` also has the stamp of a
+//! different bundle 3.
+//!
 //! The folder also has handwritten frames of pushed watch events, which belong to the same release.
 
 use crate::client;
@@ -30,6 +34,12 @@ fn sample(file: &str) -> String {
 
 #[test]
 fn a_revoked_name_covers_only_its_earlier_certificates() {
+    check_revoked_name(".");
+    check_revoked_name("stamps");
+}
+
+fn check_revoked_name(folder: &str) {
+    let sample = |file: &str| sample(&format!("{folder}/{file}"));
     let root = PublicKey::from_openssh(sample("root.pub").trim()).unwrap();
     let bundle = Bundle::verify(&sample("bundle"), &root).unwrap();
     assert!(sample("bundle").starts_with(&bundle.signed_by(&[]).unwrap()), "the text changed");
@@ -43,7 +53,7 @@ fn a_revoked_name_covers_only_its_earlier_certificates() {
         let verdict = trust.accept_certificate(&certificate, Ipv4Addr::LOCALHOST.into(), now);
         let is_expected =
             matches!((&verdict, is_revoked), (Err(Refusal::Revoked(_)), true) | (Ok(_), false));
-        assert!(is_expected, "{name}: {verdict:?}");
+        assert!(is_expected, "{folder}/{name}: {verdict:?}");
     }
 }
 

@@ -262,4 +262,14 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn the_causes_of_refusals_keep_their_format() {
+        let sample = concat!(
+            r#"{"tenants":[["sidecar","a",[0,0,0,0,0,0,5],"rate"]],"more_tenants":false,"#,
+            r#""refusal_causes":[{"rate":5}]}"#
+        );
+        let node: NodeTenants = serde_json::from_str(sample).unwrap();
+        assert_eq!(node.refusal_causes, [Causes::from([("rate".to_owned(), 5)])]);
+    }
 }

@@ -84,4 +84,11 @@ mod tests {
             assert_eq!(received.is_disk_full, expected, "{message}");
         }
     }
+
+    #[test]
+    fn the_report_of_a_full_disk_keeps_its_format() {
+        let sample = r#"{"Failed":{"what":"w","reason":"r","hint":"h","is_disk_full":true}}"#;
+        let answer: Answer = serde_json::from_str(sample).unwrap();
+        assert!(matches!(answer, Answer::Failed { is_disk_full: Some(true), .. }));
+    }
 }

@@ -678,4 +678,18 @@ mod tests {
         let serials: Vec<u64> = issued.iter().map(|issued| issued.serial).collect();
         assert_eq!(serials, [alice, carol]);
     }
+
+    #[test]
+    fn the_records_added_in_release_0_5_keep_their_format() {
+        let (folder, issuer, _) = new_keys();
+        let bob = include_str!("../../../tests/library/cluster_version_7/bob-cert.pub");
+        append(&folder.path().join("certificates"), &format!("\n{bob}")).unwrap();
+        assert!(issuer.keys().certificates().unwrap().contains_key("bob@c/1011848090374007"));
+
+        let sample = r#"{"request":"r","lines":["name alice before-epoch 2-9"]}"#;
+        append(&folder.path().join("revoked"), &format!("\n{sample}\n")).unwrap();
+        let records: Vec<RevokeRequestRecord> = issuer.keys().records().unwrap();
+        assert_eq!(records[0].request, "r");
+        assert_eq!(records[0].lines, ["name alice before-epoch 2-9"]);
+    }
 }

@@ -256,4 +256,18 @@ mod tests {
         assert!(stale.includes(""));
         assert!(!stale.after(&[], false).after(&import, false).includes(""));
     }
+
+    #[test]
+    fn the_file_of_stale_imports_keeps_its_format() {
+        let import = "192.0.2.1:2379 id=00000000000000ff";
+        assert!(serving::has_id(import));
+        let known = Stale::Known(vec![import.to_owned()]);
+        for (stale, sample) in [
+            (Stale::Unknown, r#""Unknown""#),
+            (known, r#"{"Known":["192.0.2.1:2379 id=00000000000000ff"]}"#),
+        ] {
+            assert_eq!(serde_json::to_string(&stale).unwrap(), sample);
+            assert_eq!(serde_json::from_str::<Stale>(sample).unwrap(), stale);
+        }
+    }
 }

@@ -42,3 +42,21 @@ pub(super) fn decode_test(input: &[u8]) -> Result<TestTransfer, DecodeError> {
         .filter(|it| it.bytes <= TEST_BYTES_MAX && it.padding() == rest.len())
         .ok_or_else(|| DecodeError::invalid(WHAT, "its size is missing, too large or wrong"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_test_keeps_its_layout() {
+        let layouts: [(bool, &[u8]); 2] =
+            [(false, b"\x01\x66\x93\x07\x03\xc2"), (true, b"\x01\x66\x93\x07\x03\xc3\0\0\0")];
+        for (is_response, layout) in layouts {
+            let transfer = TestTransfer { id: 7, bytes: 3, is_response };
+            let mut out = Vec::new();
+            encode_test(transfer, &mut out);
+            assert_eq!(out, layout);
+            assert_eq!(decode_test(layout), Ok(transfer));
+        }
+    }
+}

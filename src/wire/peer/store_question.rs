@@ -237,4 +237,17 @@ mod tests {
         assert_eq!(sent(leases, HEALTH_PROTOCOL - 1), sent(None, HEALTH_PROTOCOL - 1));
         assert_ne!(sent(leases, HEALTH_PROTOCOL), sent(None, HEALTH_PROTOCOL));
     }
+
+    #[test]
+    fn a_usage_report_with_leases_keeps_its_layout() {
+        let leases = Some(LeaseUsage { count: 2, bytes: 9 });
+        let usage = Box::new(Usage { revision: 7, leases, ..Usage::default() });
+        let answer = Answer::Response(Response::Usage(usage));
+        let layout: &[u8] = b"\x81\xaaWithLeases\x93\x81\xa5Usage\
+                              \x93\x07\x93\xc4\0\0\0\x90\x02\x09";
+        let sent = WireResponse::new(&answer, HEALTH_PROTOCOL);
+        assert_eq!(rmp_serde::to_vec(&sent).unwrap(), layout);
+        let received: WireResponse = decode(WHAT, layout).unwrap();
+        assert_eq!(received.check(), Ok(answer));
+    }
 }

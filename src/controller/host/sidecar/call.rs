@@ -190,3 +190,33 @@ impl SidecarState {
         Some(Failure::new(Code::Internal, message, hint))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tasks_added_in_release_0_5_keep_their_format() {
+        let tasks: Vec<Task> = serde_json::from_str(r#"["Stop","Restart"]"#).unwrap();
+        assert_eq!(tasks, [Task::Stop, Task::Restart]);
+    }
+
+    /// The value of `group_record` is also the content of a file on the sidecar's host.
+    #[test]
+    fn the_state_added_in_release_0_5_keeps_its_format() {
+        let sample = r#"{
+            "settings": "s",
+            "group_record": {"group": "apps", "settings": "s"},
+            "sources": {"ca": "/etc/ca.pem"},
+            "ca_warnings": [{"message": "m", "refuses_all": true}],
+            "report": {"serial": 7, "tls_checksums": {"ca": 9}},
+            "supports_stop": true
+        }"#;
+        let state: SidecarState = serde_json::from_str(sample).unwrap();
+        assert_eq!((state.group(), state.supports_stop), (Some("apps"), true));
+        assert_eq!(state.sources.unwrap()["ca"].to_str(), Some("/etc/ca.pem"));
+        assert!(state.ca_warnings.unwrap()[0].refuses_all);
+        let report = state.report.unwrap();
+        assert_eq!((report.serial, report.tls_checksums["ca"]), (Some(7), 9));
+    }
+}

@@ -47,6 +47,7 @@ pub mod server;
 pub mod settings;
 pub(crate) mod shortcut;
 mod socket;
+pub(crate) mod when_woken;
 
 #[doc(hidden)]
 pub use crate::released::transport::*;

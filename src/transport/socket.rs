@@ -23,13 +23,14 @@
 //! has one spare read buffer, which a connection borrows until russh has consumed the data in it.
 
 use super::counters::Traffic;
+use super::when_woken::{WhenWoken, when_woken};
 use crate::tenants::buffers::{BufferBudget, ConnectionBudget, Reservation};
 use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
@@ -140,9 +141,7 @@ pub(super) struct Socket<S> {
     /// Charges the write buffer (`unsent`) to the connection's memory budget while it holds data.
     held: Option<Reservation>,
     control: SocketControl,
-    abort: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// The task that `abort` will wake.
-    waiter: Option<Waker>,
+    abort: WhenWoken<WaitForCancellationFutureOwned>,
     pause: Option<Pin<Box<Sleep>>>,
     closing: Option<Pin<Box<Sleep>>>,
     /// The timer for the remote end to close. It starts when this end shuts down.
@@ -153,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Wraps `stream`. `unsent_max` is the size limit of the write buffer, and 0 disables that
     /// buffer.
     pub(super) fn new(stream: S, unsent_max: usize, control: SocketControl) -> Socket<S> {
-        let abort = Box::pin(control.abort.clone().cancelled_owned());
+        let abort = when_woken(control.abort.clone().cancelled_owned());
         Socket {
             stream,
             read_ahead: Vec::new(),
@@ -165,7 +164,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             held: None,
             control,
             abort,
-            waiter: None,
             pause: None,
             closing: None,
             hung_up: None,
@@ -212,23 +210,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Polls `work`, or fails if the connection has been aborted.
     ///
-    /// If `work` is pending, the task must also be woken by a later abort. Registering a waker for
-    /// that is expensive, so it is skipped if `work` is ready or the same waker is already
-    /// registered.
+    /// If `work` is pending, a later abort also wakes the task.
     fn unless_aborted<T>(
         &mut self,
         context: &mut Context<'_>,
         work: impl FnOnce(&mut Self, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        if !self.control.abort.is_cancelled() {
-            if let Poll::Ready(result) = work(self, context) {
-                return Poll::Ready(result);
-            }
-            if self.waiter.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
-                return Poll::Pending;
-            }
-            self.waiter = Some(context.waker().clone());
-            ready!(self.abort.as_mut().poll(context));
+        if Pin::new(&mut self.abort).poll(context).is_pending() {
+            return work(self, context);
         }
         Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
     }

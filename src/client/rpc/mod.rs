@@ -21,6 +21,7 @@ use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
 use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
+use crate::transport::when_woken::when_woken;
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -495,7 +496,7 @@ async fn write(
         }
     };
     tokio::select! {
-        () = shared.closed.cancelled() => {}
+        () = when_woken(shared.closed.cancelled()) => {}
         () = writing => {}
     }
     // Close the queue, but do not fail the pending calls here. The reader task detects the broken
@@ -516,7 +517,7 @@ impl Drop for ReaderGuard {
 async fn read(receiver: impl Receives, reading: ReaderGuard) {
     tokio::select! {
         () = read_to_end(receiver, &reading.0) => {}
-        () = reading.0.expire_calls() => {}
+        () = when_woken(reading.0.expire_calls()) => {}
     }
 }
 
@@ -524,10 +525,11 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
     let mut decoder = FrameDecoder::new();
     // Collect standard error, where the node explains why it closes the channel.
     let mut stderr = String::new();
+    let mut closed = when_woken(shared.closed.cancelled());
     let reason = loop {
         let event = tokio::select! {
             biased;
-            () = shared.closed.cancelled() => break "the client was closed".to_owned(),
+            () = &mut closed => break "the client was closed".to_owned(),
             event = receiver.next() => event,
         };
         match event {

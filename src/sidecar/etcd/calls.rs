@@ -20,6 +20,7 @@ use crate::etcd::status::{
 };
 use crate::tenants::Resource;
 use crate::tenants::revocable::RevocablePermit;
+use crate::transport::when_woken::when_woken;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN};
@@ -306,13 +307,18 @@ async fn stream(
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
     };
     let mut has_leader = etcd.has_leader.subscribe();
+    let interrupted = async {
+        tokio::select! {
+            () = sink.closed() => Status::CANCELLED,
+            _ = evicted.run_until_cancelled(losing) => EVICTED,
+            () = etcd.stop.cancelled() => Status::STOPPED,
+            () = etcd.revoked.cancelled() => USER_CHANGED,
+            _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
+        }
+    };
     let status = tokio::select! {
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
-        () = sink.closed() => Status::CANCELLED,
-        _ = evicted.run_until_cancelled(losing) => EVICTED,
-        () = etcd.stop.cancelled() => Status::STOPPED,
-        () = etcd.revoked.cancelled() => USER_CHANGED,
-        _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
+        status = when_woken(interrupted) => status,
     };
     let is_unexpected = status == Status::NO_LEADER && !needs_leader;
     let is_transient = is_unexpected || (status == Status::DENIED && etcd.is_key_rejected());

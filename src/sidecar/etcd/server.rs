@@ -13,6 +13,7 @@ use crate::etcd::status::Status;
 use crate::sidecar::waits::WaitPermits;
 use crate::tenants::Resource;
 use crate::tenants::revocable::RevocablePool;
+use crate::transport::when_woken::when_woken;
 use futures::future::BoxFuture;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
@@ -231,10 +232,10 @@ async fn serve_connection(
     };
     tokio::select! {
         biased;
-        () = distrusted => {}
+        () = when_woken(distrusted) => {}
         () = serving => {}
-        () = connection.permit.lost() => {}
-        () = connection.abort.cancelled() => {}
+        () = when_woken(connection.permit.lost()) => {}
+        () = when_woken(connection.abort.cancelled()) => {}
     }
 }
 
@@ -284,7 +285,7 @@ async fn serve_http(peer: &Peer, connection: &Arc<Connection>) {
     let mut serving = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = &mut serving => ended,
-        () = connection.must_close() => {
+        () = when_woken(connection.must_close()) => {
             serving.as_mut().graceful_shutdown();
             timeout(SHUTDOWN_TIMEOUT, serving).await.unwrap_or(Ok(()))
         }

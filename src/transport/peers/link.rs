@@ -28,6 +28,7 @@ use crate::paxos::ballot::NodeId;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::transport::Lane;
 use crate::transport::server::LinkDown;
+use crate::transport::when_woken::when_woken;
 use crate::wire::peer::call_back::{Offer, encode_offer};
 use crate::wire::peer::presence::DialFault;
 use std::net::SocketAddr;
@@ -124,7 +125,7 @@ impl LinkTask {
     pub(crate) async fn run(mut self) {
         let stop = self.stop.clone();
         tokio::select! {
-            () = stop.cancelled() => {}
+            () = when_woken(stop.cancelled()) => {}
             () = async {
                 match self.lane {
                     Lane::Consensus | Lane::Bulk => self.maintain().await,
@@ -252,10 +253,12 @@ impl LinkTask {
         let call_at = connection.address.filter(|_| may_offer);
         let (beat, limit) = (&self.beat, settings.send_timeout);
         let writer = Writer::new(lane, &connection, &channel, &self.outbox);
+        let listening = self.caller.listen(&channel, &exchange, call_at, settings.dial_timeout);
+        let offering = keep_offering(&self.context, &self.outbox, !call_back);
         let why = tokio::select! {
             why = writer.run(limit, beat) => why,
-            why = self.caller.listen(&channel, &exchange, call_at, settings.dial_timeout) => why,
-            why = exchange.keep_sending(&self.outbox), if sends_presence => why,
+            why = when_woken(listening) => why,
+            why = when_woken(exchange.keep_sending(&self.outbox)), if sends_presence => why,
             link = replacement, if is_elsewhere && incarnation.is_some() => {
                 let address = || configured.address.clone();
                 self.last = (!link.is_call_back()).then(|| (address(), address()));
@@ -263,9 +266,9 @@ impl LinkTask {
                 "the link was connected to a clone of the peer, and the original is responding \
                  again".to_owned()
             }
-            why = keep_offering(&self.context, &self.outbox, !call_back), if may_offer => why,
-            why = until_untrusted(&self.context, &connection, changes) => why,
-            _changed = self.address.changed() => "the peer's address changed".to_string(),
+            why = when_woken(offering), if may_offer => why,
+            why = when_woken(until_untrusted(&self.context, &connection, changes)) => why,
+            _changed = when_woken(self.address.changed()) => "the peer's address changed".into(),
         };
         // The connection may be stuck, so abort it without a clean shutdown.
         connection.cut();

@@ -92,11 +92,12 @@ pub(super) struct BusyWatches {
 impl BusyWatches {
     /// Notes the result of a poll. Returns whether the watch has become busy.
     pub(super) fn note(&mut self, poll: &Poll, result: &RpcResult) -> bool {
-        let may_add = self.is_offered
-            && poll.wait_millis > 0
-            && self.by_watcher.len() < WATCHES_MAX
-            && !self.by_watcher.contains_key(&poll.watcher);
+        let may_add =
+            self.is_offered && poll.wait_millis > 0 && !self.by_watcher.contains_key(&poll.watcher);
         let Some(page) = events_of(result).filter(|_| may_add) else { return false };
+        if self.by_watcher.len() >= WATCHES_MAX && !self.evict_near(poll.watcher) {
+            return false;
+        }
         let watch = Watch {
             next: Poll { from: page.next, ..poll.clone() },
             request: None,
@@ -108,6 +109,15 @@ impl BusyWatches {
         };
         self.by_watcher.insert(poll.watcher, Box::new(watch));
         true
+    }
+
+    /// Tries to free an entry. A lock's waiter, for example, leaves one behind after a single page.
+    /// Watcher IDs are random, so the ID that follows `watcher` is a random candidate.
+    fn evict_near(&mut self, watcher: u64) -> bool {
+        let candidate = self.by_watcher.range(watcher..).chain(&self.by_watcher).next();
+        let unused = candidate.filter(|(_, it)| it.request.is_none() && it.unread.is_empty());
+        let Some((&id, _)) = unused else { return false };
+        self.by_watcher.remove(&id).is_some()
     }
 
     /// Starts the call `id`, which is already in `waiting`.
@@ -211,23 +221,38 @@ mod tests {
     use crate::wire::client_request::{KeyRange, Position};
     use std::sync::Arc;
 
-    #[test]
-    fn abandoned_watches_are_bounded_and_expire() {
+    fn page() -> Response {
         let (key, user) = ("k".into(), Arc::default());
         let event = Event { key, revision: 1, item: None, previous: None, user };
-        let from = Position::at(2);
-        let page = || Ok(Response::Events(Events { events: vec![event.clone()], next: from }));
+        Response::Events(Events { events: vec![event], next: Position::at(2) })
+    }
+
+    fn poll(watcher: u64) -> Poll {
+        let (keys, from) = (KeyRange::prefix("k"), Position::at(2));
+        Poll { watcher, keys, from, previous: false, wait_millis: 1 }
+    }
+
+    #[test]
+    fn watches_that_ended_after_one_page_leave_room_for_new_watches() {
+        let mut watches = BusyWatches { is_offered: true, ..BusyWatches::default() };
+        for watcher in 0..2 * WATCHES_MAX as u64 {
+            assert!(watches.note(&poll(watcher), &Ok(page())));
+        }
+        assert_eq!(watches.by_watcher.len(), WATCHES_MAX);
+    }
+
+    #[test]
+    fn abandoned_watches_are_bounded_and_expire() {
         for bytes in [0, 100_000] {
             let mut watches = BusyWatches { is_offered: true, ..BusyWatches::default() };
             let (waiting, body) = (&mut Waiting::new(), vec![0; bytes]);
             for watcher in 0..2 * WATCHES_MAX as u64 {
-                let keys = KeyRange::prefix("k");
-                let poll = Poll { watcher, keys, from, previous: false, wait_millis: 1 };
-                watches.note(&poll, &page());
+                let poll = poll(watcher);
+                watches.note(&poll, &Ok(page()));
                 watches.poll(watcher, &poll, GRACE, waiting);
                 if let Some(watcher) = watches.watcher_of(watcher).filter(|id| id.is_multiple_of(2))
                 {
-                    watches.receive(watcher, page(), &body, waiting);
+                    watches.receive(watcher, Ok(page()), &body, waiting);
                 }
                 assert!(watches.by_watcher.len() <= WATCHES_MAX);
                 assert!(watches.unread_bytes <= UNREAD_BYTES_MAX);

@@ -159,12 +159,12 @@ impl Counted {
 /// Counts the allocator calls in a profile. Callgrind prints each function's name once, and then
 /// refers to it by number.
 fn allocations(profile: &str) -> u64 {
-    const ALLOCATORS: [&str; 3] = ["__rust_alloc", "__rust_alloc_zeroed", "__rust_realloc"];
+    const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
     let (mut numbers, mut is_called, mut count) = (Vec::new(), false, 0);
     for line in profile.lines() {
         if let Some(function) = line.strip_prefix("cfn=").or(line.strip_prefix("fn=")) {
             let (number, name) = function.split_once(' ').unwrap_or((function, ""));
-            numbers.extend(ALLOCATORS.iter().any(|it| name.ends_with(it)).then_some(number));
+            numbers.extend(ALLOCATORS.contains(&name).then_some(number));
             is_called = line.starts_with('c') && numbers.contains(&number);
         } else if let Some(calls) = line.strip_prefix("calls=").filter(|_| is_called) {
             count += calls.split(' ').next().and_then(|calls| calls.parse().ok()).unwrap_or(0);

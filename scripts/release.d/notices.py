@@ -23,9 +23,6 @@ CODE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh", ".toml"}
 # These are published without a licence file. They declare Apache-2.0, whose text names no holder,
 # so the standard text and the copyright lines of their sources are a complete notice.
 APACHE_WITHOUT_FILE = {"russh", "russh-cryptovec", "russh-util"}
-# The sources of each of these crates refer to their project's licence file, which is published
-# only in the other crate, at the same version.
-LICENCE_IN_OTHER_CRATE = {"mimalloc": "libmimalloc-sys"}
 INTRODUCTION = """\
 Third-party notices for paxos and paxos-ctl
 
@@ -99,8 +96,6 @@ def crates() -> Iterator[Component]:
             texts[package["license_file"]] = read(folder / package["license_file"])
         if name in APACHE_WITHOUT_FILE and package["license"] == "Apache-2.0":
             texts = texts or apache_notice(folder)
-        if other := packages.get((LICENCE_IN_OTHER_CRATE.get(name), version)):
-            texts = texts or licence_files(Path(other["manifest_path"]).parent)
         if not texts:
             raise NoNotice(
                 f"the crate {name} {version} ({package['license']}) has no licence file; use a "

@@ -13,7 +13,7 @@ has() {
 check_notices() {
     local text notices=share/doc/paxos-ssh/THIRD-PARTY-NOTICES
     local texts=('Component: russh ' 'Component: tokio ' 'Component: Rust standard library'
-        '--- aws-lc/LICENSE' '--- mimalloc/LICENSE')
+        '--- aws-lc/LICENSE' '--- c_src/mimalloc/')
     has "$1" share/doc/paxos-ssh/LICENSE $notices
     if [[ $(readelf --program-headers "$1/bin/paxos") != *INTERP* ]]; then
         texts+=('Component: GNU C Library' 'GNU LESSER GENERAL PUBLIC LICENSE'

@@ -40,6 +40,16 @@ fn the_command_has_its_streams_its_status_and_a_rising_token() {
     assert_eq!((holder.exit(), next.line().as_str()), (Some(9), "next"));
 }
 
+/// An allocator may disable huge pages for its whole process, and children inherit that setting.
+#[test]
+fn the_command_keeps_the_huge_page_setting_of_the_caller() {
+    const SHOW: &str = "grep THP_enabled /proc/self/status";
+    let _machine = beside_others();
+    let cluster = one_node();
+    let direct = sh(&cluster, SHOW);
+    assert_eq!(sh(&cluster, &format!("paxos lock m -- {SHOW}")).out(), direct.out());
+}
+
 #[test]
 fn the_group_is_gone_before_the_next_holder_starts() {
     let _machine = beside_others();

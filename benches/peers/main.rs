@@ -64,6 +64,9 @@ const SYSTEMS: [(&str, System); 4] = [
     ("floor", System::Floor),
 ];
 
+/// How often a workload is tried on another system, so that one stall does not end a long run.
+const PEER_ATTEMPTS_MAX: usize = 3;
+
 /// A workload: (request kind, tasks, connections).
 type Work = (Kind, usize, usize);
 
@@ -194,14 +197,14 @@ impl Bench {
         for run in 0..=runs {
             for (runs, work @ (kind, tasks, connections)) in measured.iter_mut().zip(WORKS) {
                 for ((name, system), rows) in SYSTEMS.into_iter().zip(runs) {
-                    let Some(row) = self.row(system, work).await else { continue };
+                    let Some(row) = self.valid_row(system, work).await else { continue };
                     let counts = if run == 0 { "warm-up".to_owned() } else { format!("run {run}") };
                     eprintln!(
                         "{counts}: {kind:?}, {tasks} tasks on {connections}, {name}: {:.0} per \
                          second, p50 {:.2} ms, p99 {:.2} ms, {:.0} µs of CPU, {} failed",
                         row.per_second, row.p50_ms, row.p99_ms, row.cpu_micros, row.failed
                     );
-                    assert_eq!(row.failed, 0, "a row with failed requests says nothing");
+                    assert!(is_valid(&row), "{name} failed requests, or completed none");
                     rows.extend((run > 0).then_some(row));
                 }
             }
@@ -216,6 +219,20 @@ impl Bench {
         fill(connect(cluster, FILLING, all, Consistency::Linearizable).await).await;
         fill(open(&self.etcd, FILLING, EtcdClient::connect).await).await;
         fill(open(&self.zookeeper, FILLING, ZookeeperClient::connect).await).await;
+    }
+
+    /// Like `row`, but repeats an invalid measurement of another system. ZooKeeper sometimes stalls
+    /// or fails requests on a small machine. This project gets only one attempt.
+    async fn valid_row(&self, system: System, work: Work) -> Option<Row> {
+        for _ in 1..PEER_ATTEMPTS_MAX {
+            let row = self.row(system, work).await?;
+            if is_valid(&row) || matches!(system, System::This) {
+                return Some(row);
+            }
+            eprintln!("repeating a measurement in which requests failed or none completed");
+            tokio::task::block_in_place(|| [&self.etcd, &self.zookeeper].map(Peer::wait));
+        }
+        self.row(system, work).await
     }
 
     /// Measures one workload. Returns `None` for the `floor` baseline with shared connections,
@@ -249,6 +266,10 @@ impl Bench {
             System::This => our_row(&self.cluster, (kind, tasks, connections), length).await,
         })
     }
+}
+
+fn is_valid(row: &Row) -> bool {
+    row.failed == 0 && row.per_second > 0.0
 }
 
 async fn our_row(cluster: &Cluster, (kind, tasks, connections): Work, length: Duration) -> Row {

@@ -15,13 +15,14 @@ from threading import Event, Thread
 from typing import Any, Callable
 
 import network
+import paxos
 from cluster import INVENTORY, PORT_BASE, directory
 from health_checker import (BROKEN_RUN, DEFAULT_TIMEOUT, POSSIBLY_SLOW, REQUEST_INTERVAL, Checker,
                             History, NodeHistory, Result, Sample, good_between)
 from health_injector import Injector
 from health_judge import HEALTHY_WITHIN
 from health_plan import Plan, deleted_logs, draw
-from health_systems import HTTP, Paxos, enter, paxos
+from health_systems import HTTP, Paxos, enter
 from processes import Failure, crashes, in_thread, note, poll_until
 
 STATUS_INTERVAL = 0.5
@@ -36,7 +37,7 @@ NO_RESPONSE = "no response"
 
 def call(node: str, command: str, stdin: bytes = b"") -> dict[str, Any]:
     """Runs a command at a node's socket, without retries. Returns {} if there is no response."""
-    header, step = paxos.PIECE_HEADER, paxos.READ_BYTES
+    header, step = paxos.CHUNK_HEADER, paxos.READ_BYTES
     frames = [(paxos.COMMAND, f"paxos {command} -o json".encode()),
               *((paxos.STDIN, stdin[at:at + step]) for at in range(0, len(stdin), step)),
               (paxos.STDIN_END, b"")]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import ctypes
-import importlib
 import json
 import os
 import signal
@@ -17,12 +16,11 @@ from threading import Event
 from typing import Any, Protocol
 
 import network
+import paxos
 from cluster import INVENTORY, PORT_BASE, Cluster, directory
 from network import address
 from processes import Daemon, Failure, in_thread, poll_until, spawn
 
-# The run's copy, which lies beside this file.
-paxos: Any = importlib.import_module("paxos")
 CALL_ERRORS = (paxos.Error, OSError)
 
 # Of a lock: the default of `paxos lock`.

@@ -12,8 +12,9 @@ from pathlib import Path
 from threading import Event
 from typing import Callable, Iterator
 
+import paxos
 from cluster import INVENTORY, ctl, directory
-from health_systems import CALL_ERRORS, paxos
+from health_systems import CALL_ERRORS
 from nat_sites import NODE_PORT, OFFICE, Sites
 from network import drop_matching
 from options import Options

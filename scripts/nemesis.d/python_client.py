@@ -5,7 +5,6 @@ It prints its observations as lines of JSON, and works until the file `stop` exi
 
 from __future__ import annotations
 
-import importlib
 import json
 import os
 import random
@@ -16,11 +15,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Callable
 
+import paxos
 from bank import transfer
 from processes import now
 
-# The run's copy, which lies beside this file.
-paxos: Any = importlib.import_module("paxos")
 LOCK_TTL = 4
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import http.client
-import importlib
 import json
 import os
 import select
@@ -20,10 +19,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import paxos
 from model import EVERYTHING, NOTHING, Actions
 from sequence import GID, UID
-
-paxos: Any = importlib.import_module("paxos")
 
 RESPONSE_SECONDS_MAX = 5.0
 # How long a watch is observed if it need not deliver the marker.
@@ -104,9 +102,9 @@ class Batch(Connection):
 class Library(Connection):
     """The Python client, which reconnects by itself."""
 
-    def __init__(self, *ssh_config: str, **options: str) -> None:
+    def __init__(self, ssh_config: str | None = None, *, socket: str | None = None) -> None:
         super().__init__()
-        self.client = self.resources.enter_context(paxos.Client(*ssh_config, **options))
+        self.client = self.resources.enter_context(paxos.Client(ssh_config, socket=socket))
 
     def call(self, method: str, *arguments: str) -> Any:
         try:

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Callable
 
 from cluster import Cluster, etcd_port, sidecar_directory
+import paxos
 from connections import (CLOSED, RESPONSE_SECONDS_MAX, Batch, Connection, Etcd, Http, Library,
-                         Marker, Watch, paxos)
+                         Marker, Watch)
 from model import (EVERYTHING, EXCESS, MAYBE, NOTHING, PREFIXES, TOKEN_HOLDERS, YES, Actions,
                    Bounds, Certificate, Model)
 from sequence import ACCOUNTS, FIRST_NODE, PRINCIPALS

@@ -11,7 +11,8 @@ from typing import Any, Callable, Sequence
 
 import delay
 import network
-from health_systems import enter, paxos
+import paxos
+from health_systems import enter
 from processes import Failure, now
 from systems import Etcd, Paxos, execute
 

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import cluster
-from health_systems import HTTP, encoded, make_disk, paxos
+import paxos
+from health_systems import HTTP, encoded, make_disk
 from network import address
 from processes import Daemon, Failure, poll_until
 

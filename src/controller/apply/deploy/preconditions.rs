@@ -93,11 +93,22 @@ impl Deployer<'_> {
                 if planned.settings.is_some() =>
             {
                 let (mut expected, now) = (planned.clone(), read()?);
+                let actions = || {
+                    let all = steps.iter().filter_map(Step::of_sidecar);
+                    all.filter(|(of, _)| of.name() == name).map(|(_, action)| action)
+                };
+                // The agent runs from the sidecar's binary. If this plan has rolled that binary
+                // back to 0.3.0, the agent reports neither settings nor users, so only
+                // `check_plan` can compare them.
+                let is_replaced = matches!(action, SidecarAction::Start { .. })
+                    && actions().any(|it| matches!(it, SidecarAction::SendProgram(_)));
+                if is_replaced && now.settings.is_none() && !now.supports_stop {
+                    return Ok(());
+                }
                 // An earlier step of this plan may already have changed the users. So accept the
                 // current list of users if one of the steps writes exactly that list.
                 let written = SidecarAction::SetUsers(now.users.clone().unwrap_or_default());
-                let mut actions = steps.iter().filter_map(Step::of_sidecar);
-                if actions.any(|(of, action)| of.name() == name && *action == written) {
+                if actions().any(|action| *action == written) {
                     expected.users.clone_from(&now.users);
                 }
                 compare_setup(&host, &expected, &now)

@@ -9,6 +9,7 @@ use super::recipes::RecipeClient;
 use super::{batch, data, finish, list, logs, recipes, rpc, send, send_stderr, snapshot, top};
 use super::{fail, send_failure, status};
 use crate::recipes::key_leases;
+use crate::telemetry::log::debug;
 use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use crate::tenants::memory::{Account, Charge, RequestBuffer};
 use crate::transport::pki::delegation::Delegation;
@@ -176,10 +177,7 @@ async fn serve_command<B: Backend>(
     match ended {
         Ok(exit) => finish(output, exit).await,
         Err(Gone) => {
-            tracing::debug!(
-                principal = access.name(),
-                "the client disconnected before the response"
-            );
+            debug!(principal = access.name(), "the client disconnected before the response");
         }
     }
 }

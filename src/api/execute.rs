@@ -19,6 +19,7 @@ use crate::store::leases::holders::Visibility;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::Response;
+use crate::telemetry::log::info;
 use crate::telemetry::metrics;
 use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::keyring::SignedBundle;
@@ -210,7 +211,7 @@ impl<B: Backend> Executor<B> {
                 format!("this binary supports cluster versions {oldest} to {newest}, not {to}");
             return Err(Failure::new(Code::BadSettings, message, "upgrade the nodes first"));
         }
-        tracing::info!(principal = access.name(), to, "cluster version increase requested");
+        info!(principal = access.name(), to, "cluster version increase requested");
         let overdue =
             || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let operation = Operation::RaiseVersion { to };
@@ -262,7 +263,7 @@ impl<B: Backend> Executor<B> {
                 nodes do not get it";
             Failure::new(Code::TooLarge, error.to_string(), hint)
         })?;
-        tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishing the bundle");
+        info!(principal = access.name(), epoch = bundle.epoch, "publishing the bundle");
         let overdue =
             || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let publish = self.backend().replicate(access.name(), operation, deadline);
@@ -300,11 +301,7 @@ impl<B: Backend> Executor<B> {
         access.check_admin("transfer leadership")?;
         let status = self.backend().status();
         let to = to.map(|name| member(&status, &name)).transpose()?;
-        tracing::info!(
-            principal = access.name(),
-            to = to.map(|id| id.0),
-            "leadership transfer requested"
-        );
+        info!(principal = access.name(), to = to.map(|id| id.0), "leadership transfer requested");
         let overdue = || {
             RequestError::UnknownOutcome(
                 "the node did not respond to a leadership transfer".to_owned(),
@@ -327,7 +324,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         access.check_admin("change the members")?;
-        tracing::info!(principal = access.name(), ?change, "membership change requested");
+        info!(principal = access.name(), ?change, "membership change requested");
         let overdue =
             || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let changed = self.backend().change_members(change, deadline);

@@ -9,6 +9,7 @@ use super::health::Health;
 use super::http::preferences::{parse_bool, prefers};
 use super::http::{self, Answer, Limits, Method, Request, Response, Service, StatusCode, header};
 use crate::node::observe::status::HttpStatus;
+use crate::telemetry::log::{info, warn};
 use crate::telemetry::metrics::{Metrics, to_prometheus};
 use crate::wire::show::probe::{Probe, ProbeReport};
 use arc_swap::ArcSwapOption;
@@ -18,7 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 /// The interval between attempts to bind the HTTP address. The address may be in use only briefly,
 /// for example by this node's previous process while that process exits.

@@ -5,6 +5,7 @@
 //! disk may have been full.
 
 use super::access::Access;
+use crate::telemetry::log::info;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::fields::Fields;
@@ -39,7 +40,7 @@ impl LastBackup {
         access.check_backup()?;
         let now = now_seconds();
         self.seconds.set(now.cast_signed());
-        tracing::info!(principal = access.name(), "a backup was confirmed");
+        info!(principal = access.name(), "a backup was confirmed");
         tokio::fs::write(&self.file, format!("{now}\n")).await.map_err(|error| {
             let message =
                 format!("cannot save the time of the backup, so a restart will lose it: {error}");

@@ -4,6 +4,7 @@ use super::access::Access;
 use crate::config::live::{Change, LiveSettings};
 use crate::config::{SettingsError, report};
 use crate::store::leases::holders::Visibility;
+use crate::telemetry::log::info;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::words::verb::ConfigVerb;
@@ -40,7 +41,7 @@ pub(super) async fn run(
         ConfigVerb::Diff => false,
         ConfigVerb::Reload => {
             access.check_admin("reload the settings")?;
-            tracing::info!(principal = access.name(), "settings reload requested");
+            info!(principal = access.name(), "settings reload requested");
             true
         }
     };

@@ -10,6 +10,7 @@ use super::{send, status};
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_REVOKED};
 use crate::node::state::events::RequestError;
+use crate::telemetry::log::info;
 use crate::tenants::revocable::RevocablePermit;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
@@ -129,7 +130,7 @@ async fn begin<B: Backend>(
         let message = format!("{} stores no data, so it cannot take a backup", status.node);
         Failure::new(Code::NotFound, message, "connect to a learner: \"paxos members\" lists them")
     })?;
-    tracing::info!(principal = access.name(), "sending a backup");
+    info!(principal = access.name(), "sending a backup");
     // The snapshot keeps old values in memory while clients overwrite them. `OldView` lets the node
     // abort the backup if those values use too much memory. The node estimates that memory from the
     // writes since `origin`. Use the store's current state as `origin`, because the snapshot was

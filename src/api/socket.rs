@@ -2,6 +2,7 @@
 
 use super::http::Listener;
 use crate::advice::Advise;
+use crate::telemetry::log::warn;
 use crate::wire::local::SocketPath;
 use std::fs::Permissions;
 use std::io;
@@ -85,10 +86,7 @@ impl Socket {
         let user = stream.peer_cred().map(|peer| peer.uid());
         let is_allowed = user.as_ref().is_ok_and(|user| is_owner(*user));
         if !is_allowed {
-            tracing::warn!(
-                ?user,
-                "refused a local client that is neither root nor the socket's owner"
-            );
+            warn!(?user, "refused a local client that is neither root nor the socket's owner");
         }
         is_allowed
     }

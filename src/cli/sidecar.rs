@@ -3,6 +3,7 @@
 use super::daemon::stop::LOG_FLUSH_TIMEOUT;
 use super::output;
 use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, SidecarSettings, TRUST_NETWORK, Values};
+use crate::telemetry::log::info;
 use crate::telemetry::logging::{self, LogFormat};
 use crate::telemetry::{log_file, log_lines};
 use crate::wire::error::{Code, Failure};
@@ -112,8 +113,8 @@ fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
-            _ = terminate.recv() => tracing::info!("stopping (SIGTERM)"),
-            _ = interrupt.recv() => tracing::info!("stopping (SIGINT)"),
+            _ = terminate.recv() => info!("stopping (SIGTERM)"),
+            _ = interrupt.recv() => info!("stopping (SIGINT)"),
         }
     })
 }

@@ -13,6 +13,7 @@ use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
 use crate::recipes::KvClient;
+use crate::telemetry::log::warn;
 use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
 };
@@ -116,7 +117,7 @@ impl Client {
 
     /// Loads the nodes listed in an ssh_config, with their credentials, and logs any warnings.
     pub(crate) fn nodes(path: &Path) -> Result<Vec<Node>, Failure> {
-        Client::nodes_reporting(path, |warning| tracing::warn!("{warning}"))
+        Client::nodes_reporting(path, |warning| warn!("{warning}"))
     }
 
     /// Like [`Client::nodes`], but passes each warning about the file to `warn`.

@@ -11,13 +11,13 @@
 
 use super::definitions::{DEFINITIONS, Definition};
 use super::{Environment, Loaded, Settings, SettingsError, Source, read_file};
+use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::metrics::ConfigMetrics;
 use arc_swap::ArcSwap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
-use tracing::{error, info, warn};
 
 /// How often the file is polled. This delay is small compared with that of Kubernetes, which takes
 /// up to a minute to write a changed ConfigMap to the file.

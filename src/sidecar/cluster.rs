@@ -23,6 +23,7 @@ use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::recipes::KvClient;
 use crate::store::versions::HISTORY_VERSION;
+use crate::telemetry::log::{info, warn};
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant, activity};
 use crate::transport::pki::certify::Certificate;
@@ -39,7 +40,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Notify;
-use tracing::{info, warn};
 
 pub use super::node_query::Told;
 pub(crate) use super::node_query::{command_failure, query_json};

@@ -4,9 +4,9 @@
 use super::cluster::Cluster;
 use super::etcd::Token;
 use super::token;
+use crate::telemetry::log::{info, warn};
 use std::path::Path;
 use tokio::signal::unix::Signal;
-use tracing::{info, warn};
 
 /// Handles each SIGHUP, and never returns. The etcd API keeps a copy of the token in `cache` for
 /// one second. Each signal clears that copy immediately.

@@ -2,6 +2,7 @@
 //! counters at 0.
 
 use crate::telemetry::histogram::Histogram;
+use crate::telemetry::log::warn;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
 use prometheus_client::encoding::{EncodeLabelSet, text};
@@ -206,7 +207,7 @@ impl Metrics {
         move |fault| {
             gauge.set(fault.is_none().into());
             if let Some(reason) = fault.as_ref().filter(|_| logged != fault) {
-                tracing::warn!("{reason}; {consequence}");
+                warn!("{reason}; {consequence}");
             }
             logged = fault;
         }

@@ -57,6 +57,7 @@ pub use {etcd::translates, http::header_refusals, routes::refusals};
 use crate::api::http::{Grace, Limits, serve, serve_within};
 use crate::api::local::{self, LocalSocket};
 use crate::api::socket::{Socket, SocketError};
+use crate::telemetry::log::{info, warn};
 use crate::telemetry::watchdog::Watchdog;
 use crate::tenants::memory::SMALL_BYTES;
 use crate::wire::error::{Code, Failure};
@@ -81,7 +82,6 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 use verbs::Verbs;
 use waits::WaitPermits;
 

@@ -26,6 +26,7 @@ use crate::client::backoff::Backoff;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::recipes::key_leases;
+use crate::telemetry::log::{debug, warn};
 use crate::tenants::Tenant;
 use crate::tenants::memory::{Account, CHUNK_OVERHEAD_BYTES, SMALL_BYTES};
 use crate::tenants::revocable::RevocablePermit;
@@ -362,7 +363,7 @@ async fn relay(
                 ChannelEvent::Stderr(bytes) => send_stderr(output, bytes).await,
                 ChannelEvent::Exit(exit) => return Some(u8::try_from(exit).unwrap_or(1)),
                 ChannelEvent::Closed(reason) => {
-                    tracing::debug!(reason, "lost the connection to the node during a command");
+                    debug!(reason, "lost the connection to the node during a command");
                     return None;
                 }
             };
@@ -374,7 +375,7 @@ async fn relay(
     tokio::select! {
         exit = passing => exit,
         () = receiving => {
-            tracing::warn!("disconnected a client whose unread output no longer fits in memory");
+            warn!("disconnected a client whose unread output no longer fits in memory");
             output.cut_off();
             None
         }

@@ -4,6 +4,7 @@
 //! Metrics are atomics, and log lines are queued for standard error, which `paxos-ctl` or the
 //! service manager redirects to a file or the journal.
 //!
+//! * `log` has the macros that write log lines.
 //! * `logging` sets up the `tracing` subscriber, and `log_lines` writes its output on a dedicated
 //!   thread.
 //! * `log_file` rotates the log file, and `throttle` rate-limits log lines that clients can
@@ -23,6 +24,7 @@ pub(crate) mod coordination_metrics;
 pub mod gossip_metrics;
 pub mod histogram;
 pub mod labelled;
+pub(crate) mod log;
 pub(crate) mod log_file;
 pub mod log_lines;
 mod log_metrics;

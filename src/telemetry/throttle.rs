@@ -49,8 +49,11 @@ macro_rules! throttled {
         static THROTTLE: $crate::telemetry::throttle::Throttle =
             $crate::telemetry::throttle::Throttle::new();
         match THROTTLE.admit(std::time::Instant::now()) {
-            Some(count) => tracing::$level!(suppressed = (count > 0).then_some(count), $($line)+),
-            None => tracing::debug!($($line)+),
+            Some(count) => $crate::telemetry::log::$level!(
+                suppressed = (count > 0).then_some(count),
+                $($line)+
+            ),
+            None => $crate::telemetry::log::debug!($($line)+),
         }
     }};
 }

@@ -15,13 +15,13 @@
 //! supervisor can see the stall in the node's health and decide to restart the node.
 
 use super::metrics::LoopMetrics;
+use crate::telemetry::log::{error, warn};
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use tracing::{error, warn};
 
 /// The interval between checks. It is short enough to report stalls promptly, and long enough that
 /// the checks cost almost nothing.

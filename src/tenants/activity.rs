@@ -7,6 +7,7 @@
 
 use super::shares::Shares;
 use super::{Resource, Tenant, lock};
+use crate::telemetry::log::warn;
 use crate::wire::show::escape::visible;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -259,7 +260,7 @@ impl Activity {
     pub(crate) fn refused_by(&self, cause: &'static str, why: &dyn Display) {
         let Some(count) = lock(&self.recent).refuse(cause, Instant::now()) else { return };
         let tenant = logged_name(&self.tenant);
-        tracing::warn!(tenant, cause, count, "{why}");
+        warn!(tenant, cause, count, "{why}");
     }
 
     fn stats(&self, now: Instant) -> TenantStats {

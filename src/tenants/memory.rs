@@ -5,6 +5,7 @@
 //! limit, so it can exceed the limit by one request or response. A child account can have a
 //! *reserve*: an amount that it may use even when its parent is full.
 
+use crate::telemetry::log::warn;
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use std::io;
@@ -203,7 +204,7 @@ impl Account {
     pub(crate) async fn blocks_others(&self) {
         let is_needed = || self.parent.as_ref().is_some_and(|all| all.is_waited_for());
         self.stalled(SMALL_BYTES, STALL_MAX, is_needed).await;
-        tracing::warn!(
+        warn!(
             "disconnected a client that was not reading its responses while others waited for \
              memory"
         );

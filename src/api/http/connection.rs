@@ -5,6 +5,7 @@ use super::body::{self, DeferredBody, Outgoing};
 use super::peer::{Filler, Peer};
 use super::{EVENT_STREAM, Grace, Limits, Request, Response, Service, text, with_header};
 use crate::api::connections::HttpPermit;
+use crate::telemetry::log::debug;
 use crate::tenants::memory::Account;
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -69,7 +70,7 @@ pub(super) async fn serve(state: HttpConnection) {
         tokio::select! {
             biased;
             () = serve_http(&state) => {}
-            () = peer.gone() => return tracing::debug!("an HTTP client disconnected early"),
+            () = peer.gone() => return debug!("an HTTP client disconnected early"),
         }
         permit.set_idle_after(grace.between);
         stop.run_until_cancelled(peer.clone().linger()).await;
@@ -77,7 +78,7 @@ pub(super) async fn serve(state: HttpConnection) {
     tokio::select! {
         biased;
         () = serving => {}
-        () = permit.lost() => tracing::debug!("evicted an idle HTTP connection"),
+        () = permit.lost() => debug!("evicted an idle HTTP connection"),
         () = state.unread.blocks_others() => {}
     }
 }
@@ -100,7 +101,7 @@ async fn serve_http(state: &HttpConnection) {
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTP connection closed early");
+        debug!(%error, "an HTTP connection closed early");
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod peer;
 pub(crate) mod preferences;
 
 use super::connections::Connections;
+use crate::telemetry::log::warn;
 use crate::tenants::memory::Account;
 use body::DeferredBody;
 use bytes::Bytes;
@@ -194,7 +195,7 @@ pub(crate) async fn serve_within<L: Listener>(
                 }));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept an HTTP connection; trying again");
+                warn!(%error, "cannot accept an HTTP connection; trying again");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -15,6 +15,7 @@ use crate::api::http::Listener;
 use crate::api::node::Backend;
 use crate::api::server::Api;
 use crate::api::socket::{self, Socket, SocketError};
+use crate::telemetry::log::{info, warn};
 use crate::tenants::buffers::{BufferBudget, ConnectionBudget};
 use crate::transport::pki::identity::{Principal, Trust};
 use crate::transport::pki::live::{LiveTrust, Login};
@@ -109,7 +110,7 @@ impl AccountSocket {
                 match accepted.and_then(|it| Ok((Credentials::of(&it)?, it))) {
                     Ok(both) => both,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot accept a connection on the accounts socket");
+                        warn!(%error, "cannot accept a connection on the accounts socket");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                         continue;
                     }
@@ -162,7 +163,7 @@ impl Host {
             _ended = serve_connection(stream, client, start, READ_AHEAD_BYTES) => {}
             () = cut.cancelled() => {}
             why = self.trust.until_untrusted(changes, &connected) => {
-                tracing::info!(principal = name, "closing the connection: {why}");
+                info!(principal = name, "closing the connection: {why}");
             }
         }
     }

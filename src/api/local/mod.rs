@@ -16,6 +16,7 @@ use super::connections::Connections;
 use super::http::Listener;
 use super::socket::{Access, Socket, SocketError};
 use crate::store::leases::scope::LoginName;
+use crate::telemetry::log::{debug, warn};
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::identity::Principal;
@@ -135,14 +136,14 @@ impl LocalSocket {
                         )
                         .await
                         {
-                            tracing::debug!(%error, "a local connection closed early");
+                            debug!(%error, "a local connection closed early");
                         }
                         drop(permit);
                     });
                 }
                 Err(error) => {
                     beat.busy(Work::Pausing);
-                    tracing::warn!(%error, "cannot accept on the local socket; trying again");
+                    warn!(%error, "cannot accept on the local socket; trying again");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

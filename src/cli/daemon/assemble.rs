@@ -22,6 +22,7 @@ use crate::node::runtime::runner;
 use crate::node::snapshots::schedule::SNAPSHOT_AFTER;
 use crate::node::state::settings::transport;
 use crate::paxos::ballot::{ClusterId, NodeId};
+use crate::telemetry::log::{error, info};
 use crate::transport::LocalNode;
 use crate::transport::peers::{PeerAddress, Peers, PeersOptions};
 use crate::transport::pki::keyring::Keyring;
@@ -33,7 +34,6 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tracing::{error, info};
 
 type DiskDriver = Driver<DiskLog, Departures, SystemWorld>;
 

@@ -6,11 +6,11 @@ use crate::api::health::{Health, Stage};
 use crate::api::health_http::{self, Pages};
 use crate::config::Settings;
 use crate::node::observe::status::HttpStatus;
+use crate::telemetry::log::warn;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::counters::Counters;
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;
-use tracing::warn;
 
 /// A node's metrics, health and HTTP listener.
 #[derive(Clone)]

@@ -10,13 +10,13 @@ use crate::node::runtime::event_loop::Runner;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::state::events::Event;
 use crate::node::state::settings::transport;
+use crate::telemetry::log::warn;
 use crate::telemetry::logging::LogFilter;
 use crate::telemetry::{log_file, log_lines};
 use crate::transport::peers::Peers;
 use crate::transport::server::Server;
 use std::path::Path;
 use std::sync::Arc;
-use tracing::warn;
 
 /// The settings of this process, and the log filter that they control.
 #[derive(Clone)]

@@ -38,6 +38,7 @@ use crate::files::pod::is_in_pod;
 use crate::files::waiting;
 use crate::node::observe::status::RUNTIME_LOOP;
 use crate::node::start::genesis::may_pass;
+use crate::telemetry::log::{error, info};
 use crate::telemetry::log_lines;
 use crate::telemetry::logging::{self, LogFormat};
 use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
@@ -59,7 +60,6 @@ use stop::{LOG_FLUSH_TIMEOUT, Running, StopSignals};
 use threads::{Threads, spawn_vital};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info};
 
 /// How often each async runtime sends a heartbeat to the watchdog.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);

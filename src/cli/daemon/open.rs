@@ -20,6 +20,7 @@ use crate::node::state::events::Event;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::Configuration;
 use crate::paxos::record::Recovered;
+use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::pki::identity::{
     BUNDLE, HOST_CERTIFICATE, NODE_KEY, PEER_CERTIFICATE, ROOT, TrustError,
@@ -31,7 +32,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
-use tracing::warn;
 
 /// Converts an error from opening the log into a failure.
 ///

@@ -9,6 +9,7 @@ use super::internal;
 use crate::api::health::Stage;
 use crate::config::{Environment, Loaded, Settings};
 use crate::files::waiting;
+use crate::telemetry::log::{info, warn};
 use crate::transport::pki::certify::write_file;
 use crate::transport::pki::identity::NODE_KEY;
 use crate::transport::pki::node_key::NEXT_NODE_KEY;
@@ -20,7 +21,6 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tokio::signal::unix::SignalKind;
-use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 /// How often a pod that is not a member rereads its settings.

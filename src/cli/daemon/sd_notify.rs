@@ -18,6 +18,7 @@
 
 use crate::controller::host::unit::START_TIMEOUT;
 use crate::disk::files::{Handle, Storage};
+use crate::telemetry::log::{info, warn};
 use crate::wire::start_lines::STEPS;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -30,7 +31,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
-use tracing::{info, warn};
 
 /// The environment variable that names the socket.
 const VARIABLE: &str = "NOTIFY_SOCKET";

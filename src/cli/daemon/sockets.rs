@@ -8,6 +8,7 @@ use crate::api::local::accounts::{AccountSocket, Host};
 use crate::api::server::Api;
 use crate::config::Settings;
 use crate::node::runtime::handle::NodeHandle;
+use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::Beat;
 use crate::transport::pki::keyring::Keyring;
 use crate::transport::server::Server;
@@ -34,9 +35,7 @@ pub(super) fn bind_for_accounts(
     let bound =
         AccountSocket::bind(&settings.cluster, Host { node, trust, holdings: server.holdings() });
     bound
-        .inspect_err(
-            |error| tracing::warn!(%error, "cannot open the socket for the host's Unix accounts"),
-        )
+        .inspect_err(|error| warn!(%error, "cannot open the socket for the host's Unix accounts"))
         .ok()?
 }
 

@@ -4,6 +4,7 @@ use super::{internal, listen_for};
 use crate::controller::host::agent::lifecycle::STOP_LIMIT;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
+use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::log_lines;
 use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
@@ -13,7 +14,6 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::SignalKind;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
 
 /// The timeout for flushing log messages before the process exits.
 pub(crate) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

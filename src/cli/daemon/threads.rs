@@ -9,13 +9,13 @@
 //! and pass client connections to [`ClientThreads`].
 
 use super::stop::{LOG_FLUSH_TIMEOUT, STOP_GRACE};
+use crate::telemetry::log::error;
 use crate::telemetry::log_lines;
 use crate::transport::client_threads::ClientThreads;
 use std::io;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
-use tracing::error;
 
 /// The number of CPUs reserved for the node's thread and the log writer.
 const RESERVED_CPUS: usize = 2;

@@ -7,6 +7,7 @@ use crate::disk::scrub::Extent;
 use crate::disk::{LAZY_SYNC, LogDamage, LogError, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::record::{LogPosition, Record};
+use crate::telemetry::log::error;
 use crate::telemetry::metrics::LogMetrics;
 use crate::telemetry::watchdog::{Beat, Work};
 use bytes::Bytes;
@@ -226,7 +227,7 @@ impl SharedLog {
                 }
                 other => other.to_string(),
             };
-            tracing::error!(
+            error!(
                 %error,
                 "a log file cannot be read back; a snapshot will replace it. Do not restart this \
                  node while its status reports the damage, and check its disk"
@@ -248,7 +249,7 @@ impl SharedLog {
         let was_missing = std::mem::replace(&mut self.state().is_directory_missing, is_missing);
         if is_missing && !was_missing {
             self.metrics.unreadable.inc();
-            tracing::error!(
+            error!(
                 "the directory of the log was deleted or moved. Do not restart this node, and see \
                  PaxosLogDamaged in docs/runbooks.md"
             );

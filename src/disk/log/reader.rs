@@ -20,6 +20,7 @@ use crate::disk::{LogEvent, ReadBack, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::effects::LogRead;
 use crate::paxos::message::Entry;
+use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::{Beat, Work};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -218,7 +219,7 @@ impl ReaderThread {
     /// disk hangs.
     pub(crate) fn join(self) {
         if self.ended.recv_timeout(JOIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("closing the log while a read for a peer is stuck; check the disk");
+            warn!("closing the log while a read for a peer is stuck; check the disk");
             return;
         }
         // This cannot fail, because a panic in the reader aborts the process.

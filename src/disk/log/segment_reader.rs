@@ -18,6 +18,7 @@ use crate::disk::files::{Handle, Storage};
 use crate::disk::{LogError, LogOwner};
 use crate::paxos::checkpoint::Checkpoint;
 use crate::paxos::record::LogPosition;
+use crate::telemetry::log::warn;
 use crate::wire::log::record::decode_checkpoint;
 use bytes::Bytes;
 use std::io::{self, BufReader, Read};
@@ -295,7 +296,7 @@ impl SegmentReader {
             move |source| LogError::Io { action, path, source }
         };
         if self.torn_bytes > 0 && !planted!(TornTailLeft) {
-            tracing::warn!(
+            warn!(
                 path = %path.display(), offset = self.offset, bytes = self.torn_bytes,
                 "dropping a write that a crash interrupted; it was never acknowledged"
             );

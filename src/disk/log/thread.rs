@@ -10,6 +10,7 @@ use super::queue::SharedLog;
 use super::writer::{Failure, Spare, Step, Writer};
 use crate::disk::LogEvent;
 use crate::disk::files::is_out_of_space;
+use crate::telemetry::log::{error, warn};
 use crate::telemetry::watchdog::Work;
 use crate::wire::error::REPORT_DEFECT;
 use std::sync::Arc;
@@ -116,7 +117,7 @@ fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>
                 Ok(true) => std::thread::sleep(DELETE_INTERVAL),
                 Ok(false) => return,
                 Err(error) => {
-                    tracing::warn!(
+                    warn!(
                         %error,
                         "could not delete old log files; they use disk space until the node \
                          restarts; check the owner of the directory"
@@ -139,7 +140,7 @@ fn die(failure: &Failure) -> ! {
         "fatal: could not {action} {path}: {error}; aborting because the log may have lost \
          writes; {next}, then start the node again"
     );
-    tracing::error!(%path, %error, "could not {action} the log; aborting");
+    error!(%path, %error, "could not {action} the log; aborting");
     std::process::abort();
 }
 

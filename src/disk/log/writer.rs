@@ -38,6 +38,7 @@ use crate::disk::LogEvent;
 use crate::disk::files::{Storage, is_out_of_space};
 use crate::disk::scrub::Extent;
 use crate::paxos::record::{LogPosition, Record};
+use crate::telemetry::log::{error, info};
 use crate::telemetry::watchdog::Work;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -274,7 +275,7 @@ impl Writer {
                 self.full = true;
                 self.shared.set_has_space(false);
                 self.shared.metrics.disk_full.set(1);
-                tracing::error!(
+                error!(
                     "no disk space for the log; this node accepts no writes until space is freed; \
                      no data is lost"
                 );
@@ -288,7 +289,7 @@ impl Writer {
                     self.full = false;
                     self.shared.set_has_space(true);
                     self.shared.metrics.disk_full.set(0);
-                    tracing::info!("disk space for the log is available again");
+                    info!("disk space for the log is available again");
                     on_event(LogEvent::Room);
                 }
                 on_event(LogEvent::Durable { position, took });

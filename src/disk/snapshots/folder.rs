@@ -20,6 +20,7 @@ use super::worker::write_head;
 use super::{Loaded, PIECE_BYTES};
 use crate::disk::files::{Handle, Storage};
 use crate::paxos::ballot::{ClusterId, Slot};
+use crate::telemetry::log::{error, warn};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -110,7 +111,7 @@ impl SnapshotFolder {
     pub(crate) fn remove(&self, path: &Path) {
         match self.storage.remove(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "could not remove a snapshot");
+                warn!(path = %path.display(), %error, "could not remove a snapshot");
             }
             _ => {}
         }
@@ -121,7 +122,7 @@ impl SnapshotFolder {
         let kept = self.directory.join(DISCARDED);
         self.remove(&kept);
         if let Err(error) = self.storage.link(&self.path(slot), &kept) {
-            tracing::warn!(%error, "could not keep a copy of the damaged store");
+            warn!(%error, "could not keep a copy of the damaged store");
         }
     }
 
@@ -162,7 +163,7 @@ impl SnapshotFolder {
                     break;
                 }
                 Err(error @ SnapshotError::Corrupt { .. }) => {
-                    tracing::error!(%error, "a snapshot is damaged; check this node's disk");
+                    error!(%error, "a snapshot is damaged; check this node's disk");
                     damaged.push((slot, error));
                 }
                 Err(error) => return Err(error),
@@ -199,7 +200,7 @@ impl SnapshotFolder {
         };
         let path = self.path(slot);
         if let Err(error) = self.storage.link(&path, &path.with_extension(DAMAGED)) {
-            tracing::warn!(%error, "could not keep a copy of the damaged snapshot");
+            warn!(%error, "could not keep a copy of the damaged snapshot");
         }
         write_head(self, loaded.head.clone(), PIECE_BYTES)?;
         Ok(Some(loaded))

@@ -19,6 +19,7 @@
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
 use crate::paxos::ballot::{NodeId, Slot};
+use crate::telemetry::log::warn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -89,7 +90,7 @@ impl StoreNotes {
         let mut bytes = vec![0; length.min(FILE_BYTES_MAX) as usize];
         let notes = file.read(&mut bytes, 0).ok().and_then(|()| StoreNotes::decode(&bytes));
         Ok(notes.unwrap_or_else(|| {
-            tracing::warn!(path = %path.display(), "a file is damaged; check this node's disk");
+            warn!(path = %path.display(), "a file is damaged; check this node's disk");
             StoreNotes { copy: Some((Slot(1), NodeId(u64::MAX))), ..StoreNotes::default() }
         }))
     }

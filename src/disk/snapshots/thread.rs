@@ -10,6 +10,7 @@ use crate::disk::files::Storage;
 use crate::disk::log::prepare_directory;
 use crate::disk::log::thread::AbortOnPanic;
 use crate::paxos::ballot::{ClusterId, Slot};
+use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use std::io;
 use std::path::Path;
@@ -188,7 +189,7 @@ impl Thread {
     /// Joins the thread. Gives up after `JOIN_TIMEOUT` if the disk hangs.
     fn join(self) {
         if self.ended.recv_timeout(JOIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("stopping while a snapshot read or write is stuck; check the disk");
+            warn!("stopping while a snapshot read or write is stuck; check the disk");
             return;
         }
         // This cannot fail, because a panic in the thread aborts the process.

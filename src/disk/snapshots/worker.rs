@@ -26,6 +26,7 @@ use super::{
 use crate::disk::files::{Handle, is_out_of_space};
 use crate::disk::scrub::STEP_PAUSE;
 use crate::paxos::ballot::Slot;
+use crate::telemetry::log::{debug, error, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -288,7 +289,7 @@ impl SnapshotWorker {
             self.sender.remove_between(slot.previous(), slot);
         }
         if let Err(error) = self.write_notes() {
-            tracing::debug!(%error, "could not write the store's metadata; will retry");
+            debug!(%error, "could not write the store's metadata; will retry");
         }
         self.remove_old(now);
         self.sender.scrub(now);
@@ -329,7 +330,7 @@ impl SnapshotWorker {
                     // A snapshot of the damaged store remains on disk, and a restart may load it.
                     // This is tolerable, because the node detects the damage again when it compares
                     // its store's digest with those of its peers.
-                    tracing::warn!(%error, "a snapshot of the damaged store remains on disk");
+                    warn!(%error, "a snapshot of the damaged store remains on disk");
                 }
                 self.folder.remove_unfinished(WRITTEN);
                 return Some(SnapshotEvent::Cleared);
@@ -337,7 +338,7 @@ impl SnapshotWorker {
             RebuildStep::Done { base, applied } => {
                 self.sender.remove_between(base, applied);
                 if let Err(error) = self.folder.storage.sync_directory(&self.folder.directory) {
-                    tracing::warn!(%error, "sync failed; a power loss may cause another store \
+                    warn!(%error, "sync failed; a power loss may cause another store \
                         rebuild");
                 }
             }
@@ -349,7 +350,7 @@ impl SnapshotWorker {
                 }
                 let held = self.sender.slots().rev().take_while(|slot| *slot >= from);
                 let unread = |error: &SnapshotError| {
-                    tracing::error!(%error, "cannot rebuild the store; it needs a peer's copy or \
+                    error!(%error, "cannot rebuild the store; it needs a peer's copy or \
                         a restart");
                 };
                 let mut valid =

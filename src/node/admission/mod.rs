@@ -70,6 +70,7 @@ use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY, holders};
 use crate::store::locks::lock_of;
 use crate::store::operation::{Command, Operation};
 use crate::store::request::{Part, Request};
+use crate::telemetry::log::{info, warn};
 use crate::tenants::Resource;
 use crate::tenants::activity::Activity;
 use crate::wire::log::command::{decode_command, encode_command};
@@ -81,7 +82,6 @@ use id_budget::IdBudget;
 use ledger::Ledger;
 use quotas::Quotas;
 use std::time::Duration;
-use tracing::{info, warn};
 
 /// When its store reaches this percentage of the limit, a node logs a warning and notifies the
 /// other nodes. If data grows by ten percent a month, the warning comes two months before the store

@@ -9,6 +9,7 @@ use crate::node::state::events::Transfer;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::info;
 use crate::wire::peer::sites::SiteMessage;
 
 /// A transfer of leadership to a better location is abandoned after this many election timeouts.
@@ -57,7 +58,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return;
         };
         if transfers.depth().length == 0 && self.reasons.begin_move(reason, node.now()) {
-            tracing::info!(to = %node.name(to), why = %shown(reason, node), "transferring \
+            info!(to = %node.name(to), why = %shown(reason, node), "transferring \
                 leadership");
             let deadline = node.now() + network.election_timeout() * MOVE_ELECTIONS;
             let transfer = Transfer { to: Some(to), deadline, reply: Box::new(drop) };

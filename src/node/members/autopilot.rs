@@ -20,12 +20,12 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::replica::Replica;
 use crate::store::versions::SNAPSHOTS_VERSION;
+use crate::telemetry::log::info;
 use crate::telemetry::metrics::AutopilotMetrics;
 use crate::wire::peer::member_call::ChangeProgress;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tracing::info;
 
 /// How often the leader evaluates the rules. A replacement takes two membership changes, and
 /// restores fault tolerance only after the second. A short interval lets the second change follow

@@ -30,6 +30,7 @@ use crate::paxos::depths::Depth;
 use crate::paxos::leadership_transfer::Stays;
 use crate::paxos::members::change::{ChangeError, MemberChange};
 use crate::store::versions::SNAPSHOTS_VERSION;
+use crate::telemetry::log::info;
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{ChangeProgress, MemberMessage, MembersChanged};
@@ -39,7 +40,6 @@ use checks::{new_voter_with_bad_disk, objection, silent};
 use contacts::{ContactList, Contacts};
 use std::time::Duration;
 use tokio::sync::watch;
-use tracing::info;
 
 /// The maximum number of pending requests on one node. Changes are made one at a time and take a
 /// fraction of a second, so a long queue means that a client is sending requests in a loop.

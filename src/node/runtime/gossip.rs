@@ -18,6 +18,7 @@ use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{Gossiped, PeerState, RoleName};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::gossip_metrics::{GossipMetrics, STATES};
+use crate::telemetry::log::debug;
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::gossip::{GossipArrival, GossipLinks};
 use crate::wire::frame::GOSSIP_PROTOCOL;
@@ -30,7 +31,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
-use tracing::debug;
 
 /// The capacity of the incoming queue. A node normally gets two or three messages per round.
 const ARRIVALS_MAX: usize = 64;

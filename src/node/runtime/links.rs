@@ -12,6 +12,7 @@ use super::inbox::Inbox;
 use crate::node::state::events::Event;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::BulkLane;
+use crate::telemetry::log::{info, warn};
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Lane;
 use crate::transport::peers::Peers as SshLinks;
@@ -26,7 +27,6 @@ use crate::wire::peer::store_call::StoreCall;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use tracing::{info, warn};
 
 #[doc(hidden)]
 pub use crate::released::v0_4::peers::{Departures, lane};

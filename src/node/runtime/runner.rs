@@ -3,9 +3,9 @@
 use crate::node::observe::status::NODE_LOOP;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::effects::Note;
+use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::watchdog::Watched;
 use std::time::Duration;
-use tracing::{error, info, warn};
 
 #[doc(hidden)]
 pub use crate::released::v0_4::status::Runner;

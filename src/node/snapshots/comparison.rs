@@ -22,11 +22,11 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber};
 use crate::paxos::replica::Replica;
 use crate::store::versions::COORDINATION_VERSION;
+use crate::telemetry::log::error;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::store_claim::{HeldSnapshot, StoreClaim};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tracing::error;
 
 /// The longest interval between two requests for a comparison. Stores should be compared every
 /// hour, and five minutes of that hour are left for writing the snapshots.

@@ -17,10 +17,10 @@ use crate::node::state::store_copies::copies_needed;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::message::DiskHealth;
+use crate::telemetry::log::{error, warn};
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tracing::{error, warn};
 
 /// If the leader's proposal to truncate the logs is not chosen within this time, the leader
 /// proposes it again.

@@ -39,6 +39,7 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
 use crate::store::versions::SPARSE_SEGMENTS_VERSION;
+use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -55,7 +56,6 @@ use schedule::Due;
 use send::Readers;
 use store_changes::{RoleChange, StoreChanges};
 use store_rebuild::StoreRebuild;
-use tracing::{error, info, warn};
 
 /// All snapshot state of a node.
 pub(crate) struct NodeSnapshots {

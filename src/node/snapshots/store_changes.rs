@@ -8,8 +8,8 @@ use crate::node::state::applied::drop_in_background;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
+use crate::telemetry::log::info;
 use std::time::Duration;
-use tracing::info;
 
 /// If the store has at least this size, the node drops it before loading a peer's snapshot. A
 /// smaller store is kept until the new store is ready. The node's memory reserve for buffers is

@@ -18,6 +18,7 @@ use crate::disk::{Log, LogEvent};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::unsafe_recovery::UnsafeRecoveryError;
 use crate::paxos::record::{Record, Recovered};
+use crate::telemetry::log::info;
 use crate::wire::error::Code;
 use crate::wire::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis_at};
 use crate::wire::log::recovery_file::RecoveryFileError;
@@ -27,7 +28,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
-use tracing::info;
 
 /// The name of the genesis file in the data directory.
 pub const GENESIS_FILE: &str = "genesis.yaml";

@@ -15,10 +15,10 @@ use crate::disk::snapshots::SnapshotHead;
 use crate::disk::snapshots::backup::{BackupFile, restore_at};
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::snapshot::SnapshotPoint;
+use crate::telemetry::log::info;
 use crate::wire::log::genesis::{BACKUP_FILE, GenesisFile};
 use std::path::Path;
 use std::sync::Arc;
-use tracing::info;
 
 /// The subdirectory of the data directory that holds the snapshots.
 pub const SNAPSHOTS: &str = "store";

@@ -14,11 +14,11 @@ use crate::paxos::members::unsafe_recovery::{
     UnsafeRecovery, UnsafeRecoveryError, recovery_records,
 };
 use crate::paxos::record::{Record, Recovered};
+use crate::telemetry::log::warn;
 use crate::wire::log::recovery_file::{RECOVERY_FILE, decode_recovery};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::mpsc::Receiver;
-use tracing::warn;
 
 /// Applies the recovery file in `data_dir`, if there is one, to the log of node `me`.
 ///

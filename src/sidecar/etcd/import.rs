@@ -20,6 +20,7 @@ use crate::etcd::serving;
 use crate::sidecar::etcd_settings::AwaitedImport;
 use crate::sidecar::keys;
 use crate::sidecar::settings::SidecarSettings;
+use crate::telemetry::log::{info, warn};
 use crate::transport::pki::certify::write_file;
 use crate::wire::client_request::{ImportStep, Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -30,7 +31,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tracing::{info, warn};
 
 /// How often to check whether the import is complete. The interval is short because it adds to the
 /// migration's write downtime.

@@ -11,10 +11,10 @@ use crate::api::socket::Socket;
 use crate::sidecar::etcd_settings::{AuthSetting, Port};
 use crate::sidecar::settings::SidecarSettings;
 use crate::sidecar::{bind, token};
+use crate::telemetry::log::{info, warn};
 use crate::wire::error::Failure;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-use tracing::{info, warn};
 
 /// Opens the listeners and spawns their tasks on `serving`. If the TCP ports use token
 /// authentication, returns the token that all of their clients must present.

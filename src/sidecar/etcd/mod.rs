@@ -54,6 +54,7 @@ use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
+use crate::telemetry::log::{debug, warn};
 use crate::tenants::activity::Activity;
 use crate::tenants::pool::Pool;
 use crate::tenants::revocable::RevocablePool;
@@ -67,7 +68,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 /// The timeout of a request, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(7);

@@ -11,6 +11,7 @@ use crate::api::http::peer::{Filler, Peer};
 use crate::api::http::{Grace, UNBUFFERED, with_header};
 use crate::etcd::status::Status;
 use crate::sidecar::waits::WaitPermits;
+use crate::telemetry::log::{debug, warn};
 use crate::tenants::Resource;
 use crate::tenants::revocable::RevocablePool;
 use crate::transport::when_woken::when_woken;
@@ -184,7 +185,7 @@ pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerSt
         let stream = match stop.run_until_cancelled(accepting).await {
             Some(Ok(stream)) => stream,
             Some(Err(error)) => {
-                tracing::warn!(%error, "cannot accept a client of etcd's API; trying again");
+                warn!(%error, "cannot accept a client of etcd's API; trying again");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -291,6 +292,6 @@ async fn serve_http(peer: &Peer, connection: &Arc<Connection>) {
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection to etcd's API closed early");
+        debug!(%error, "a connection to etcd's API closed early");
     }
 }

@@ -4,6 +4,7 @@
 use crate::api::http::Listener;
 use crate::etcd::ports::Networks;
 use crate::sidecar::{cannot_listen, try_listen};
+use crate::telemetry::log::{info, warn};
 use crate::telemetry::throttle::throttled;
 use crate::wire::error::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -14,7 +15,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
-use tracing::{info, warn};
 
 /// How often to retry binding a port that is in use. After etcd releases the port, clients find it
 /// closed for at most this long.

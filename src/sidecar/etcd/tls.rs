@@ -7,6 +7,7 @@ use super::tls_files::LoadedTls;
 use crate::api::http::Listener;
 use crate::etcd::tls;
 use crate::etcd::x509::CertFields;
+use crate::telemetry::log::debug;
 use crate::telemetry::throttle::throttled;
 use crate::transport::server::source_of;
 use futures::future::BoxFuture;
@@ -23,7 +24,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 /// The time limit for completing a TLS handshake and handing the connection over to the server.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

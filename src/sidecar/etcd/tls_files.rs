@@ -6,6 +6,7 @@ use crate::etcd::replacement::{CertificateFile, checksum};
 use crate::etcd::tls::{self, Pem, Verifier};
 use crate::sidecar::etcd_settings::TlsFiles;
 use crate::sidecar::metrics::{FileChecksums, Metrics};
+use crate::telemetry::log::info;
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
 use std::sync::Arc;
@@ -154,7 +155,7 @@ pub(super) fn open(
                 sender.send_replace(trust);
                 contents.publish(&checksums);
                 let file = contents.files.certificate.display();
-                tracing::info!(%file, "reloaded the TLS files");
+                info!(%file, "reloaded the TLS files");
             }
         }
     });

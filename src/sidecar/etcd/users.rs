@@ -18,6 +18,7 @@ use crate::etcd::members::USERS_MAX;
 use crate::files::encoding;
 use crate::files::yaml::{self, Entry, Value};
 use crate::sidecar::token;
+use crate::telemetry::log::info;
 use crate::transport::pki::delegation::Delegation;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
@@ -28,7 +29,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use tracing::info;
 
 /// How often the files are reloaded. This bounds the delay before a changed password or permission
 /// takes effect.

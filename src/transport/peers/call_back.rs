@@ -10,6 +10,7 @@
 
 use super::presence::Exchange;
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::debug;
 use crate::transport::call_backs::{CallBacks, OutgoingCallBack, PER_PEER_MAX, Replies};
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
@@ -25,7 +26,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tracing::debug;
 
 /// How long to wait for the preferred route (direct dial or call-back) before the other route is
 /// tried in parallel.

@@ -11,6 +11,7 @@ use super::PeerAddress;
 use super::call_back::DialMode;
 use super::dial::{LinkContext, OpenLink, until_untrusted};
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::debug;
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
 use crate::transport::server::context::ServerContext;
@@ -26,7 +27,6 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::debug;
 
 /// The SSH subsystem for gossip.
 pub const GOSSIP_SUBSYSTEM: &str = "paxos-gossip";

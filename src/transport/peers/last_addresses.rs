@@ -8,13 +8,13 @@
 
 use crate::names;
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::warn;
 use crate::transport::client::parse_address;
 use crate::transport::pki::certify::write_file;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tracing::warn;
 
 /// The path of the cache file within the data directory. Each line has the form `ID NAME ADDRESS…`.
 ///

@@ -25,6 +25,7 @@ use super::presence::{Exchange, find_replacement};
 use super::routes::{at_source, until_at_source};
 use super::writer::{UNUSED, Writer};
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::{debug, info, warn};
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::transport::Lane;
 use crate::transport::server::LinkDown;
@@ -36,7 +37,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
 
 /// The pause before each redial after a link breaks. The total is shorter than any election
 /// timeout, but long enough for the kernel to close all sockets of a dead process.

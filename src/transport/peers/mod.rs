@@ -36,6 +36,7 @@ use super::settings::Settings;
 use super::{Lane, LocalNode};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::BulkLane;
+use crate::telemetry::log::error;
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::pki::identity::NodeKeys;
 use crate::transport::pki::live::LiveTrust;
@@ -54,7 +55,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use tracing::error;
 
 /// A peer's identity and network address.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -45,6 +45,7 @@ use super::succession::{BundleStats, Published, Succession};
 use super::trust_bundle::Bundle;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::labelled::Labelled;
+use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::metrics::Metrics;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use prometheus_client::metrics::gauge::Gauge;
@@ -55,7 +56,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
-use tracing::{error, info, warn};
 
 /// The file in the node's data directory that holds the newest bundle the node has activated.
 pub const KEPT: &str = "bundle.kept";

@@ -10,10 +10,10 @@ use super::keyfiles::{HOST_CERTIFICATE, NodeKeys, PEER_CERTIFICATE, TrustError, 
 use super::node_key::private_for;
 use super::refusal::Refusal;
 use crate::advice::rounded;
+use crate::telemetry::log::debug;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
-use tracing::debug;
 
 /// The file names for the copies of the host certificate and the peer certificate.
 const COPIES: [&str; 2] = ["host-cert.kept", "peer-cert.kept"];

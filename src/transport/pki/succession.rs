@@ -18,10 +18,10 @@
 
 use super::live::LiveTrust;
 use super::trust_bundle::Bundle;
+use crate::telemetry::log::warn;
 use russh::keys::PublicKey;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tracing::warn;
 
 /// A verified bundle from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -20,6 +20,7 @@ use super::session::{ExecRequest, ExecSession, TransportEnds};
 use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::{debug, warn};
 use crate::telemetry::throttle::throttled;
 use crate::tenants::person_name;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
@@ -38,7 +39,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::SetOnce;
-use tracing::{debug, warn};
 
 /// The russh handler for one accepted connection.
 pub(crate) struct SshHandler {

@@ -34,6 +34,7 @@ use super::socket::{Socket, SocketControl};
 use super::{Lane, LocalNode};
 use crate::advice::Advise;
 use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::{debug, info, warn};
 use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
 use crate::tenants::buffers::BufferBudget;
@@ -61,7 +62,6 @@ use tokio::sync::SetOnce;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
 
 /// Receives events from a node's links. The methods run on a connection's task and must not block.
 pub trait PeerEvents: Send + Sync + 'static {

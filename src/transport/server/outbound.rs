@@ -2,6 +2,7 @@
 
 use super::session::{EXIT_UNFINISHED, Lifecycle, OutputEvent};
 use super::window_reserve::WindowReserve;
+use crate::telemetry::log::debug;
 use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::shortcut::{Shortcut, next_queued};
 use bytes::{Bytes, BytesMut};
@@ -9,7 +10,6 @@ use russh::ChannelWriteHalf;
 use russh::server::Msg;
 use std::sync::Arc;
 use tokio::sync::mpsc;
-use tracing::debug;
 
 /// The target size for batching queued output into one write.
 const WRITE_BYTES: usize = 64 << 10;

@@ -139,7 +139,7 @@ impl<B: Backend> Listing<'_, B> {
     /// Returns the next page, with the leases of its keys if `format` shows them.
     async fn next_page_in(
         &mut self,
-        node: &impl KvClient,
+        node: &dyn KvClient,
         format: Format,
     ) -> Result<Option<(Vec<Record>, KeyLeases)>, Failure> {
         let Some(page) = self.next_page().await? else { return Ok(None) };
@@ -193,7 +193,7 @@ impl<B: Backend> Listing<'_, B> {
     /// output is flushed and the error is returned.
     pub(super) async fn stream(
         mut self,
-        node: &impl KvClient,
+        node: &dyn KvClient,
         format: Format,
         output: &Output,
     ) -> Result<Result<(), Failure>, Gone> {

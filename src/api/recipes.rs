@@ -7,8 +7,8 @@ use super::executor::Executor;
 use super::load::size::Size;
 use super::node::Backend;
 use super::{send, send_stderr};
-use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
+use crate::recipes::{KvClient, PendingResponse};
 use crate::store::request::{Request, Response};
 use crate::tenants::Tenant;
 use crate::tenants::buffers::Reservation;
@@ -19,6 +19,7 @@ use crate::wire::rpc::ClusterId;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, Notify};
@@ -45,20 +46,24 @@ pub(super) struct RecipeClient<'a, B> {
 }
 
 impl<B: Backend> KvClient for RecipeClient<'_, B> {
-    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // Yield occasionally. Requests can complete without blocking, so a long recipe could
-        // otherwise starve the node's event loop, which may share this thread.
-        tokio::task::coop::consume_budget().await;
-        let response =
-            self.executor.request(self.access, request.into(), Instant::now() + timeout).await?;
-        let size = Size::of(&response);
-        if let Some(output) = self.output.filter(|_| size.is_large()) {
-            // Wait until the client's memory budget has room for the response. Release the
-            // reservation immediately, because the rendered response is counted against the same
-            // budget when it is printed.
-            drop(output.holder().reserve(size.total()).await);
-        }
-        Ok(response)
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            // Yield occasionally. Requests can complete without blocking, so a long recipe could
+            // otherwise starve the node's event loop, which may share this thread.
+            tokio::task::coop::consume_budget().await;
+            let response = self
+                .executor
+                .request(self.access, request.into(), Instant::now() + timeout)
+                .await?;
+            let size = Size::of(&response);
+            if let Some(output) = self.output.filter(|_| size.is_large()) {
+                // Wait until the client's memory budget has room for the response. Release the
+                // reservation immediately, because the rendered response is counted against the
+                // same budget when it is printed.
+                drop(output.holder().reserve(size.total()).await);
+            }
+            Ok(response)
+        })
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {
@@ -73,16 +78,20 @@ impl<B: Backend> KvClient for RecipeClient<'_, B> {
         true
     }
 
-    async fn notify(&self, text: &str) {
-        if let Some(output) = self.output {
-            let _gone = send_stderr(output, format!("paxos: {text}\n").into()).await;
-        }
+    fn notify<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(output) = self.output {
+                let _gone = send_stderr(output, format!("paxos: {text}\n").into()).await;
+            }
+        })
     }
 
-    async fn wait_for_holder(&self) {
-        if let Some(output) = self.output {
-            output.ping().await;
-        }
+    fn wait_for_holder(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(output) = self.output {
+                output.ping().await;
+            }
+        })
     }
 }
 
@@ -124,33 +133,39 @@ impl Import<'_> {
 impl Console for Session<'_> {
     /// The limit is lower than for an import that runs on the user's own machine, because a node's
     /// memory is shared by many clients.
-    const IMPORT_BYTES_MAX: usize = 32 << 20;
-
-    async fn print(&self, bytes: Bytes) -> bool {
-        send(self.output, bytes).await.is_ok()
+    fn import_bytes_max(&self) -> usize {
+        32 << 20
     }
 
-    async fn read(&self) -> Option<Bytes> {
-        let chunk = self.stdin.lock().await.next().await;
-        // If the client has disconnected, the input may be truncated. Returning `None` would make
-        // the recipe treat the input as complete, so never return in that case.
-        if chunk.is_none() && self.output.is_closed() {
-            std::future::pending::<()>().await;
-        }
-        if let (Some(import), Some(chunk)) = (&self.import, &chunk) {
-            import.charge(chunk.len()).await;
-        }
-        chunk
+    fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
+        Box::pin(async move { send(self.output, bytes).await.is_ok() })
     }
 
-    async fn reserve_memory(&self, bytes: usize) {
-        if let Some(import) = &self.import {
-            import.charge(bytes).await;
-        }
+    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let chunk = self.stdin.lock().await.next().await;
+            // If the client has disconnected, the input may be truncated. Returning `None` would
+            // make the recipe treat the input as complete, so never return in that case.
+            if chunk.is_none() && self.output.is_closed() {
+                std::future::pending::<()>().await;
+            }
+            if let (Some(import), Some(chunk)) = (&self.import, &chunk) {
+                import.charge(chunk.len()).await;
+            }
+            chunk
+        })
     }
 
-    async fn stopped(&self) {
-        self.output.gone().await;
+    fn reserve_memory(&self, bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(import) = &self.import {
+                import.charge(bytes).await;
+            }
+        })
+    }
+
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.output.gone())
     }
 
     fn is_disconnected(&self) -> bool {

@@ -12,7 +12,7 @@ use super::login::NodeConnector;
 use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
-use crate::recipes::KvClient;
+use crate::recipes::{KvClient, PendingResponse};
 use crate::telemetry::log::warn;
 use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
@@ -370,22 +370,25 @@ impl Client {
 }
 
 impl KvClient for Client {
-    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // If host key verification keeps failing, the code below turns `no_quorum` into a permanent
-        // error. Lease renewals are exempt, so that the caller keeps retrying for as long as the
-        // lease may be alive.
-        let is_renewal = matches!(request, Request::RenewLease(_));
-        Client::send(self, &mut request.into(), timeout).await.map_err(|failure| {
-            if is_renewal
-                || failure.code != Code::NoQuorum
-                || self.untrusted_for() < Some(UNTRUSTED_WAIT_MAX)
-            {
-                return failure;
-            }
-            // Watches and locks retry `no_quorum` forever, so the application would never learn
-            // that the host keys are untrusted. Return an error that is not retried instead.
-            let hint = "if the cluster was restored or deployed again, install its new credentials";
-            Failure::new(Code::BadSettings, failure.message, hint)
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            // If host key verification keeps failing, the code below turns `no_quorum` into a
+            // permanent error. Lease renewals are exempt, so that the caller keeps retrying for as
+            // long as the lease may be alive.
+            let is_renewal = matches!(request, Request::RenewLease(_));
+            Client::send(self, &mut request.into(), timeout).await.map_err(|failure| {
+                if is_renewal
+                    || failure.code != Code::NoQuorum
+                    || self.untrusted_for() < Some(UNTRUSTED_WAIT_MAX)
+                {
+                    return failure;
+                }
+                // Watches and locks retry `no_quorum` forever, so the application would never learn
+                // that the host keys are untrusted. Return an error that is not retried instead.
+                let hint =
+                    "if the cluster was restored or deployed again, install its new credentials";
+                Failure::new(Code::BadSettings, failure.message, hint)
+            })
         })
     }
 

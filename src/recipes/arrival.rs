@@ -36,7 +36,7 @@ impl<'a> JoinAttempts<'a> {
     /// both. Cancel safe.
     pub(super) async fn attempt(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
     ) -> Result<(HeldLease, Option<TxnResult>), Failure> {
         let earlier = self.pending_lease;
         let id = *self.pending_lease.get_or_insert_with(random_id);
@@ -62,7 +62,7 @@ impl<'a> JoinAttempts<'a> {
         Ok(arrived)
     }
 
-    async fn lease_alone(&self, cluster: &impl KvClient) -> Result<HeldLease, Failure> {
+    async fn lease_alone(&self, cluster: &dyn KvClient) -> Result<HeldLease, Failure> {
         if let Some(id) = self.pending_lease {
             match HeldLease::adopt(cluster, id).await {
                 Err(failure) if failure.code == Code::NoLease => {}
@@ -74,7 +74,7 @@ impl<'a> JoinAttempts<'a> {
 
     /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from
     /// the queue.
-    pub(super) async fn withdraw(self, cluster: &impl KvClient) {
+    pub(super) async fn withdraw(self, cluster: &dyn KvClient) {
         if let Some(id) = self.pending_lease {
             // The request that creates the lease may still be queued on the node. The revocation
             // must not time out on the node before that request does, so it gets the full request

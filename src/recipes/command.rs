@@ -17,6 +17,7 @@ use crate::wire::show::fields::Fields;
 use crate::wire::words::recipe::{HoldPlan, LockPlan, Recipe, WatchPlan};
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::path::Path;
 
 /// The output format of a streaming command.
@@ -29,29 +30,29 @@ pub(crate) enum Style {
 
 /// The input, output and interrupt handling of a command.
 pub(crate) trait Console: Sync {
-    /// The maximum size of an import, which is held entirely in memory during validation.
-    const IMPORT_BYTES_MAX: usize;
+    /// Returns the maximum size of an import, which is held entirely in memory during validation.
+    fn import_bytes_max(&self) -> usize;
 
     /// Writes output, and returns false if the reader has disconnected. `bytes` may be empty: a
     /// streaming command uses an empty write to signal that the stream has started.
-    fn print(&self, bytes: Bytes) -> impl Future<Output = bool> + Send;
+    fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool>;
 
     /// Returns the next chunk of standard input, or `None` at the end of the input.
-    fn read(&self) -> impl Future<Output = Option<Bytes>> + Send;
+    fn read(&self) -> BoxFuture<'_, Option<Bytes>>;
 
     /// Resolves when the command is interrupted.
-    fn stopped(&self) -> impl Future<Output = ()> + Send;
+    fn stopped(&self) -> BoxFuture<'_, ()>;
 
     /// Reserves memory in which the `undo` command buffers the changes to revert. Waits until the
     /// memory is available.
-    fn reserve_memory(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
+    fn reserve_memory(&self, _bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
     }
 
     /// Writes a file durably. If the file already exists, it is left unchanged, and the call fails
     /// unless the contents are identical.
-    fn save(&self, _to: &Path, _text: Vec<u8>) -> impl Future<Output = Result<(), Failure>> + Send {
-        std::future::ready(Err(local_only("cannot write files")))
+    fn save<'a>(&'a self, _to: &'a Path, _text: Vec<u8>) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(std::future::ready(Err(local_only("cannot write files"))))
     }
 
     /// Returns the text that describes this client to other users while it holds a lock. It is used
@@ -97,11 +98,23 @@ impl Style {
 
 /// Runs a recipe to completion and returns the exit status. Recipes that start processes or read
 /// files are rejected, so the caller must handle them itself.
-pub(crate) async fn run(
-    cluster: &impl KvClient,
+///
+/// An `async fn` would be compiled again in each crate that calls it, so this function returns a
+/// boxed future.
+pub(crate) fn run<'a>(
+    cluster: &'a dyn KvClient,
+    recipe: &'a Recipe,
+    style: Style,
+    console: &'a dyn Console,
+) -> BoxFuture<'a, Result<u8, Failure>> {
+    Box::pin(dispatch(cluster, recipe, style, console))
+}
+
+async fn dispatch(
+    cluster: &dyn KvClient,
     recipe: &Recipe,
     style: Style,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<u8, Failure> {
     let (interrupted, mut exit) = (Ok(Code::Interrupted.exit()), 0);
     let running = async {
@@ -170,7 +183,7 @@ fn local_only(what: &str) -> Failure {
 
 /// Acquires a lock with a lease supplied by the client. Returns `None` if `stop` completes first.
 pub(crate) async fn take(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &LockPlan,
     lease: LeaseId,
     stop: impl Future<Output = ()>,
@@ -189,10 +202,10 @@ pub(crate) async fn take(
 }
 
 async fn hold(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &HoldPlan,
     style: Style,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<u8, Failure> {
     let note = plan.note.clone().unwrap_or_else(|| console.note());
     let acquired =
@@ -218,15 +231,15 @@ async fn hold(
     ended
 }
 
-async fn keep(cluster: &impl KvClient, id: LeaseId) -> Result<(), Failure> {
+async fn keep(cluster: &dyn KvClient, id: LeaseId) -> Result<(), Failure> {
     Err(HeldLease::adopt(cluster, id).await?.renew(cluster).await)
 }
 
 async fn watch(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &WatchPlan,
     style: Style,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut watching = Watching::open(cluster, plan).await?;
     let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
@@ -274,12 +287,12 @@ async fn watch(
 }
 
 async fn observe(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     name: &Bytes,
     limit: Option<u64>,
     vacancies: bool,
     style: Style,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<(), Failure> {
     let (mut observer, mut left) = (Observer::new(name.clone()), limit.unwrap_or(u64::MAX));
     while left > 0 {
@@ -308,10 +321,10 @@ async fn observe(
 }
 
 async fn export(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     prefix: &Bytes,
     revision: Option<u64>,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
     while let Some(items) = pages.next(cluster).await? {
@@ -322,12 +335,12 @@ async fn export(
     Ok(())
 }
 
-async fn read_all<C: Console>(console: &C) -> Result<Vec<u8>, Failure> {
+async fn read_all(console: &dyn Console) -> Result<Vec<u8>, Failure> {
     let mut input = Vec::new();
     while let Some(chunk) = console.read().await {
         input.extend_from_slice(&chunk);
-        if input.len() > C::IMPORT_BYTES_MAX {
-            let most = C::IMPORT_BYTES_MAX >> 20;
+        if input.len() > console.import_bytes_max() {
+            let most = console.import_bytes_max() >> 20;
             let message = format!("nothing was written: an import is limited to {most} MiB here");
             return Err(Failure::new(Code::TooLarge, message, "split it: split -C 16m FILE"));
         }

@@ -28,7 +28,7 @@ fn undo_command(revision: u64, keys: &KeyRange) -> String {
 
 /// Deletes the keys, then prints the undo command or warns that no undo is possible.
 pub(super) async fn delete(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     keys: &KeyRange,
 ) -> Result<CommandResult, Failure> {
     let request = Request::DeleteRange(keys.clone());
@@ -56,7 +56,7 @@ pub(super) async fn delete(
 
 /// Performs a dry run: counts the keys, and estimates whether they would fit in the history.
 pub(super) async fn dry_run(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     keys: &KeyRange,
 ) -> Result<CommandResult, Failure> {
     let read = RangeRead { limit: Some(SAMPLE_KEYS), ..RangeRead::new(keys.clone()) };

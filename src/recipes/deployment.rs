@@ -36,7 +36,7 @@ impl DeploymentWait {
     /// Sleeps and returns `Ok` if the caller should retry. Otherwise returns `failure`.
     pub(crate) async fn retry_after(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         failure: Failure,
     ) -> Result<(), Failure> {
         let limit = if cluster.is_one_node() { cluster.timeout() } else { DEPLOYMENT_WAIT_MAX };
@@ -57,19 +57,19 @@ pub(crate) struct Origin(Option<ClusterId>);
 
 impl Origin {
     /// Returns the origin of the response that has just arrived.
-    pub(crate) fn of(cluster: &impl KvClient) -> Origin {
+    pub(crate) fn of(cluster: &dyn KvClient) -> Origin {
         Origin(cluster.cluster_id())
     }
 
     /// Returns whether the latest response came from another cluster, or `None` if that is unknown.
-    pub(super) fn is_replaced(self, cluster: &impl KvClient) -> Option<bool> {
+    pub(super) fn is_replaced(self, cluster: &dyn KvClient) -> Option<bool> {
         Some(self.0? != cluster.cluster_id()?)
     }
 
     /// Returns the `response` that has just arrived, or an error if another cluster sent it.
     pub(crate) fn check<T>(
         self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         response: Result<T, Failure>,
     ) -> Result<T, Failure> {
         if self.is_replaced(cluster) != Some(true) {

@@ -10,7 +10,7 @@ use crate::wire::words::recipe::HistoryPlan;
 use crate::wire::words::verb::Format;
 
 /// Fetches one page of the change history.
-pub(crate) async fn page(cluster: &impl KvClient, query: &Lookback) -> Result<Changes, Failure> {
+pub(crate) async fn page(cluster: &dyn KvClient, query: &Lookback) -> Result<Changes, Failure> {
     match cluster.send(Request::History(Box::new(query.clone())), cluster.timeout()).await? {
         Response::Changes(page) => Ok(page),
         _ => Err(mismatch()),
@@ -43,7 +43,7 @@ impl Listing {
     /// continues at the oldest remaining revision. The page reports that revision in `first`.
     pub(crate) async fn next(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
     ) -> Result<(Changes, bool), Failure> {
         let mut query = self.query.take().ok_or_else(mismatch)?;
         let mut found = page(cluster, &query).await;
@@ -62,10 +62,10 @@ impl Listing {
 }
 
 pub(super) async fn print(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &HistoryPlan,
     style: Style,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<(), Failure> {
     let (mut listing, has_values) = (Listing::new(plan), plan.query.values);
     let mut table = (style == Style::Lines(Format::Table)).then(|| HistoryTable::new(has_values));

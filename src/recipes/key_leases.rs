@@ -21,7 +21,7 @@ pub(crate) type KeyLeases = BTreeMap<Bytes, LeaseId>;
 /// Reads `range`, and returns the store's revision and the keys. Returns `None` if the server does
 /// not support transactions. Such a server does not support leases either.
 async fn read(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     range: RangeRead,
     consistency: Consistency,
 ) -> Result<Option<(u64, Items)>, Failure> {
@@ -39,7 +39,7 @@ async fn read(
 
 /// Runs a [`Request::Get`], and includes the key's lease in the result.
 pub(crate) async fn get(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     request: &Request,
 ) -> Result<CommandResult, Failure> {
     let Request::Get { key, consistency, at } = request else { return Err(mismatch()) };
@@ -74,7 +74,7 @@ pub(crate) async fn get(
 /// If `revision` has been compacted, the current data is read instead, and keys that have changed
 /// since `revision` are omitted from the result.
 pub(crate) async fn of_page(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     (prefix, after): (&Bytes, Option<Bytes>),
     revision: u64,
     page: &[Record],

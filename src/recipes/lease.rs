@@ -53,7 +53,7 @@ pub(crate) struct HeldLease {
 
 impl HeldLease {
     pub(crate) async fn grant(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         ttl_seconds: u64,
         note: &str,
     ) -> Result<HeldLease, Failure> {
@@ -63,7 +63,7 @@ impl HeldLease {
 
     /// Creates a lease and joins a lock's queue in a single request.
     pub(super) async fn contend(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         contender: Contender,
         ttl_seconds: u64,
         note: &str,
@@ -80,11 +80,11 @@ impl HeldLease {
     }
 
     /// Starts holding an existing lease by renewing it.
-    pub(crate) async fn adopt(cluster: &impl KvClient, id: LeaseId) -> Result<HeldLease, Failure> {
+    pub(crate) async fn adopt(cluster: &dyn KvClient, id: LeaseId) -> Result<HeldLease, Failure> {
         HeldLease::begin(cluster, Request::RenewLease(id)).await
     }
 
-    async fn begin(cluster: &impl KvClient, request: Request) -> Result<HeldLease, Failure> {
+    async fn begin(cluster: &dyn KvClient, request: Request) -> Result<HeldLease, Failure> {
         let sent = watch::Sender::new(Moment::now());
         match cluster.send(request, cluster.timeout()).await? {
             Response::Lease(lease) => {
@@ -132,7 +132,7 @@ impl HeldLease {
 
     /// Keeps renewing the lease, retrying through outages. Returns only when the cluster rejects a
     /// renewal.
-    pub(crate) async fn renew(&self, cluster: &impl KvClient) -> Failure {
+    pub(crate) async fn renew(&self, cluster: &dyn KvClient) -> Failure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::sleep_until(|| self.next_renewal()).await;
@@ -156,7 +156,7 @@ impl HeldLease {
 
     /// Keeps renewing the lease until a renewal is rejected or the time `stop_at` is reached.
     /// Returns the reason why the lease is lost.
-    pub(crate) async fn keep(&self, cluster: &impl KvClient) -> Failure {
+    pub(crate) async fn keep(&self, cluster: &dyn KvClient) -> Failure {
         let why = tokio::select! {
             biased;
             () = Moment::sleep_until(|| self.stop_at()) => {
@@ -171,7 +171,7 @@ impl HeldLease {
     }
 
     /// Revokes the lease. If the request fails, the lease still expires after its TTL.
-    pub(crate) async fn revoke(&self, cluster: &impl KvClient) -> Result<(), Failure> {
+    pub(crate) async fn revoke(&self, cluster: &dyn KvClient) -> Result<(), Failure> {
         match cluster.send(Request::RevokeLease(self.id), cluster.timeout().min(self.ttl())).await {
             Err(failure) if failure.code != Code::NoLease => Err(failure),
             _ => Ok(()),
@@ -205,15 +205,18 @@ pub(crate) fn lost(why: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::recipes::PendingResponse;
     use std::sync::Mutex;
 
     /// A fake cluster that records a renewal's deadline and rejects the renewal.
     struct Deadline(Mutex<Option<Moment>>);
 
     impl KvClient for Deadline {
-        async fn send(&self, _: Request, timeout: Duration) -> Result<Response, Failure> {
-            *self.0.lock().unwrap() = Some(Moment::now().plus(timeout));
-            Err(Failure::new(Code::NoLease, "no such lease", "grant another"))
+        fn send(&self, _: Request, timeout: Duration) -> PendingResponse<'_> {
+            Box::pin(async move {
+                *self.0.lock().unwrap() = Some(Moment::now().plus(timeout));
+                Err(Failure::new(Code::NoLease, "no such lease", "grant another"))
+            })
         }
 
         fn timeout(&self) -> Duration {

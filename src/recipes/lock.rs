@@ -60,7 +60,7 @@ pub(crate) struct QueueEntry {
     pub(crate) token: u64,
 }
 
-async fn retry_txn(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failure> {
+async fn retry_txn(cluster: &dyn KvClient, txn: Txn) -> Result<TxnResult, Failure> {
     match retry_request(cluster, Request::txn(txn), cluster.timeout()).await? {
         Response::Txn(result) => Ok(result),
         _ => Err(mismatch()),
@@ -70,7 +70,7 @@ async fn retry_txn(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failu
 /// Waits for a change to a key for which `matters` returns true. Also returns if the watch may have
 /// missed such a change, because the history was compacted or the cluster was replaced.
 pub(super) async fn changed(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     cursor: &mut WatchCursor,
     matters: impl Fn(&Bytes) -> bool,
 ) -> Result<(), Failure> {
@@ -134,7 +134,7 @@ impl QueueEntry {
     /// Adds the contender's key to the queue. If rate limited, retries up to the deadline `until`.
     async fn join(
         &self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         until: Option<Moment>,
     ) -> Result<TxnResult, Failure> {
         loop {
@@ -155,7 +155,7 @@ impl QueueEntry {
     /// contender's key was deleted.
     async fn wait(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &LockPlan,
         until: Option<Moment>,
     ) -> Result<bool, Failure> {
@@ -222,7 +222,7 @@ impl QueueEntry {
     /// must do that. Leaves the queue if the wait times out.
     pub(crate) async fn take(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &LockPlan,
     ) -> Result<(), Failure> {
         match self.wait(cluster, plan, plan.wait.map(|wait| Moment::now().plus(wait))).await {
@@ -239,7 +239,7 @@ impl QueueEntry {
     /// completes first, leaves the queue (retrying through a short outage) and returns `None`.
     pub(crate) async fn take_for(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &LockPlan,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<(), Failure>> {
@@ -262,7 +262,7 @@ impl QueueEntry {
 
     /// Leaves the queue. If the contender has acquired the lock in the meantime, keeps its key and
     /// returns true instead.
-    pub(crate) async fn leave(&mut self, cluster: &impl KvClient) -> Result<bool, Failure> {
+    pub(crate) async fn leave(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
         // The transaction that leaves the queue fails if a contender further ahead has left since
         // the queue was read. The loop then tries again. It terminates because the number of
         // contenders ahead can only decrease.
@@ -280,7 +280,7 @@ impl QueueEntry {
         }
     }
 
-    fn removed(&self, cluster: &impl KvClient) -> Failure {
+    fn removed(&self, cluster: &dyn KvClient) -> Failure {
         if self.origin.is_replaced(cluster) == Some(true) {
             return lost(REPLACED);
         }
@@ -288,7 +288,7 @@ impl QueueEntry {
     }
 
     /// Waits until the holder's key is deleted.
-    async fn until_removed(&mut self, cluster: &impl KvClient) -> Failure {
+    async fn until_removed(&mut self, cluster: &dyn KvClient) -> Failure {
         loop {
             let reread = match changed(cluster, &mut self.own, |_| true).await {
                 Ok(()) => retry_txn(cluster, self.contender.look()).await,
@@ -317,7 +317,7 @@ pub(crate) struct HeldLock {
 /// Decides whether the contender should retry after `failure`. If so, sleeps briefly and returns
 /// `Ok`. The failed attempt may have created a lease and a key, but they expire on their own.
 async fn retry_after(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     failure: Failure,
     until: Option<Moment>,
 ) -> Result<(), Failure> {
@@ -343,7 +343,7 @@ async fn retry_after(
 impl HeldLock {
     /// Waits for the lock. If `stop` completes first, leaves the queue and returns `None`.
     pub(crate) async fn acquire(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &LockPlan,
         ttl_seconds: u64,
         note: &str,
@@ -359,7 +359,7 @@ impl HeldLock {
     }
 
     async fn contend(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &LockPlan,
         arrival: &mut JoinAttempts<'_>,
         stop: impl Future<Output = ()>,
@@ -429,7 +429,7 @@ impl HeldLock {
     }
 
     /// Renews the lease, and returns when the lock must be considered lost. Cancel safe.
-    pub(crate) async fn keep(&mut self, cluster: &impl KvClient) -> Failure {
+    pub(crate) async fn keep(&mut self, cluster: &dyn KvClient) -> Failure {
         tokio::select! {
             biased;
             failure = self.lease.keep(cluster) => failure,
@@ -441,7 +441,7 @@ impl HeldLock {
     /// for the remainder of that time.
     pub(crate) async fn release(
         self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         at_least: Duration,
     ) -> Result<(), Failure> {
         while let Some(left) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
@@ -475,7 +475,7 @@ impl Observer {
     ///
     /// Returns the leader's key if the leader is new or has changed the key's value, and `None`
     /// otherwise. The key's create revision is the fencing token.
-    pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<Option<Item>, Failure> {
+    pub(crate) async fn next(&mut self, cluster: &dyn KvClient) -> Result<Option<Item>, Failure> {
         self.next_or_vacancy(cluster).await.map(Option::flatten)
     }
 
@@ -483,7 +483,7 @@ impl Observer {
     /// leader leaves without a successor.
     pub(crate) async fn next_or_vacancy(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
     ) -> Result<Option<Option<Item>>, Failure> {
         let is_first = self.changes.is_none();
         let first = Txn::of(vec![Op::Get(first_of(&self.name))]);
@@ -514,6 +514,7 @@ impl Observer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::recipes::PendingResponse;
     use crate::wire::client_request::{Event, Events, Items, Position};
     use futures::FutureExt;
     use std::sync::Mutex;
@@ -542,21 +543,23 @@ mod tests {
     }
 
     impl KvClient for Queue {
-        async fn send(&self, request: Request, _: Duration) -> Result<Response, Failure> {
-            let Request::Watch(poll) = request else {
-                self.reads.fetch_add(1, Ordering::Relaxed);
-                let found = |keys: &[Item]| {
-                    OpResult::Get(Items { items: keys.to_vec(), count: 0, more: false })
+        fn send(&self, request: Request, _: Duration) -> PendingResponse<'_> {
+            Box::pin(async move {
+                let Request::Watch(poll) = request else {
+                    self.reads.fetch_add(1, Ordering::Relaxed);
+                    let found = |keys: &[Item]| {
+                        OpResult::Get(Items { items: keys.to_vec(), count: 0, more: false })
+                    };
+                    let results = Some(vec![found(&self.keys[..1]), found(&self.keys)]);
+                    return Ok(Response::Txn(TxnResult { succeeded: true, revision: 9, results }));
                 };
-                let results = Some(vec![found(&self.keys[..1]), found(&self.keys)]);
-                return Ok(Response::Txn(TxnResult { succeeded: true, revision: 9, results }));
-            };
-            let change = self.changes.lock().unwrap().pop_if(|it| poll.keys.contains(&it.key));
-            let Some(change) = change else { return std::future::pending().await };
-            Ok(Response::Events(Events {
-                events: vec![Event::put(change)],
-                next: Position::at(10),
-            }))
+                let change = self.changes.lock().unwrap().pop_if(|it| poll.keys.contains(&it.key));
+                let Some(change) = change else { return std::future::pending().await };
+                Ok(Response::Events(Events {
+                    events: vec![Event::put(change)],
+                    next: Position::at(10),
+                }))
+            })
         }
 
         fn timeout(&self) -> Duration {

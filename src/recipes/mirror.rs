@@ -67,7 +67,7 @@ impl Mirror {
 
     /// Waits for the next response from the cluster and applies it, retrying during outages.
     /// Returns true if this call completed the first load or changed any key. Cancel safe.
-    pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<bool, Failure> {
+    pub(crate) async fn next(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
         loop {
             match self.step(cluster).await {
                 Err(failure) if matches!(failure.code, Code::Compacted | Code::FutureRevision) => {
@@ -91,7 +91,7 @@ impl Mirror {
         }
     }
 
-    async fn step(&mut self, cluster: &impl KvClient) -> Result<bool, Failure> {
+    async fn step(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
         match &mut self.source {
             Source::Loading(pages, loaded) => {
                 if let Some(items) = pages.next(cluster).await? {

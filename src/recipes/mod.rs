@@ -1,8 +1,9 @@
 //! Recipes: operations that take several requests, such as watches, lease renewal, locks, export
 //! and import.
 //!
-//! Recipes are generic over the [`KvClient`] trait. The same code therefore runs in a node (for
-//! `ssh node paxos …`), in the local `paxos` command, in the sidecar and in the Rust client.
+//! Recipes send their requests through the [`KvClient`] trait. The same code therefore runs in a
+//! node (for `ssh node paxos …`), in the local `paxos` command, in the sidecar and in the Rust
+//! client. They take it as a trait object, so that they are not compiled again for each client.
 //!
 //! * [`watch`] streams changes, and reads keys page by page at one revision.
 //! * [`mirror`] maintains a local copy of a key range.
@@ -44,20 +45,20 @@ use crate::wire::client_request::{Request, Response, Txn, TxnResult};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::{ClusterId, mismatch};
 use deployment::DeploymentWait;
+use futures::future::BoxFuture;
 use std::time::{Duration, Instant};
 
 /// The maximum delay before a retry. Each delay is chosen randomly between 50% and 100% of this
 /// value.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// The future response to a request.
+pub(crate) type PendingResponse<'a> = BoxFuture<'a, Result<Response, Failure>>;
+
 /// A client through which a recipe sends requests to the cluster.
 pub(crate) trait KvClient: Sync {
     /// Makes one request. A write is applied at most once.
-    fn send(
-        &self,
-        request: Request,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Response, Failure>> + Send;
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_>;
 
     /// Returns the default request timeout.
     fn timeout(&self) -> Duration;
@@ -77,24 +78,24 @@ pub(crate) trait KvClient: Sync {
     fn on_retry(&self, _failure: &Failure) {}
 
     /// Shows a message to the user, separately from the command's output.
-    fn notify(&self, _text: &str) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
+    fn notify<'a>(&'a self, _text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
     }
 
     /// Warns the user about a problem that delays the recipe or may affect its result.
-    fn warn(&self, text: &str) -> impl Future<Output = ()> + Send {
-        async move { self.notify(&format!("warning: {text}")).await }
+    fn warn<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move { self.notify(&format!("warning: {text}")).await })
     }
 
     /// Called before each lease renewal, which is sent only after this future completes. A node
     /// that renews a lease on behalf of a remote client overrides this method to wait for a sign of
     /// life from the client. The lease therefore expires if the client has died.
-    fn wait_for_holder(&self) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
+    fn wait_for_holder(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
     }
 }
 
-pub(crate) async fn txn(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failure> {
+pub(crate) async fn txn(cluster: &dyn KvClient, txn: Txn) -> Result<TxnResult, Failure> {
     match cluster.send(Request::txn(txn), cluster.timeout()).await? {
         Response::Txn(result) => Ok(result),
         _ => Err(mismatch()),
@@ -103,7 +104,7 @@ pub(crate) async fn txn(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, 
 
 /// Runs the first transaction of a long-running recipe. If the cluster is still being deployed,
 /// retries for a limited time.
-async fn first_txn(cluster: &impl KvClient, first: Txn) -> Result<TxnResult, Failure> {
+async fn first_txn(cluster: &dyn KvClient, first: Txn) -> Result<TxnResult, Failure> {
     let mut deployment = DeploymentWait::default();
     loop {
         match txn(cluster, first.clone()).await {
@@ -127,7 +128,7 @@ fn is_transient(failure: &Failure) -> bool {
 /// Unless the client is tied to a single node, the retries are unlimited, because watches and lock
 /// waits run until they are cancelled.
 pub(crate) async fn retry_request(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     request: Request,
     each: Duration,
 ) -> Result<Response, Failure> {

@@ -6,10 +6,11 @@
 //! the budget has refilled, and is refused if that takes longer than the request timeout. A refused
 //! write has changed nothing, so it is safe to send again.
 
-use super::{KvClient, pause};
+use super::{KvClient, PendingResponse, pause};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::Failure;
 use crate::wire::rpc::ClusterId;
+use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -27,34 +28,39 @@ const THROTTLED_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// A client wrapper that retries a write if it is refused because of a rate limit. All other errors
 /// are returned to the caller.
-pub(crate) struct Paced<'a, A> {
-    cluster: &'a A,
+pub(crate) struct Paced<'a> {
+    cluster: &'a dyn KvClient,
     is_throttled: AtomicBool,
 }
 
-impl<'a, A: KvClient> Paced<'a, A> {
-    pub(crate) fn new(cluster: &'a A) -> Paced<'a, A> {
+impl<'a> Paced<'a> {
+    pub(crate) fn new(cluster: &'a dyn KvClient) -> Paced<'a> {
         Paced { cluster, is_throttled: AtomicBool::new(false) }
     }
 }
 
-impl<A: KvClient> KvClient for Paced<'_, A> {
-    async fn send(&self, request: Request, mut timeout: Duration) -> Result<Response, Failure> {
-        let started = Instant::now();
-        loop {
-            if self.is_throttled.load(Relaxed) {
-                timeout = timeout.max(THROTTLED_TIMEOUT_MIN);
-            }
-            match self.cluster.send(request.clone(), timeout).await {
-                Err(failure) if failure.is_rate_limited() && started.elapsed() < RATE_WAIT_MAX => {}
-                result => return result,
-            }
-            if !self.is_throttled.swap(true, Relaxed) {
-                self.notify("slowing down to stay within this user's rate limit (paxos_limits)")
+impl KvClient for Paced<'_> {
+    fn send(&self, request: Request, mut timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            let started = Instant::now();
+            loop {
+                if self.is_throttled.load(Relaxed) {
+                    timeout = timeout.max(THROTTLED_TIMEOUT_MIN);
+                }
+                match self.cluster.send(request.clone(), timeout).await {
+                    Err(failure)
+                        if failure.is_rate_limited() && started.elapsed() < RATE_WAIT_MAX => {}
+                    result => return result,
+                }
+                if !self.is_throttled.swap(true, Relaxed) {
+                    self.notify(
+                        "slowing down to stay within this user's rate limit (paxos_limits)",
+                    )
                     .await;
+                }
+                pause().await;
             }
-            pause().await;
-        }
+        })
     }
 
     fn timeout(&self) -> Duration {
@@ -73,11 +79,11 @@ impl<A: KvClient> KvClient for Paced<'_, A> {
         self.cluster.on_retry(failure);
     }
 
-    async fn notify(&self, text: &str) {
-        self.cluster.notify(text).await;
+    fn notify<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        self.cluster.notify(text)
     }
 
-    async fn wait_for_holder(&self) {
-        self.cluster.wait_for_holder().await;
+    fn wait_for_holder(&self) -> BoxFuture<'_, ()> {
+        self.cluster.wait_for_holder()
     }
 }

@@ -18,7 +18,7 @@ const CONCURRENCY_MAX: usize = 128;
 
 /// Counts the leases that match `filter`, and revokes them if `is_confirmed` is set.
 pub(super) async fn prune(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     filter: &LeaseFilter,
     is_confirmed: bool,
 ) -> Result<CommandResult, Failure> {
@@ -69,7 +69,7 @@ pub(super) async fn prune(
     ))
 }
 
-async fn revoke(cluster: &impl KvClient, id: LeaseId) -> Result<(), Failure> {
+async fn revoke(cluster: &dyn KvClient, id: LeaseId) -> Result<(), Failure> {
     match cluster.send(Request::RevokeLease(id), cluster.timeout()).await {
         // The lease has already expired.
         Err(failure) if failure.code == Code::NoLease => Ok(()),

@@ -56,7 +56,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) async fn read(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         name: &Bytes,
         is_election: bool,
     ) -> Result<Queue, Failure> {
@@ -68,7 +68,7 @@ impl Queue {
     }
 
     async fn without_leases(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         name: &Bytes,
         is_election: bool,
     ) -> Result<Queue, Failure> {
@@ -111,7 +111,7 @@ impl Queue {
 }
 
 impl Entry {
-    async fn look_up(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
+    async fn look_up(&mut self, cluster: &dyn KvClient) -> Result<(), Failure> {
         let Some(id) = self.item.lease else { return Ok(()) };
         match cluster.send(Request::ShowLease { id, keys: false }, cluster.timeout()).await {
             Ok(Response::Lease(lease)) => self.holder = lease.holder,
@@ -150,7 +150,7 @@ impl Entry {
 /// current holder if it can be looked up within `LOOKUP_TIMEOUT`. For `no_space`, adds that the
 /// lock was not taken.
 pub(super) async fn explained(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &LockPlan,
     mut failure: Failure,
 ) -> Failure {

@@ -56,7 +56,7 @@ impl Registrar {
 
     /// Checks, without writing, that the put would be allowed. Returns `Ok` for errors that may go
     /// away later: transient errors, a full store, and a cluster that is still being deployed.
-    pub(crate) async fn check_permissions(&self, cluster: &impl KvClient) -> Result<(), Failure> {
+    pub(crate) async fn check_permissions(&self, cluster: &dyn KvClient) -> Result<(), Failure> {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
             Err(failure) if may_be_deploying(&failure) => Ok(()),
@@ -67,7 +67,7 @@ impl Registrar {
         }
     }
 
-    async fn lease(&mut self, cluster: &impl KvClient) -> Result<Arc<HeldLease>, Failure> {
+    async fn lease(&mut self, cluster: &dyn KvClient) -> Result<Arc<HeldLease>, Failure> {
         if let Some(lease) = &self.lease {
             return Ok(Arc::clone(lease));
         }
@@ -76,7 +76,7 @@ impl Registrar {
     }
 
     /// Ensures that the key exists, and returns the store's revision at that point.
-    pub(crate) async fn put(&mut self, cluster: &impl KvClient) -> Result<u64, Failure> {
+    pub(crate) async fn put(&mut self, cluster: &dyn KvClient) -> Result<u64, Failure> {
         let lease = Attach::Lease(self.lease(cluster).await?.id);
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
         if self.has_put {
@@ -101,7 +101,7 @@ impl Registrar {
 
     async fn put_after_each_change(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
     ) -> Result<Infallible, Failure> {
         let mut changes = WatchCursor::new(KeyRange::Key(self.key.clone()), false);
         loop {
@@ -113,7 +113,7 @@ impl Registrar {
     }
 
     /// Keeps the key present, retrying after every failure. Cancel safe.
-    pub(crate) async fn keep(&mut self, cluster: &impl KvClient) -> Infallible {
+    pub(crate) async fn keep(&mut self, cluster: &dyn KvClient) -> Infallible {
         loop {
             let failure = match self.lease(cluster).await {
                 Err(failure) => failure,
@@ -141,7 +141,7 @@ impl Registrar {
 
     /// Revokes the lease, which deletes the key if it is still attached to that lease. If the
     /// request fails, the lease expires after its TTL.
-    pub(crate) async fn withdraw(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
+    pub(crate) async fn withdraw(&mut self, cluster: &dyn KvClient) -> Result<(), Failure> {
         if let Some(lease) = &self.lease {
             lease.revoke(cluster).await?;
         }

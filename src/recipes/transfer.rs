@@ -89,7 +89,7 @@ impl Import {
     }
 
     /// Checks the write permission for all keys, then writes them.
-    pub(crate) async fn write(&self, cluster: &impl KvClient) -> Result<CommandResult, Failure> {
+    pub(crate) async fn write(&self, cluster: &dyn KvClient) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
         let put = |key: &Bytes, value| Op::Put {
             key: key.clone(),

@@ -54,9 +54,9 @@ impl Tally {
 }
 
 pub(super) async fn run(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &UndoPlan,
-    console: &impl Console,
+    console: &dyn Console,
 ) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
     let undo = read(cluster, plan, console).await?;
@@ -97,17 +97,17 @@ pub(super) async fn run(
     Ok(shown(plan, &undo, &tally, false))
 }
 
-async fn read<C: Console>(
-    cluster: &impl KvClient,
+async fn read(
+    cluster: &dyn KvClient,
     plan: &UndoPlan,
-    console: &C,
+    console: &dyn Console,
 ) -> Result<Undo, Failure> {
     let mut undo = Undo::new(plan.goal, plan.prefix.clone());
     while let Some(query) = undo.read() {
         let (before, found) = (undo.bytes(), page(cluster, query).await);
         undo.take(found.map_err(|failure| history_error(failure, plan))?);
-        if undo.bytes() > C::IMPORT_BYTES_MAX {
-            let most = C::IMPORT_BYTES_MAX >> 20;
+        if undo.bytes() > console.import_bytes_max() {
+            let most = console.import_bytes_max() >> 20;
             let message = format!("nothing was written: an undo is limited to {most} MiB here");
             return Err(Failure::new(Code::TooLarge, message, "undo one --prefix at a time"));
         }
@@ -150,7 +150,7 @@ fn history_error(failure: Failure, plan: &UndoPlan) -> Failure {
 }
 
 /// Checks the write permission for a part without writing.
-async fn check_permissions(cluster: &impl KvClient, part: &Part) -> Result<(), Failure> {
+async fn check_permissions(cluster: &dyn KvClient, part: &Part) -> Result<(), Failure> {
     let writes = part.0.iter().map(|(key, _)| Op::delete(key)).collect();
     txn(cluster, Txn::permission_check(part.0[0].0.clone(), writes)).await.map(drop)
 }
@@ -158,7 +158,7 @@ async fn check_permissions(cluster: &impl KvClient, part: &Part) -> Result<(), F
 /// Writes one part. With `skips_changed`, retries without the keys that were modified concurrently.
 /// The loop terminates because each retry has fewer keys.
 async fn write(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     mut part: Part,
     skips_changed: bool,
     tally: &mut Tally,

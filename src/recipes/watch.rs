@@ -71,7 +71,7 @@ impl WatchCursor {
     /// `compacted` if the cluster was replaced. Cancel safe.
     pub(crate) async fn next(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         wait: Duration,
     ) -> Result<Vec<Event>, Failure> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
@@ -94,7 +94,7 @@ impl WatchCursor {
     /// revision never decreases, so a current revision below the cursor's position must come from a
     /// different cluster. A failure to read the revision is ignored, because the check is repeated
     /// periodically.
-    async fn verify_position(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
+    async fn verify_position(&mut self, cluster: &dyn KvClient) -> Result<(), Failure> {
         self.verified = Instant::now();
         let result = txn(cluster, Txn::default()).await;
         if let Some(result) = self.origin.check(cluster, Ok(result.ok()))? {
@@ -133,7 +133,7 @@ impl Pages {
     /// Returns the next page, or `None` after the last page. Cancel safe.
     pub(crate) async fn next(
         &mut self,
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
     ) -> Result<Option<Vec<Item>>, Failure> {
         let Some(read) = &mut self.read else { return Ok(None) };
         let result = txn(cluster, Txn::of(vec![Op::Get(read.clone())])).await;
@@ -171,7 +171,7 @@ pub(crate) struct Watching {
 impl Watching {
     /// Opens a watch and determines its start revision.
     pub(crate) async fn open(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &WatchPlan,
     ) -> Result<Watching, Failure> {
         let mut cursor = WatchCursor::new(plan.keys.clone(), plan.previous);
@@ -199,7 +199,7 @@ impl Watching {
 
     /// Returns the next events. The batch may be empty, and then only reports `reached`. Cancel
     /// safe.
-    pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<Batch, Failure> {
+    pub(crate) async fn next(&mut self, cluster: &dyn KvClient) -> Result<Batch, Failure> {
         while let Some(pages) = &mut self.initial {
             let items = match pages.next(cluster).await {
                 Ok(Some(items)) => items,

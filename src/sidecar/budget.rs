@@ -8,7 +8,7 @@
 use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
-use crate::recipes::KvClient;
+use crate::recipes::{KvClient, PendingResponse};
 use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::tenants::memory::{Account, Charge, ResponseBuffer, SMALL_BYTES};
@@ -174,14 +174,16 @@ impl<'a> Budgeted<'a> {
 }
 
 impl KvClient for Budgeted<'_> {
-    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let mut reserved = self.reserved.lock().await;
-        *reserved = None;
-        let limits = RequestLimits { timeout, ..self.limits };
-        let (response, charge) =
-            self.budget.send(self.cluster, &mut request.into(), limits).await?;
-        *reserved = charge;
-        Ok(response)
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            let mut reserved = self.reserved.lock().await;
+            *reserved = None;
+            let limits = RequestLimits { timeout, ..self.limits };
+            let (response, charge) =
+                self.budget.send(self.cluster, &mut request.into(), limits).await?;
+            *reserved = charge;
+            Ok(response)
+        })
     }
 
     fn timeout(&self) -> Duration {
@@ -195,8 +197,8 @@ impl KvClient for Budgeted<'_> {
 pub(super) struct Prepaid<'a>(pub(super) &'a Cluster, pub(super) Duration);
 
 impl KvClient for Prepaid<'_> {
-    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        keys::send(self.0, &mut request.into(), timeout).await
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move { keys::send(self.0, &mut request.into(), timeout).await })
     }
 
     fn timeout(&self) -> Duration {

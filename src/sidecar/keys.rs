@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::delegate::Delegate;
 use crate::client::TIMEOUT_MAX;
-use crate::recipes::KvClient;
+use crate::recipes::{KvClient, PendingResponse};
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
@@ -107,10 +107,12 @@ pub(super) struct ClusterHandle {
 }
 
 impl KvClient for ClusterHandle {
-    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let outcome =
-            send_as(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
-        outcome.inspect_err(|failure| log_refusal(&self.tenant, failure))
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            let outcome =
+                send_as(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
+            outcome.inspect_err(|failure| log_refusal(&self.tenant, failure))
+        })
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {

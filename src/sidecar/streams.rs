@@ -6,8 +6,8 @@ use super::budget::RequestLimits;
 use super::cluster::Cluster;
 use super::limiter::RequestLimiter;
 use crate::api::http::{self, EVENT_STREAM, Response};
-use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
+use crate::recipes::{KvClient, PendingResponse};
 use crate::tenants::memory::{Account, Charge};
 use crate::tenants::revocable::RevocablePermit;
 use crate::wire::client_request::{self, Request};
@@ -17,6 +17,7 @@ use crate::wire::show::answer::render_failure;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -57,21 +58,19 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 impl KvClient for Running {
     /// Sends a request to the cluster. If the HTTP client has too much unread output, first waits
     /// for the client to read some of it.
-    async fn send(
-        &self,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<client_request::Response, Failure> {
-        let Context { cluster, limiter, unread, .. } = &self.context;
-        *lock(&self.unprinted) = None;
-        tokio::time::timeout(STALL_MAX, unread.wait_for_capacity()).await.map_err(|_| {
-            let hint = "reconnect, and read events as they arrive";
-            Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
-        })?;
-        let (call, limits) = (&mut request.into(), RequestLimits::of_stream(timeout));
-        let (response, reserved) = Box::pin(limiter.budget.send(cluster, call, limits)).await?;
-        *lock(&self.unprinted) = reserved;
-        Ok(response)
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            let Context { cluster, limiter, unread, .. } = &self.context;
+            *lock(&self.unprinted) = None;
+            tokio::time::timeout(STALL_MAX, unread.wait_for_capacity()).await.map_err(|_| {
+                let hint = "reconnect, and read events as they arrive";
+                Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
+            })?;
+            let (call, limits) = (&mut request.into(), RequestLimits::of_stream(timeout));
+            let (response, reserved) = Box::pin(limiter.budget.send(cluster, call, limits)).await?;
+            *lock(&self.unprinted) = reserved;
+            Ok(response)
+        })
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {
@@ -85,21 +84,25 @@ impl KvClient for Running {
 
 impl Console for Running {
     /// No limit is needed here, because the HTTP server already limits the body size.
-    const IMPORT_BYTES_MAX: usize = usize::MAX;
-
-    async fn print(&self, bytes: Bytes) -> bool {
-        lock(&self.begun).take().map(|begun| begun.send(Ok(())));
-        let chunks = self.context.unread.hold_in_chunks(&bytes);
-        drop((bytes, lock(&self.unprinted).take()));
-        chunks.is_empty() || self.output.send_timeout(chunks, STALL_MAX).await.is_ok()
+    fn import_bytes_max(&self) -> usize {
+        usize::MAX
     }
 
-    async fn read(&self) -> Option<Bytes> {
-        lock(&self.input).take()
+    fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            lock(&self.begun).take().map(|begun| begun.send(Ok(())));
+            let chunks = self.context.unread.hold_in_chunks(&bytes);
+            drop((bytes, lock(&self.unprinted).take()));
+            chunks.is_empty() || self.output.send_timeout(chunks, STALL_MAX).await.is_ok()
+        })
     }
 
-    async fn stopped(&self) {
-        self.output.closed().await;
+    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move { lock(&self.input).take() })
+    }
+
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.output.closed())
     }
 }
 

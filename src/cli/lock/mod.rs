@@ -41,7 +41,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 /// Waits for the lock, runs the command, and returns its exit status.
-pub(super) async fn run(client: &impl KvClient, plan: &HoldPlan) -> Result<u8, Failure> {
+pub(super) async fn run(client: &dyn KvClient, plan: &HoldPlan) -> Result<u8, Failure> {
     let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     let mut status = 0;
     let stop = async { status = exit::by_signal(cancel_signal(&mut signals, plan).await.as_raw()) };
@@ -88,7 +88,7 @@ async fn cancel_signal(signals: &mut Signals, plan: &HoldPlan) -> Signal {
 
 /// Renews the lock until the job finishes or the lock is lost.
 async fn supervise(
-    client: &impl KvClient,
+    client: &dyn KvClient,
     holder: &mut HeldLock,
     job: &mut Job,
 ) -> Result<u8, Failure> {

@@ -56,7 +56,7 @@ fn start(reaper: &Reaper, plan: &FollowPlan, mirror: &Mirror) -> io::Result<Opti
 
 /// Watches until a termination signal arrives or the command has succeeded `plan.limit` times.
 /// Waits for a running command to exit, then returns the exit status for `paxos`.
-pub(super) async fn run(cluster: &impl KvClient, plan: &FollowPlan) -> Result<u8, Failure> {
+pub(super) async fn run(cluster: &dyn KvClient, plan: &FollowPlan) -> Result<u8, Failure> {
     let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     let running = RefCell::new(None);
     let terminated = async {
@@ -80,7 +80,7 @@ pub(super) async fn run(cluster: &impl KvClient, plan: &FollowPlan) -> Result<u8
 }
 
 async fn follow(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &FollowPlan,
     reaper: &Reaper,
     running: &RefCell<Option<Child>>,

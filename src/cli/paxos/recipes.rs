@@ -10,13 +10,14 @@ use crate::cli::{exit, lock};
 use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::lease::note_of_this_program;
-use crate::recipes::{KvClient, from_etcd};
+use crate::recipes::{KvClient, PendingResponse, from_etcd};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use crate::wire::words::recipe::{ExitBehavior, Recipe};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -35,12 +36,14 @@ struct RetryingClient {
 }
 
 impl KvClient for RetryingClient {
-    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let response = self.client.send(&mut request.into(), timeout).await;
-        if response.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
-            output::stderr(b"paxos: the cluster is responding again\n");
-        }
-        response
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(async move {
+            let response = self.client.send(&mut request.into(), timeout).await;
+            if response.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
+                output::stderr(b"paxos: the cluster is responding again\n");
+            }
+            response
+        })
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {
@@ -51,8 +54,10 @@ impl KvClient for RetryingClient {
         KvClient::timeout(&self.client)
     }
 
-    async fn notify(&self, text: &str) {
-        output::stderr(format!("paxos: {text}\n").as_bytes());
+    fn notify<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            output::stderr(format!("paxos: {text}\n").as_bytes());
+        })
     }
 
     fn on_retry(&self, failure: &Failure) {
@@ -77,27 +82,35 @@ struct Terminal {
 
 impl Console for Terminal {
     /// The maximum input size of an import. Peak memory use is about twice the input size.
-    const IMPORT_BYTES_MAX: usize = 1 << 30;
-
-    async fn print(&self, bytes: Bytes) -> bool {
-        // Write on another thread, so that a slow reader does not delay lease renewals or signal
-        // handling.
-        let written = tokio::task::spawn_blocking(move || output::stdout(&bytes)).await;
-        let written = written.unwrap_or(Written::Failed);
-        if written == Written::Failed {
-            self.exit.store(Code::Internal.exit(), Ordering::Relaxed);
-        }
-        written == Written::Done
+    fn import_bytes_max(&self) -> usize {
+        1 << 30
     }
 
-    async fn read(&self) -> Option<Bytes> {
-        self.stdin.lock().await.get_or_insert_with(stdin_chunks).recv().await
+    fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            // Write on another thread, so that a slow reader does not delay lease renewals or
+            // signal handling.
+            let written = tokio::task::spawn_blocking(move || output::stdout(&bytes)).await;
+            let written = written.unwrap_or(Written::Failed);
+            if written == Written::Failed {
+                self.exit.store(Code::Internal.exit(), Ordering::Relaxed);
+            }
+            written == Written::Done
+        })
     }
 
-    async fn save(&self, to: &Path, text: Vec<u8>) -> Result<(), Failure> {
-        save_once(to, &text).map_err(|error| {
-            let message = format!("nothing was written: cannot save {}: {error}", to.display());
-            Failure::usage(message, "choose another file with --save")
+    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(
+            async move { self.stdin.lock().await.get_or_insert_with(stdin_chunks).recv().await },
+        )
+    }
+
+    fn save<'a>(&'a self, to: &'a Path, text: Vec<u8>) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            save_once(to, &text).map_err(|error| {
+                let message = format!("nothing was written: cannot save {}: {error}", to.display());
+                Failure::usage(message, "choose another file with --save")
+            })
         })
     }
 
@@ -105,9 +118,11 @@ impl Console for Terminal {
         note_of_this_program()
     }
 
-    async fn stopped(&self) {
-        let signal = self.signals.lock().await.next().await;
-        self.exit.store(exit::by_signal(signal.as_raw()), Ordering::Relaxed);
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let signal = self.signals.lock().await.next().await;
+            self.exit.store(exit::by_signal(signal.as_raw()), Ordering::Relaxed);
+        })
     }
 }
 

@@ -65,7 +65,7 @@ async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(
 }
 
 /// Runs the command and returns its exit status.
-pub(super) async fn run(cluster: &impl KvClient, plan: &RegisterPlan) -> Result<u8, Failure> {
+pub(super) async fn run(cluster: &dyn KvClient, plan: &RegisterPlan) -> Result<u8, Failure> {
     let note = own_note(OsStr::from_bytes(&plan.command[0]));
     let mut registrar =
         Registrar::new(plan.key.clone(), plan.value.clone(), plan.ttl_seconds, note);
@@ -105,7 +105,7 @@ pub(super) async fn run(cluster: &impl KvClient, plan: &RegisterPlan) -> Result<
 /// If the command has not exited within `plan.drain_time` of the latest shutdown signal, this
 /// function returns, and the caller registers the key again.
 async fn drain(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &RegisterPlan,
     registrar: &mut Registrar,
     command: &Child,
@@ -139,7 +139,7 @@ async fn drain(
     cluster.notify(&message).await;
 }
 
-async fn withdraw(cluster: &impl KvClient, registrar: &mut Registrar) {
+async fn withdraw(cluster: &dyn KvClient, registrar: &mut Registrar) {
     if let Err(failure) = registrar.withdraw(cluster).await {
         cluster
             .notify(&format!(
@@ -151,7 +151,7 @@ async fn withdraw(cluster: &impl KvClient, registrar: &mut Registrar) {
 }
 
 async fn keep(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &RegisterPlan,
     reaper: &Reaper,
     registrar: &mut Registrar,

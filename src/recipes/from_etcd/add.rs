@@ -31,7 +31,7 @@ const DELETES_MAX: usize = TXN_OPERATIONS_MAX / 2;
 
 /// Sends `request` for each lease in `ids`, and returns the leases that exist.
 async fn live_leases(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     ids: impl IntoIterator<Item = &LeaseId>,
     request: impl Fn(LeaseId) -> Request,
 ) -> Result<Vec<LeaseInfo>, Failure> {
@@ -50,7 +50,7 @@ async fn live_leases(
 
 /// Fails if any of etcd's lease IDs is already in use in the cluster.
 pub(super) async fn check_leases(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     ids: &BTreeSet<LeaseId>,
 ) -> Result<(), Failure> {
     let in_use = live_leases(cluster, ids, |id| Request::ShowLease { id, keys: false }).await?;
@@ -71,8 +71,8 @@ pub(super) async fn check_leases(
     ))
 }
 
-struct Addition<'a, A> {
-    cluster: &'a A,
+struct Addition<'a> {
+    cluster: &'a dyn KvClient,
     keys: KeyRange,
     /// The etcd revision that is being imported.
     revision: u64,
@@ -82,7 +82,7 @@ struct Addition<'a, A> {
     revisions: BTreeSet<u64>,
 }
 
-impl<A: KvClient> Addition<'_, A> {
+impl Addition<'_> {
     async fn adopt(&mut self, leases: Vec<(LeaseId, u64)>) -> Result<u64, Failure> {
         let step = ImportStep::Adopt { revision: self.revision, leases: leases.clone() };
         let revision = write(self.cluster, Request::ImportStep(step)).await?;
@@ -199,7 +199,7 @@ impl<A: KvClient> Addition<'_, A> {
 /// Copies the keys as of etcd's `revision` and verifies the copy. Returns the comparison result and
 /// the store's new revision.
 pub(super) async fn copy(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     source: &mut Source<'_>,
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {

@@ -11,14 +11,14 @@ use crate::wire::error::{Code, Failure};
 /// The batch size for importing leases that have no keys.
 const PART_LEASES: usize = 1024;
 
-struct InitialImport<'a, A> {
-    cluster: &'a A,
+struct InitialImport<'a> {
+    cluster: &'a dyn KvClient,
     /// The etcd revision that is being imported.
     revision: u64,
     has_written: bool,
 }
 
-impl<A: KvClient> InitialImport<'_, A> {
+impl InitialImport<'_> {
     async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
         let (revision, is_first) = (self.revision, !self.has_written);
         let part = Imported { revision, is_first, leases: leases.into_iter().collect(), items };
@@ -62,7 +62,7 @@ impl<A: KvClient> InitialImport<'_, A> {
 /// Copies the keys as of etcd's `revision` and verifies the copy. Returns the comparison result and
 /// the store's new revision.
 pub(super) async fn copy(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     source: &mut Source<'_>,
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {

@@ -77,14 +77,14 @@ async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
 }
 
 /// Sends a write request and returns the store's new revision.
-async fn write(cluster: &impl KvClient, request: Request) -> Result<u64, Failure> {
+async fn write(cluster: &dyn KvClient, request: Request) -> Result<u64, Failure> {
     match cluster.send(request, cluster.timeout()).await? {
         Response::Written { revision } => Ok(revision),
         _ => Err(mismatch()),
     }
 }
 
-async fn count_keys(cluster: &impl KvClient, keys: KeyRange) -> Result<u64, Failure> {
+async fn count_keys(cluster: &dyn KvClient, keys: KeyRange) -> Result<u64, Failure> {
     let all = RangeRead { detail: Detail::Count, ..RangeRead::new(keys) };
     match txn(cluster, Txn::of(vec![Op::Get(all)])).await?.results.as_deref() {
         Some([OpResult::Get(found)]) => Ok(found.count),
@@ -92,7 +92,7 @@ async fn count_keys(cluster: &impl KvClient, keys: KeyRange) -> Result<u64, Fail
     }
 }
 
-async fn check_empty(cluster: &impl KvClient, plan: &EtcdSource) -> Result<(), Failure> {
+async fn check_empty(cluster: &dyn KvClient, plan: &EtcdSource) -> Result<(), Failure> {
     let (what, prefix, hint) = if plan.adds {
         let hint = "if an interrupted import left them, and no client uses them";
         ("prefix", &plan.prefix[..], format!("{hint}, {}", delete_command(plan)))
@@ -114,7 +114,7 @@ async fn check_empty(cluster: &impl KvClient, plan: &EtcdSource) -> Result<(), F
 /// Checks that the user may import and that the store has enough space. Returns the cluster
 /// version, or `None` if the cluster is too old to record completed imports.
 async fn check_cluster(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &EtcdSource,
     size: ImportSize,
 ) -> Result<Option<u16>, Failure> {
@@ -170,7 +170,7 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 
 /// Records in the store that the import is complete. Sidecars (the proxies that serve etcd's API)
 /// wait for this record if they run with `--etcd-await-import`.
-async fn record(cluster: &impl KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
+async fn record(cluster: &dyn KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
     let (prefix, (addrs, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
     let (step, sidecars) = match version {
         IMPORT_SOURCES_VERSION.. => (
@@ -195,7 +195,7 @@ async fn record(cluster: &impl KvClient, source: &Source<'_>, version: u16) -> R
 }
 
 pub(crate) async fn import(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &EtcdSource,
 ) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);

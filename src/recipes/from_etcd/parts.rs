@@ -79,7 +79,7 @@ pub(super) struct Compared {
 /// * A key in the cluster was not written by the import, according to `is_copy`.
 pub(super) async fn compare(
     (source, revision): (&Source<'_>, u64),
-    (cluster, keys): (&impl KvClient, KeyRange),
+    (cluster, keys): (&dyn KvClient, KeyRange),
     is_copy: impl Fn(&Item) -> bool,
     are_equal: impl Fn(&Item, &Item) -> bool,
 ) -> Result<Compared, Failure> {

@@ -104,7 +104,7 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
 
 /// Connects to etcd. Retries if the port is closed, because etcd may be restarting. There is no
 /// need to wait for etcd to elect a leader, because etcd holds calls until it has one.
-async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, Status> {
+async fn connect(cluster: &dyn KvClient, plan: &EtcdSource) -> Result<Client, Status> {
     let (files, started, mut has_notified) = (files(plan), Instant::now(), false);
     loop {
         let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
@@ -133,7 +133,7 @@ impl Source<'_> {
     }
 
     pub(super) async fn open<'a>(
-        cluster: &impl KvClient,
+        cluster: &dyn KvClient,
         plan: &'a EtcdSource,
     ) -> Result<Source<'a>, Failure> {
         let client = connect(cluster, plan).await.map_err(|status| connect_error(plan, &status))?;

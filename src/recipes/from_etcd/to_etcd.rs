@@ -96,7 +96,7 @@ fn batches(items: impl Iterator<Item = Item>) -> Vec<TxnRequest> {
 /// Copies the keys and values as of `revision` to etcd. Keys that have a lease are not copied.
 /// Returns the skipped keys.
 async fn copy(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     etcd: &Source<'_>,
     revision: u64,
 ) -> Result<Vec<Bytes>, Failure> {
@@ -122,7 +122,7 @@ async fn copy(
 /// Checks that the cluster and etcd now hold the same keys and values. A difference means that a
 /// client wrote to one of them during the export. Returns the number of keys and etcd's revision.
 async fn compare(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     etcd: &Source<'_>,
     revision: u64,
 ) -> Result<(u64, u64), Failure> {
@@ -155,7 +155,7 @@ async fn compare(
 ///
 /// Keys that disappear because their lease expires are ignored.
 async fn check_unchanged(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &EtcdSource,
     revision: u64,
     exported: u64,
@@ -176,7 +176,7 @@ async fn check_unchanged(
 }
 
 pub(crate) async fn export(
-    cluster: &impl KvClient,
+    cluster: &dyn KvClient,
     plan: &EtcdSource,
 ) -> Result<CommandResult, Failure> {
     let etcd = Source::open(cluster, plan).await?;

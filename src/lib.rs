@@ -39,6 +39,7 @@
 //! * [`files`]: reads files that users write.
 //! * [`recipes`]: operations that take several requests, such as watches and locks. Both [`api`]
 //!   and [`client`] use them.
+//! * [`daemon`]: runs a node or a sidecar as a process.
 //! * [`etcd`]: the messages of etcd's API, which the sidecar serves.
 //! * [`top`]: the live cluster view, which runs on a node or in the local binaries.
 //! * [`ctrl_c`]: makes an interrupted process exit in the way that a shell expects.
@@ -170,6 +171,7 @@ pub mod wire;
 pub mod internal;
 
 mod ctrl_c;
+mod daemon;
 mod etcd;
 mod names;
 mod recipes;

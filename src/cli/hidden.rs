@@ -1,9 +1,8 @@
 //! Internal subcommands that the binary uses to start its own helper processes. They do not appear
 //! in the help.
 
-use super::daemon::supervise;
 use super::lock::{ear, gate, guard};
-use super::{exit, output, sidecar, survey};
+use super::{exit, output, sidecar, supervise, survey};
 use crate::controller::host::agent;
 use crate::controller::host::agent::background::{self, DAEMONISE, SUPERVISE};
 use crate::controller::host::agent::remains::{SURVEY, SURVEY_VERSION};

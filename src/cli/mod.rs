@@ -6,6 +6,7 @@
 //! * `backups` reads and writes backup files, and `top` runs the live view. Both programs use them.
 //! * `lock` runs a command while holding a lock.
 //! * `hidden` dispatches internal subcommands, such as `survey`.
+//! * `supervise` restarts a node or a sidecar on a host without a service manager.
 //! * `manual` generates man pages and shell completions.
 //! * [`output`] prints results and errors without disturbing the progress bars of `progress_view`.
 //!
@@ -26,6 +27,7 @@ pub mod paxos;
 mod process_group;
 pub(crate) mod progress_view;
 pub mod sidecar;
+mod supervise;
 mod survey;
 mod top;
 

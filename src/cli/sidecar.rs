@@ -1,22 +1,12 @@
-//! `paxos sidecar`: its flags, and the signals that stop it or make it reload.
+//! `paxos sidecar`: its flags, and the other sources of its settings.
 
-use super::daemon::stop::LOG_FLUSH_TIMEOUT;
 use super::output;
 use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, SidecarSettings, TRUST_NETWORK, Values};
-use crate::telemetry::log::info;
-use crate::telemetry::logging::{self, LogFormat};
-use crate::telemetry::{log_file, log_lines};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use clap::{Arg, Command};
 use std::ffi::OsString;
-use std::future::Future;
 use std::path::PathBuf;
-use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
-
-/// How long to wait for the runtime's remaining tasks after all requests have finished.
-const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 
 /// The help text below the flags.
 const ENVIRONMENT: &str = "Each setting can also be set in the --config file (ssh_config: FILE) \
@@ -44,11 +34,9 @@ pub fn grammar() -> Command {
 /// Runs a sidecar until a signal stops it, and returns the exit status.
 pub(super) fn run(args: Vec<OsString>) -> u8 {
     let ended = settings(args).and_then(|settings| match settings {
-        Some(settings) => serve(settings),
+        Some(settings) => crate::daemon::sidecar::run(settings),
         None => Ok(()),
     });
-    // Flush pending log messages, because the logging thread dies with the process.
-    log_lines::flush(LOG_FLUSH_TIMEOUT);
     match ended {
         Ok(()) => 0,
         Err(failure) => output::print_failure(&failure, Format::Table),
@@ -84,37 +72,4 @@ fn settings(args: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
         }
     }
     values.to_settings().map(Some)
-}
-
-fn serve(settings: SidecarSettings) -> Result<(), Failure> {
-    logging::init(LogFormat::Text, "info")
-        .map_err(|error| Failure::of(Code::BadSettings, &error))?;
-    log_lines::rotate(log_file::SIDECAR_LOG.as_ref(), log_file::SIDECAR_BYTES_MAX);
-    super::daemon::disable_huge_pages();
-    let internal = |error: std::io::Error| {
-        let hint = "check the limits of threads and open files (ulimit -a)";
-        Failure::new(Code::Internal, format!("cannot start: {error}"), hint)
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(internal)?;
-    let ended = runtime.block_on(async {
-        let stopped = stop_signal().map_err(internal)?;
-        let hangups = signal(SignalKind::hangup()).map_err(internal)?;
-        crate::sidecar::run_until(settings, Some(hangups), stopped).await
-    });
-    runtime.shutdown_timeout(RUNTIME_STOP_MAX);
-    ended
-}
-
-/// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either signal
-/// arrives.
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => info!("stopping (SIGTERM)"),
-            _ = interrupt.recv() => info!("stopping (SIGINT)"),
-        }
-    })
 }

@@ -8,7 +8,11 @@
 pub use tracing;
 
 /// Prefixes of module paths, and the prefixes that replace them in targets. The first match wins.
-const TARGETS: &[(&str, &str)] = &[("paxos_ssh", "paxos_ssh")];
+const TARGETS: &[(&str, &str)] = &[
+    ("paxos_ssh::daemon::sidecar", "paxos_ssh::cli::sidecar"),
+    ("paxos_ssh::daemon", "paxos_ssh::cli::daemon"),
+    ("paxos_ssh", "paxos_ssh"),
+];
 
 /// Splits the target of a module into its replaced prefix and the rest of the module's path.
 const fn target_parts(module: &str) -> [&[u8]; 2] {

@@ -24,7 +24,7 @@ mod sockets;
 use super::output;
 use crate::advice::{Advise, with_invocation};
 use crate::cli::backups::write::private_stdout;
-use crate::cli::daemon::supervise;
+use crate::cli::supervise;
 use crate::client::Client;
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::{ConfigError, SshConfig};

@@ -31,6 +31,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use crate::daemon::START_TIMEOUT;
+
 /// The template's name.
 pub const TEMPLATE: &str = "paxos@.service";
 
@@ -49,12 +51,6 @@ pub const SERVE: &str = "become-service";
 /// [`STOP_LIMIT`](super::agent::lifecycle::STOP_LIMIT), so that the controller times out first and
 /// can report the problem.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long systemd waits for a starting node to accept connections.
-///
-/// While the node replays its write-ahead log, it asks systemd to extend this timeout whenever it
-/// makes progress. So a large log does not cause a timeout, but a hung disk does.
-pub const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The delay before restarting a crashed node. It keeps a crash loop from overloading the host, and
 /// is short compared with the time to replay a log.

@@ -27,9 +27,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-/// How long a node may take to transfer its leadership and exit. The transfer takes milliseconds,
-/// but the final fsync can take seconds on a slow disk.
-pub const STOP_LIMIT: Duration = Duration::from_secs(20);
+pub use crate::daemon::STOP_LIMIT;
 
 /// How long to wait for a process to exit after SIGKILL. A process that is blocked on a failed disk
 /// can take longer.

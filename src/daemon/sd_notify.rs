@@ -16,7 +16,6 @@
 //! here: the node starts no child processes, and systemd accepts messages only from the main
 //! process (`NotifyAccess=main`).
 
-use crate::controller::host::unit::START_TIMEOUT;
 use crate::disk::files::{Handle, Storage};
 use crate::telemetry::log::{info, warn};
 use crate::wire::start_lines::STEPS;
@@ -37,6 +36,12 @@ const VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// The send timeout, which applies when the supervisor's socket buffer is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long systemd waits for a starting node to accept connections.
+///
+/// While the node replays its write-ahead log, it asks systemd to extend this timeout whenever it
+/// makes progress. So a large log does not cause a timeout, but a hung disk does.
+pub const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The longest interval between progress reports. Each report restarts the much longer
 /// [`START_TIMEOUT`], so losing several reports is harmless. At this interval, a startup of one

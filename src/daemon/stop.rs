@@ -1,7 +1,6 @@
 //! Stops a node: transfers leadership first, and gives every step a timeout.
 
 use super::{internal, listen_for};
-use crate::controller::host::agent::lifecycle::STOP_LIMIT;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
 use crate::telemetry::log::{error, info, warn};
@@ -15,8 +14,12 @@ use tokio::signal::unix::SignalKind;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+/// How long a node may take to transfer its leadership and exit. The transfer takes milliseconds,
+/// but the final fsync can take seconds on a slow disk.
+pub const STOP_LIMIT: Duration = Duration::from_secs(20);
+
 /// The timeout for flushing log messages before the process exits.
-pub(crate) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leader that is shutting down waits for another node to take over. This is far longer
 /// than a leadership transfer takes, and shorter than the stop timeout of any process supervisor,

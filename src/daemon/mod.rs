@@ -1,6 +1,9 @@
-//! `paxos node --config FILE`: starts a node and runs it until a signal stops it.
+//! Runs a node or a [`sidecar`] as a process, until a signal stops it.
 //!
-//! The startup order matters:
+//! The entry points are neither generic nor async. Otherwise the whole request path would be
+//! compiled with the code that calls them, which is not fully optimised.
+//!
+//! A node's startup order matters:
 //!
 //! 1. Health and metrics are served first, so that a slow startup can be monitored.
 //! 2. The log is opened. Its lock guarantees that no other process is running as this node.
@@ -15,7 +18,7 @@
 //! * `threads` assigns tasks to threads, and `instruments` serves health and metrics.
 //! * `live_settings` applies changed settings, and `stop` shuts the node down.
 //! * `pod` contains the behaviour specific to Kubernetes.
-//! * `sd_notify` reports to systemd, and `supervise` is a built-in supervisor for other hosts.
+//! * `sd_notify` reports to systemd.
 
 mod assemble;
 mod instruments;
@@ -23,17 +26,19 @@ mod live_settings;
 mod open;
 mod pod;
 mod sd_notify;
+pub(crate) mod sidecar;
 mod sockets;
-pub(crate) mod stop;
-pub(crate) mod supervise;
+mod stop;
 mod threads;
+
+pub use sd_notify::START_TIMEOUT;
+pub use stop::STOP_LIMIT;
 
 use crate::api::health::Stage;
 use crate::api::local;
 use crate::api::server::Api;
-use crate::cli::output;
 use crate::config::{Settings, SettingsError};
-use crate::disk::files::{Kernel, Storage};
+use crate::disk::files::Storage;
 use crate::files::pod::is_in_pod;
 use crate::files::waiting;
 use crate::node::observe::status::RUNTIME_LOOP;
@@ -47,7 +52,6 @@ use crate::transport::server::Server;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
 use crate::wire::start_lines::{READY, STARTS};
-use crate::wire::words::request::Format;
 use assemble::{Assembled, assemble, follow_members, hints};
 use instruments::Instruments;
 use live_settings::SettingsReloader;
@@ -69,25 +73,27 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// only milliseconds.
 const RUNTIME_STALL_LIMIT: Duration = Duration::from_secs(2);
 
-/// Runs a node in the foreground and returns the exit status. A node normally fails to start if its
-/// keys or its genesis file are missing. With `waits_for_keys`, it waits for them instead.
-pub fn run(config: &Path, waits_for_keys: bool) -> u8 {
-    run_on(config, waits_for_keys, Arc::new(Kernel))
-}
-
-/// Like [`run`], but accesses the log through `disk`, so that tests can inject disk faults.
-pub fn run_on(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
-    let exit = run_node(config, waits_for_keys, disk);
+/// Runs a node whose log is on `disk`. A node normally fails to start if its keys or its genesis
+/// file are missing. With `waits_for_keys`, it waits for them instead.
+///
+/// All log lines have been written when this function returns.
+pub(crate) fn run(
+    config: &Path,
+    waits_for_keys: bool,
+    disk: Arc<dyn Storage>,
+) -> Result<(), Failure> {
+    let outcome = run_node(config, waits_for_keys, disk);
+    if let Err(failure) = &outcome {
+        error!("{}", failure.message);
+    }
     log_lines::flush(LOG_FLUSH_TIMEOUT);
-    exit
+    outcome
 }
 
-fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
+fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Result<(), Failure> {
     disable_huge_pages();
-    let log = match logging::init(LogFormat::Text, "info") {
-        Ok(log) => log,
-        Err(error) => return report_failure(&Failure::of(Code::BadSettings, &error)),
-    };
+    let log = logging::init(LogFormat::Text, "info")
+        .map_err(|error| Failure::of(Code::BadSettings, &error))?;
     let in_pod = |failure, is_of_settings| match waits_for_keys && is_in_pod() {
         true => pod::with_hint_for_pods(failure, is_of_settings),
         false => failure,
@@ -96,24 +102,17 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
         Ok(live) => Ok(live),
         Err(error) => match pod::hostless_settings(config).filter(|_| waits_for_keys) {
             Some(hostless) => Err(hostless),
-            None => return report_failure(&in_pod(settings_failure(&error), true)),
+            None => return Err(in_pod(settings_failure(&error), true)),
         },
     };
-    let threads = match Threads::start() {
-        Ok(threads) => threads,
-        Err(error) => {
-            return report_failure(&in_pod(internal("cannot start the runtime", &error), false));
-        }
-    };
+    let threads = Threads::start()
+        .map_err(|error| in_pod(internal("cannot start the runtime", &error), false))?;
     let outcome = match start {
         Ok(live) => threads.run(serve(&threads, live, waits_for_keys, disk)),
         Err(hostless) => threads.run(pod::wait_for_membership(config, &hostless)),
     };
     threads.shut_down();
-    match outcome {
-        Ok(()) => 0,
-        Err(failure) => report_failure(&in_pod(failure, false)),
-    }
+    outcome.map_err(|failure| in_pod(failure, false))
 }
 
 /// Disables transparent huge pages for this process, to save memory. If the kernel's setting is
@@ -121,17 +120,9 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
 ///
 /// Only daemons call this function. A client command may start the user's programs, which would
 /// inherit the setting.
-pub(super) fn disable_huge_pages() {
+fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _costs_only_memory = nix::sys::prctl::set_thp_disable(true);
-}
-
-fn report_failure(failure: &Failure) -> u8 {
-    error!("{}", failure.message);
-    // Write out the queued log lines first. `print_failure` bypasses that queue, so its message
-    // would otherwise appear before them.
-    log_lines::flush(LOG_FLUSH_TIMEOUT);
-    output::print_failure(failure, Format::Table)
 }
 
 /// Converts a settings error into a failure. The failure's exit code tells the supervisor whether
@@ -147,7 +138,7 @@ fn settings_failure(error: &SettingsError) -> Failure {
     }
 }
 
-pub(super) fn internal(what: &str, error: &dyn std::fmt::Display) -> Failure {
+fn internal(what: &str, error: &dyn std::fmt::Display) -> Failure {
     let hint = "read the log lines above this one, check the limits of threads and open files \
                 (ulimit -a), and start the node again";
     Failure::new(Code::Internal, format!("{what}: {error}"), hint)
@@ -275,7 +266,7 @@ async fn send_heartbeats(beat: Beat) {
     }
 }
 
-pub(super) fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
+fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| internal("cannot listen for signals", &error))
 }
 

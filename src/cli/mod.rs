@@ -4,6 +4,7 @@
 //! * [`paxos`] is the client, and also starts a node ([`daemon`]) or a [`sidecar`].
 //! * [`ctl`] implements `paxos-ctl`, and `keys` contains its commands for credentials.
 //! * `backups` reads and writes backup files, and `top` runs the live view. Both programs use them.
+//! * `from_etcd` copies keys from and to etcd.
 //! * `lock` runs a command while holding a lock.
 //! * `hidden` dispatches internal subcommands, such as `survey`.
 //! * `supervise` restarts a node or a sidecar on a host without a service manager.
@@ -18,6 +19,7 @@ mod command_groups;
 pub mod ctl;
 pub mod daemon;
 pub mod exit;
+mod from_etcd;
 mod hidden;
 mod keys;
 mod lock;

@@ -15,7 +15,7 @@
 //! * [`history`] lists past changes, and [`undo`] reverts them. [`deletion`] deletes a range and
 //!   shows the user how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
-//! * [`transfer`] implements `export` and `import`, and [`from_etcd`] copies from and to etcd.
+//! * [`transfer`] implements `export` and `import`.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
 //! * [`paced`] lets a recipe wait and continue when one of its writes is refused by a rate limit.
 //! * [`deployment`] waits while a cluster is still being deployed. It also detects that a different
@@ -27,7 +27,6 @@ pub(crate) mod clock;
 pub(crate) mod command;
 mod deletion;
 pub(crate) mod deployment;
-pub(crate) mod from_etcd;
 pub(crate) mod history;
 pub(crate) mod key_leases;
 pub(crate) mod lease;

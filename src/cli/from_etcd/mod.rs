@@ -26,8 +26,8 @@ mod users;
 
 pub(crate) use to_etcd::export;
 
-use super::paced::Paced;
-use super::{KvClient, txn};
+use crate::recipes::paced::Paced;
+use crate::recipes::{KvClient, txn};
 use crate::wire::client_request::{
     ClientRequest, Detail, IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, ImportSize, ImportStep,
     Imported, KeyRange, LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,

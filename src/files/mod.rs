@@ -4,6 +4,7 @@
 //! * `bounded` reads files with a size limit.
 //! * `encoding` converts text to UTF-8.
 //! * `yaml` parses YAML and keeps line numbers, and `yaml_slips` explains common editing mistakes.
+//! * `scalars` converts YAML values in the same way as Ansible.
 //! * `quantity` parses sizes and durations.
 //! * `home_path` expands `~/`.
 //! * `file_lock` wraps flock(2).
@@ -16,6 +17,7 @@ pub mod file_lock;
 pub mod home_path;
 pub(crate) mod pod;
 pub(crate) mod quantity;
+pub(crate) mod scalars;
 pub(crate) mod waiting;
 pub mod yaml;
 pub mod yaml_slips;

@@ -9,7 +9,7 @@
 //!
 //! * [`files`] finds the files, and [`yaml`] parses them.
 //! * [`groups`] resolves each host's variables, using `hosts`, `membership` and `names`.
-//! * `values` and [`scalars`] convert values to the required types.
+//! * `values` converts values to the required types.
 //!
 //! Interpreting the variables:
 //!
@@ -35,7 +35,6 @@ mod names;
 mod people;
 mod pods;
 pub mod problem;
-pub mod scalars;
 pub(crate) mod sidecars;
 pub mod tuning;
 mod values;

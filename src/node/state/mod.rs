@@ -24,7 +24,6 @@ pub(crate) mod settings;
 pub(crate) mod stopwatch;
 pub(crate) mod store_copies;
 pub mod timeouts;
-mod value;
 pub mod world;
 
 #[doc(hidden)]

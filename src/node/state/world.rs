@@ -3,12 +3,10 @@
 
 use std::time::Duration;
 
+pub use crate::wire::log::value::TICK;
+
 #[doc(hidden)]
 pub use crate::released::v0_4::peers::Peers;
-
-/// The interval between ticks, and so the resolution of all protocol timeouts. At 100 wake-ups per
-/// second, an idle node uses well under 1% of a CPU core.
-pub const TICK: Duration = Duration::from_millis(10);
 
 /// The result of applying an expensive slot on another thread, before it is delivered to the driver
 /// (the node's event loop).

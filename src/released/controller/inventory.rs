@@ -13,9 +13,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 pub use desired::{
-    Connection, NodeSpec, PORT_DEFAULT, PlainKey, files, groups, problem, scalars, state_directory,
-    tuning, yaml,
+    Connection, NodeSpec, PORT_DEFAULT, PlainKey, files, groups, problem, state_directory, tuning,
+    yaml,
 };
+
+/// A released module that has never had items of its own.
+pub mod scalars {}
 
 /// A cluster as the inventory describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,16 @@
 //! Implements `Value` for encoded commands, so that the Paxos core can inspect them without knowing
 //! their format.
 
-use super::world::TICK;
+use super::command::request_number;
+use super::marks::{is_exclusive, is_renewal, marked, split_time_left};
 use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::proposer::mark::Mark;
-use crate::wire::log::command::request_number;
-use crate::wire::log::marks::{is_exclusive, is_renewal, marked, split_time_left};
 use bytes::Bytes;
+use std::time::Duration;
+
+/// The interval between ticks, and so the resolution of all protocol timeouts. At 100 wake-ups per
+/// second, an idle node uses well under 1% of a CPU core.
+pub const TICK: Duration = Duration::from_millis(10);
 
 impl Value for Bytes {
     fn weight(&self) -> usize {

@@ -28,6 +28,7 @@ mod released_client;
 mod released_paths;
 mod released_types;
 mod released_v0_4;
+mod released_v0_5;
 mod settings;
 #[path = "../programs/skip.rs"]
 mod skip;

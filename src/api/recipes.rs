@@ -9,7 +9,7 @@ use super::node::Backend;
 use super::{send, send_stderr};
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::{KvClient, PendingResponse};
-use crate::store::request::{Request, Response};
+use crate::store::request::Request;
 use crate::tenants::Tenant;
 use crate::tenants::buffers::Reservation;
 use crate::tenants::pool::{Permit, Pool};

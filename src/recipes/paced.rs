@@ -7,7 +7,7 @@
 //! write has changed nothing, so it is safe to send again.
 
 use super::{KvClient, PendingResponse, pause};
-use crate::wire::client_request::{Request, Response};
+use crate::wire::client_request::Request;
 use crate::wire::error::Failure;
 use crate::wire::rpc::ClusterId;
 use futures::future::BoxFuture;

@@ -10,7 +10,7 @@ use crate::recipes::command::{self, Console, Style};
 use crate::recipes::{KvClient, PendingResponse};
 use crate::tenants::memory::{Account, Charge};
 use crate::tenants::revocable::RevocablePermit;
-use crate::wire::client_request::{self, Request};
+use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use crate::wire::show::answer::render_failure;

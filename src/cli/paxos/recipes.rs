@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::lease::note_of_this_program;
 use crate::recipes::{KvClient, PendingResponse};
-use crate::wire::client_request::{Request, Response};
+use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use crate::wire::words::recipe::{ExitBehavior, Recipe};

@@ -129,55 +129,14 @@
 //! * The only `unsafe` code is one call that gets the Unix groups of a local client. There is only
 //!   one SSH implementation. TLS is used only to serve etcd's API and to copy data from or to etcd.
 
-#[macro_use]
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod planted;
-
-#[macro_use]
-mod advice;
+#[cfg(all(feature = "planted", feature = "programs"))]
+compile_error!("the binaries must not contain planted bugs; build with --no-default-features");
 
 pub mod client;
-
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod api;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod cli;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod config;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod controller;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod disk;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod files;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod gossip;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod node;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod paxos;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod sidecar;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod store;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod telemetry;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod transport;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod wire;
-
 #[doc(hidden)]
 pub mod internal;
-
-mod ctrl_c;
-mod daemon;
-mod etcd;
-mod names;
-mod recipes;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 mod released;
-mod tenants;
-mod top;
 
-#[doc(hidden)]
-pub use crate::released::settings;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub use released::*;

@@ -5,8 +5,8 @@
 
 use super::deploy::destroy_check::check_destroy_target;
 use super::kubernetes::keys_secret::secret_of;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::host::pod::Pod;
+use crate::facts::cluster::Cluster;
+use crate::host::pod::Pod;
 use crate::wire::error::{Code, Failure};
 
 /// A task that `paxos-ctl` does not perform on pods.
@@ -102,7 +102,7 @@ fn refusal(node: &str, pod: &Pod, task: UnsupportedTask) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::pod::tests::pod;
+    use crate::host::pod::tests::pod;
 
     #[test]
     fn each_refusal_names_the_command_that_does_it() {

@@ -9,10 +9,10 @@ use super::Checker;
 use super::groups::Host;
 use super::pods::USED_BY_KUBECTL;
 use super::values::{FileLine, OptionValue};
-use crate::controller::host::connection::Connection;
-use crate::controller::host::reach::login::Login;
-use crate::controller::host::{Layout, pod, system};
 use crate::files::home_path;
+use crate::host::connection::Connection;
+use crate::host::reach::login::Login;
+use crate::host::{Layout, pod, system};
 use std::path::{Path, PathBuf};
 
 /// Each of the following arrays lists the variables that can set one Ansible option, from lowest to
@@ -221,7 +221,7 @@ impl Checker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::desired::{NodeSpec, Topology};
+    use crate::desired::{NodeSpec, Topology};
 
     fn node(variables: &str) -> Result<NodeSpec, String> {
         let text = format!(

@@ -129,7 +129,7 @@ fn listen_address(text: &str, port: u16) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::controller::desired::Topology;
+    use crate::desired::Topology;
 
     #[test]
     fn http_is_an_address_a_port_or_off_and_other_text_has_no_effect() {

@@ -172,7 +172,7 @@ fn parse(arg: &str) -> Option<HostArgument> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::desired::Topology;
+    use crate::desired::Topology;
 
     fn generate(args: &[&str]) -> Result<Topology, String> {
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();

@@ -16,7 +16,7 @@ use super::problem::Fault;
 use super::values::{FileLine, unusable};
 use super::yaml::{Entry, Value};
 use super::{Checker, NodeSpec};
-use crate::controller::host::Layout;
+use crate::host::Layout;
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::logins::{CaPrincipal, NONE, is_own_principal, is_verifiable};

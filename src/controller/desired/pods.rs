@@ -9,8 +9,8 @@ use super::Checker;
 use super::groups::Host;
 use super::problem::Fault;
 use super::values::FileLine;
-use crate::controller::host::pod::{CONTAINER, Pod, is_label, is_pod_name};
 use crate::files::home_path;
+use crate::host::pod::{CONTAINER, Pod, is_label, is_pod_name};
 
 const POD: &str = "ansible_kubectl_pod";
 const NAMESPACE: &str = "ansible_kubectl_namespace";
@@ -80,8 +80,8 @@ impl Checker {
 
 #[cfg(test)]
 mod tests {
-    use crate::controller::desired::{NodeSpec, Topology};
-    use crate::controller::host::Layout;
+    use crate::desired::{NodeSpec, Topology};
+    use crate::host::Layout;
 
     fn node(variables: &str) -> Result<NodeSpec, String> {
         let text = format!(

@@ -2,14 +2,14 @@
 //! numeric IDs.
 
 use super::state::{ClusterState, STATE};
-use crate::controller::desired::PlainKey;
-use crate::controller::desired::logins::Grantee;
-use crate::controller::host::error::HostError;
-use crate::controller::host::interface::Host;
-use crate::controller::host::{HostState, NodePaths, Wanted, names};
-use crate::controller::keys::files::read_certificate;
-use crate::controller::keys::newer::file_in;
-use crate::controller::keys::{ClusterKeys, KeysError};
+use crate::desired::PlainKey;
+use crate::desired::logins::Grantee;
+use crate::host::error::HostError;
+use crate::host::interface::Host;
+use crate::host::{HostState, NodePaths, Wanted, names};
+use crate::keys::files::read_certificate;
+use crate::keys::newer::file_in;
+use crate::keys::{ClusterKeys, KeysError};
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::identity::{self, PEOPLE, Trust};
 use crate::transport::pki::logins::{ACCOUNTS, USER_CAS};

@@ -3,14 +3,14 @@
 
 use super::observe::client::{Contact, NodeClient};
 use super::state::{Backup, ClusterState};
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::host::error::HostError;
-use crate::controller::host::interface::Host;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostState, NodePaths, Wanted};
-use crate::controller::keys::issuer::Issuer;
-use crate::controller::keys::signers::AskPassphrase;
-use crate::controller::keys::{ClusterKeys, SshTarget};
+use crate::desired::{NodeSpec, Topology};
+use crate::host::error::HostError;
+use crate::host::interface::Host;
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, NodePaths, Wanted};
+use crate::keys::issuer::Issuer;
+use crate::keys::signers::AskPassphrase;
+use crate::keys::{ClusterKeys, SshTarget};
 use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 use std::sync::Arc;

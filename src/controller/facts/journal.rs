@@ -8,9 +8,9 @@
 //! not need the recorded steps. The exception is a rolling restart. A restarted node looks like any
 //! other running node, so only the journal shows which nodes have been restarted.
 
-use crate::controller::host::unless_missing;
-use crate::controller::host::wait::was_cut_short;
-use crate::controller::keys::ignored;
+use crate::host::unless_missing;
+use crate::host::wait::was_cut_short;
+use crate::keys::ignored;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::redact::without_private_keys;

@@ -7,9 +7,9 @@ use super::cluster::Cluster;
 use super::settings_file::settings_text;
 use super::state::ClusterState;
 use crate::config::{Environment, Loaded, tenant_name};
-use crate::controller::desired::{NodeSpec, tuning};
-use crate::controller::host::HostState;
-use crate::controller::host::found::FileState;
+use crate::desired::{NodeSpec, tuning};
+use crate::host::HostState;
+use crate::host::found::FileState;
 use crate::wire::build::{Capabilities, Capability};
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
@@ -185,7 +185,7 @@ pub(crate) fn settings(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::tests::three_nodes;
+    use crate::plan::planner::tests::three_nodes;
 
     #[test]
     fn a_program_that_is_about_to_be_replaced_gets_no_key_that_it_may_not_know() {

@@ -1,9 +1,9 @@
 //! Generates a node's settings file from the inventory.
 
 use super::state::{ClusterState, Founder};
-use crate::controller::desired::tuning::put;
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::host::{NodePaths, names};
+use crate::desired::tuning::put;
+use crate::desired::{NodeSpec, Topology};
+use crate::host::{NodePaths, names};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -84,7 +84,7 @@ pub fn settings_text(
 mod tests {
     use super::*;
     use crate::config::{Environment, Loaded};
-    use crate::controller::plan::planner::tests::{state, three_nodes};
+    use crate::plan::planner::tests::{state, three_nodes};
     use std::time::Duration;
 
     #[test]

@@ -3,27 +3,25 @@
 
 use super::cluster::Cluster;
 use super::sidecars::Sidecar;
-use crate::controller::desired::etcd_port::EtcdPort;
-use crate::controller::desired::sidecars::SidecarSpec;
-use crate::controller::host::executable::hex;
-use crate::controller::host::program::Program;
-use crate::controller::host::reach::run::run;
-use crate::controller::host::release::for_architecture;
-use crate::controller::host::sidecar::call::{
-    CaWarning, Files, GROUP_COMMENT, Setup, SidecarState, Task,
-};
-use crate::controller::host::sidecar::client_cas;
-use crate::controller::host::sidecar::copies;
-use crate::controller::host::sidecar::copies::password_file;
-use crate::controller::host::sidecar::paths::{
+use crate::desired::etcd_port::EtcdPort;
+use crate::desired::sidecars::SidecarSpec;
+use crate::host::executable::hex;
+use crate::host::program::Program;
+use crate::host::reach::run::run;
+use crate::host::release::for_architecture;
+use crate::host::sidecar::call::{CaWarning, Files, GROUP_COMMENT, Setup, SidecarState, Task};
+use crate::host::sidecar::client_cas;
+use crate::host::sidecar::copies;
+use crate::host::sidecar::copies::password_file;
+use crate::host::sidecar::paths::{
     CERTIFICATE, ETCD_SOCKET, HTTP_SOCKET, KEY, KNOWN_HOSTS, SOCKET, SSH_CONFIG, SidecarPaths,
     TOKEN,
 };
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::files::read_certificate;
-use crate::controller::keys::issued::Target;
-use crate::controller::keys::signers::{Signers, nobody};
-use crate::controller::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
+use crate::host::wait::in_parallel;
+use crate::keys::files::read_certificate;
+use crate::keys::issued::Target;
+use crate::keys::signers::{Signers, nobody};
+use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::checks::check_signature;

@@ -1,7 +1,7 @@
 //! The settings that control access to the ports on which a sidecar serves the etcd API.
 
-use crate::controller::host::program::Program;
 use crate::etcd::ports::Listen;
+use crate::host::program::Program;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

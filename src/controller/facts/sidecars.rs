@@ -5,14 +5,14 @@
 //! controller can still find a sidecar that has been deleted from the inventory.
 
 use super::cluster::Cluster;
-use crate::controller::desired::sidecars::{SidecarHost, key_name};
-use crate::controller::host::connection::Connection;
-use crate::controller::host::interface::unexpected;
-use crate::controller::host::protocol::{Answer, Call};
-use crate::controller::host::sidecar::call::{Setup, SidecarCall, SidecarState, Task};
-use crate::controller::host::sidecar::paths::SidecarPaths;
-use crate::controller::keys::ClusterKeys;
-use crate::controller::keys::files::{list, make_directory};
+use crate::desired::sidecars::{SidecarHost, key_name};
+use crate::host::connection::Connection;
+use crate::host::interface::unexpected;
+use crate::host::protocol::{Answer, Call};
+use crate::host::sidecar::call::{Setup, SidecarCall, SidecarState, Task};
+use crate::host::sidecar::paths::SidecarPaths;
+use crate::keys::ClusterKeys;
+use crate::keys::files::{list, make_directory};
 use crate::paxos::members::change::is_node_name;
 use crate::transport::pki::certify;
 use crate::wire::error::{Code, Failure};

@@ -13,9 +13,9 @@
 //! only caches the last reported membership. A deployment uses this copy if no node is running.
 
 use crate::advice::Advise;
-use crate::controller::desired::{NodeSpec, Topology, role_names};
-use crate::controller::host::program::Program;
-use crate::controller::host::unless_missing;
+use crate::desired::{NodeSpec, Topology, role_names};
+use crate::host::program::Program;
+use crate::host::unless_missing;
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use crate::paxos::members::change::RoleSet;
@@ -82,7 +82,7 @@ pub struct Founder {
     pub genesis: Handout,
 }
 
-/// A record of a recovery from quorum loss. See [`crate::controller::apply::recover`].
+/// A record of a recovery from quorum loss. See [`crate::apply::recover`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryRecord {
@@ -571,7 +571,7 @@ impl From<StateError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::tests::three_nodes;
+    use crate::plan::planner::tests::three_nodes;
     use crate::wire::log::genesis::decode_genesis;
     use std::os::unix::fs::PermissionsExt;
 

@@ -67,7 +67,7 @@ impl From<HostError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::agent::local::context;
+    use crate::host::agent::local::context;
     use std::io::{self, ErrorKind};
     use std::path::Path;
 

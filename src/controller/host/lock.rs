@@ -33,9 +33,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
-#[doc(hidden)]
-pub use crate::released::renamed::Holder;
-
 /// How often a lock is renewed.
 pub const RENEW_EVERY: Duration = Duration::from_secs(10);
 

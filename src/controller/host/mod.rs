@@ -49,7 +49,7 @@ pub mod pod;
 pub(crate) mod probed;
 pub mod process;
 pub(crate) mod program;
-pub(crate) mod protocol;
+pub mod protocol;
 mod ps;
 pub mod reach;
 pub(crate) mod release;
@@ -61,9 +61,6 @@ pub mod system;
 pub mod unit;
 pub mod wait;
 pub(crate) mod watch;
-
-#[doc(hidden)]
-pub use crate::released::controller::host::*;
 
 use crate::files::home_path;
 use crate::transport::pki::no_follow::{self, Confined};
@@ -101,7 +98,7 @@ pub mod names {
     pub const PID: &str = "paxos.pid";
     /// Checksums of the files that the node was last started with. See [`started`](super::started).
     pub const STARTED: &str = "started";
-    /// The controller's lock; see [`lock`](crate::controller::host::lock).
+    /// The controller's lock; see [`lock`](crate::host::lock).
     pub const LOCK: &str = "controller.lock";
 
     /// The files that the controller installs in [`KEYS`]. The node's private key is not included,

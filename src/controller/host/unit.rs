@@ -234,7 +234,7 @@ pub fn program_path(cluster: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::agent::lifecycle::STOP_LIMIT;
+    use crate::host::agent::lifecycle::STOP_LIMIT;
 
     #[test]
     fn systemd_times_out_later_than_the_controller() {

@@ -13,7 +13,7 @@
 use super::files::{exists, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
 use super::{ClusterKeys, KeysError};
-use crate::controller::host::unless_missing;
+use crate::host::unless_missing;
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::identity;
@@ -237,7 +237,7 @@ impl Issuer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::keys::tests::{issue, issuer, new_keys};
+    use crate::keys::tests::{issue, issuer, new_keys};
     use crate::transport::pki::certify::Certificate;
     use std::time::Duration;
 
@@ -378,7 +378,7 @@ mod tests {
         issue(&issuer, "alice", HOUR, now);
         issue(&issuer, "former", HOUR, now - 2 * HOUR);
         let bob = issue(&issuer, "bob", HOUR, now);
-        issuer.revoke(&crate::controller::keys::issued::Target::Serial(bob), "", now).unwrap();
+        issuer.revoke(&crate::keys::issued::Target::Serial(bob), "", now).unwrap();
         assert!(issuer.recertify_people(now).unwrap().is_empty());
         let (_, before) = issuer.keys().person("alice").unwrap();
         issuer.begin_rotation(ROLE).unwrap();

@@ -1,8 +1,8 @@
 //! Reads and writes the files in a keys directory.
 
 use super::KeysError;
-use crate::controller::host::unless_missing;
 use crate::files::encoding;
+use crate::host::unless_missing;
 use crate::transport::pki::certify::{self, Certificate, PublicKey};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};

@@ -500,7 +500,7 @@ impl Issuer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::keys::tests::{issue, key_line, new_keys};
+    use crate::keys::tests::{issue, key_line, new_keys};
     use crate::paxos::ballot::NodeId;
 
     const HOUR: Duration = Duration::from_secs(3600);

@@ -32,7 +32,7 @@
 //! and `newer` detects that the directory is outdated. `archive` keeps replaced certificates.
 //! `files`, `lock`, `ignored` and `error` are helpers.
 //!
-//! [`rotation`](crate::controller::apply::rotation) changes the keys of a running cluster.
+//! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
 pub(crate) mod archive;
 pub mod ca_stages;
@@ -42,14 +42,11 @@ pub(super) mod ignored;
 pub mod issued;
 pub mod issuer;
 mod lock;
-pub(crate) mod newer;
+pub mod newer;
 pub(super) mod nodes;
 mod openssh;
 pub mod people;
 pub mod signers;
-
-#[doc(hidden)]
-pub use crate::released::controller::keys::*;
 
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{CaRole, ReleasedCopy};

@@ -1,7 +1,7 @@
 //! Detects, from the files on a host, that the local keys directory is outdated.
 
 use super::ClusterKeys;
-use crate::controller::host::{HostState, names};
+use crate::host::{HostState, names};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
 use crate::transport::pki::trust_bundle::Bundle;

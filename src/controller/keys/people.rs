@@ -300,8 +300,8 @@ fn renewed(old: &Certificate, now: SystemTime) -> Validity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::keys::issued::Target;
-    use crate::controller::keys::tests::{issue, new_keys};
+    use crate::keys::issued::Target;
+    use crate::keys::tests::{issue, new_keys};
 
     #[test]
     fn a_certificate_is_renewed_in_the_last_third_of_its_life_and_after_it() {

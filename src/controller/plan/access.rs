@@ -3,11 +3,11 @@
 //! An invalid inventory entry is reported and skipped, and the other changes are still made. The
 //! same deployment may be removing another user's access, and a typo must not delay that.
 
-use crate::controller::desired::Desired;
-use crate::controller::desired::logins::Grantee;
-use crate::controller::facts::access::{AccessLists, AccountIds};
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::host::found::FileState;
+use crate::desired::Desired;
+use crate::desired::logins::Grantee;
+use crate::facts::access::{AccessLists, AccountIds};
+use crate::facts::found::{Facts, NodeFacts};
+use crate::host::found::FileState;
 use crate::transport::pki::certify::{PublicKey, print, public_line};
 use crate::transport::pki::identity::ListedKey;
 use crate::transport::pki::logins::{CaPrincipal, NONE};

@@ -1,15 +1,15 @@
 //! Blockers: problems that prevent a deployment, each with a message and a hint.
 //!
-//! [`crate::controller::plan`] detects them. Some stop the whole deployment, and others only
+//! [`crate::plan`] detects them. Some stop the whole deployment, and others only
 //! exclude one node. A cluster is "formed" once its first deployment has fixed its identity and
 //! initial members.
 
 use super::drift::changed;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::placement::homes::Elsewhere;
-use crate::controller::host::found::PortHolder;
-use crate::controller::keys::newer::Newer;
+use crate::desired::NodeSpec;
+use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::placement::homes::Elsewhere;
+use crate::host::found::PortHolder;
+use crate::keys::newer::Newer;
 use crate::wire::error::{Code, Failure};
 use std::fmt;
 

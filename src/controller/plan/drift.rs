@@ -14,10 +14,10 @@
 //! node's ID.
 
 use super::blocker::{Attribute, Blocker};
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::state::ClusterState;
+use crate::desired::{NodeSpec, Topology};
+use crate::facts::found::Facts;
+use crate::facts::observe::membership::Membership;
+use crate::facts::state::ClusterState;
 
 /// Returns an attribute of `node` that differs from the cluster and that a deployment cannot
 /// change.

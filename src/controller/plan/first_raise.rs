@@ -1,10 +1,10 @@
 //! Chooses the cluster version of a new cluster. The cluster version determines which data formats
 //! the nodes may write, and it can only be raised.
 
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::state::{Founder, Handout};
-use crate::controller::host::found::FileState;
+use crate::desired::{NodeSpec, Topology};
+use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::state::{Founder, Handout};
+use crate::host::found::FileState;
 use crate::wire::build::Build;
 
 /// Returns the version to which this deployment should raise the cluster, if any.
@@ -50,9 +50,9 @@ fn is_being_formed(facts: &Facts) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::plan_nodes;
-    use crate::controller::plan::planner::tests::{at, settled, state, three_nodes};
-    use crate::controller::plan::step::{Action, Plan};
+    use crate::plan::planner::plan_nodes;
+    use crate::plan::planner::tests::{at, settled, state, three_nodes};
+    use crate::plan::step::{Action, Plan};
 
     fn newest_version() -> u16 {
         Build::own().cluster_versions.1

@@ -7,10 +7,10 @@
 //!   may have one from another operator.
 
 use crate::config::tenant_name::{company_user, resolve_escaped, resolve_literal};
-use crate::controller::desired::sidecars::{SidecarSpec, key_name};
-use crate::controller::desired::{Desired, tuning};
-use crate::controller::facts::found::Facts;
-use crate::controller::keys::OPERATOR;
+use crate::desired::sidecars::{SidecarSpec, key_name};
+use crate::desired::{Desired, tuning};
+use crate::facts::found::Facts;
+use crate::keys::OPERATOR;
 use crate::transport::pki::logins::account_user;
 use crate::wire::client_request::{LOCAL, Tenant, person_name};
 use crate::wire::show::escape::one_line;

@@ -7,10 +7,10 @@
 
 use super::blocker::Blocker;
 use super::step::{Action, Step};
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::found::{Facts, MemberOptions, NodeFacts};
-use crate::controller::facts::observe::faults::rolling_order;
-use crate::controller::facts::observe::membership::{MemberRoles, Membership};
+use crate::desired::{NodeSpec, Topology};
+use crate::facts::found::{Facts, MemberOptions, NodeFacts};
+use crate::facts::observe::faults::rolling_order;
+use crate::facts::observe::membership::{MemberRoles, Membership};
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::quorum::QuorumSystem;
 use crate::wire::error::{Code, Failure};
@@ -332,8 +332,8 @@ mod tests {
     use super::super::planner::plan_nodes;
     use super::super::planner::tests::{at, running, settled, some_nodes, state, three_nodes};
     use super::*;
-    use crate::controller::facts::found::NodeFacts;
-    use crate::controller::host::HostState;
+    use crate::facts::found::NodeFacts;
+    use crate::host::HostState;
 
     fn steps(topology: &Topology, facts: &Facts) -> Vec<String> {
         let plan = plan_nodes(topology, facts);

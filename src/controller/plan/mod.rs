@@ -25,9 +25,6 @@ mod settings;
 pub(crate) mod sidecars;
 pub(crate) mod step;
 
-pub use crate::controller::facts::found::MemberOptions;
-pub use crate::controller::host::found::{FileState, OtherNode, PortHolder};
+pub use crate::facts::found::MemberOptions;
+pub use crate::host::found::{FileState, OtherNode, PortHolder};
 pub(crate) use blocker::Blocker;
-
-#[doc(hidden)]
-pub use crate::released::controller::plan::*;

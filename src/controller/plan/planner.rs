@@ -11,11 +11,11 @@ use super::scale::scaled;
 use super::settings::changed_settings;
 use super::sidecars::add_sidecars;
 use super::step::{Action, Plan, Step};
-use crate::controller::desired::{Desired, NodeSpec, Topology};
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::observe::faults::rolling_order;
-use crate::controller::facts::state::Handout;
-use crate::controller::host::found::FileState;
+use crate::desired::{Desired, NodeSpec, Topology};
+use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::observe::faults::rolling_order;
+use crate::facts::state::Handout;
+use crate::host::found::FileState;
 use std::collections::BTreeMap;
 
 pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
@@ -197,12 +197,12 @@ fn host_blockers(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::controller::facts::placement::homes::{Elsewhere, Location};
-    use crate::controller::facts::state::ClusterState;
-    use crate::controller::host::found::PortHolder;
-    use crate::controller::keys::newer::Newer;
-    use crate::controller::plan::blocker::Attribute;
+    use crate::facts::placement::homes::{Elsewhere, Location};
+    use crate::facts::state::ClusterState;
+    use crate::host::found::PortHolder;
+    use crate::keys::newer::Newer;
     use crate::paxos::ballot::ClusterId;
+    use crate::plan::blocker::Attribute;
     use crate::wire::build::Build;
 
     pub(crate) fn three_nodes() -> Topology {

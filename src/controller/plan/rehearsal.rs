@@ -6,9 +6,9 @@
 
 use super::blocker::Blocker;
 use super::step::{Action, Plan, Step};
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::observe::membership::{MemberRoles, Membership};
+use crate::desired::{NodeSpec, Topology};
+use crate::facts::found::Facts;
+use crate::facts::observe::membership::{MemberRoles, Membership};
 use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
 use crate::paxos::members::margin::{Availability, Estimate, Impairment};
 use crate::wire::error::{Code, Failure};
@@ -219,7 +219,7 @@ fn invalid(error: &ChangeError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::tests::some_nodes;
+    use crate::plan::planner::tests::some_nodes;
 
     fn refusal(down: &[&str], steps: &[(Action, &str)]) -> Option<String> {
         let topology = some_nodes(4, "");

@@ -8,10 +8,10 @@
 //! deployment therefore selects the voters again. It keeps the current voters where possible,
 //! including nodes that the cluster has promoted automatically.
 
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::state::ClusterState;
+use crate::desired::{NodeSpec, Topology};
+use crate::facts::found::Facts;
+use crate::facts::observe::membership::Membership;
+use crate::facts::state::ClusterState;
 use crate::paxos::quorum::QuorumSystem;
 use crate::wire::error::{Code, Failure};
 use std::borrow::Cow;
@@ -124,7 +124,7 @@ mod tests {
     use super::super::planner::plan_nodes;
     use super::super::planner::tests::{running, settled, some_nodes, state};
     use super::*;
-    use crate::controller::facts::found::NodeFacts;
+    use crate::facts::found::NodeFacts;
 
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 

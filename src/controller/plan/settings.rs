@@ -3,9 +3,9 @@
 
 use super::access::{Change, changes};
 use super::step::{Action, SidecarAction, Step};
-use crate::controller::facts::found::Facts;
-use crate::controller::host::sidecar::call::{Setup, SidecarState};
+use crate::facts::found::Facts;
 use crate::files::yaml::{self, Value};
+use crate::host::sidecar::call::{Setup, SidecarState};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -3,10 +3,10 @@
 
 use super::access::{Access, Change};
 use super::blocker::Blocker;
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::sidecars::Sidecar;
-use crate::controller::host::found::FileState;
-use crate::controller::host::sidecar::call::Setup;
+use crate::facts::found::Facts;
+use crate::facts::sidecars::Sidecar;
+use crate::host::found::FileState;
+use crate::host::sidecar::call::Setup;
 use crate::paxos::members::change::RoleSet;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::rights::Rights;

@@ -3,12 +3,12 @@
 //! Followers are preferred as the source, to keep load off the leader. Without a quorum, `--local`
 //! saves a single node's possibly stale data.
 
+use crate::apply::rotation::commands::KeyManager;
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
-use crate::controller::apply::rotation::commands::KeyManager;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
-use crate::controller::host::node_command::run_on_node;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
+use crate::host::node_command::run_on_node;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use crate::wire::words::line::ParsedCommand;
@@ -62,7 +62,7 @@ pub(crate) async fn copy_from_any(
             Err(DownloadError::Local(failure)) => return Err(failure),
             Err(DownloadError::Remote(failure)) => {
                 let message = format!("{}: {}", node.name(), failure.message);
-                failures.push(Failure { message, ..failure });
+                failures.push(failure.with_message(message));
             }
         }
     }

@@ -2,26 +2,26 @@
 //! processes are in `tests/programs/controller.rs`, and tests with whole clusters are in
 //! `tests/clusters/`.
 
-use crate::controller::apply::deploy::destroy::destroy_and_report;
-use crate::controller::apply::nodes::{NodeManager, rolling_restart};
-use crate::controller::desired::Topology;
-use crate::controller::desired::groups::Sources;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::found::{Facts, MemberOptions, NodeFacts};
-use crate::controller::facts::gather::of_nodes;
-use crate::controller::facts::state::ClusterState;
-use crate::controller::host::agent::local::LocalHost;
-use crate::controller::host::error::HostError;
-use crate::controller::host::interface::Host;
-use crate::controller::host::protocol::{Answer, Call};
-use crate::controller::host::{Halted, HostState, NodePaths};
-use crate::controller::keys::issuer::Issuer;
-use crate::controller::keys::signers::nobody;
-use crate::controller::plan::FileState;
-use crate::controller::plan::planner::{plan_nodes, with_new_certificates};
-use crate::controller::tools::status::gather;
-use crate::controller::tools::status::overview::Overview;
+use crate::apply::deploy::destroy::destroy_and_report;
+use crate::apply::nodes::{NodeManager, rolling_restart};
+use crate::desired::Topology;
+use crate::desired::groups::Sources;
+use crate::facts::cluster::Cluster;
+use crate::facts::found::{Facts, MemberOptions, NodeFacts};
+use crate::facts::gather::of_nodes;
+use crate::facts::state::ClusterState;
+use crate::host::agent::local::LocalHost;
+use crate::host::error::HostError;
+use crate::host::interface::Host;
+use crate::host::protocol::{Answer, Call};
+use crate::host::{Halted, HostState, NodePaths};
+use crate::keys::issuer::Issuer;
+use crate::keys::signers::nobody;
 use crate::paxos::ballot::ClusterId;
+use crate::plan::FileState;
+use crate::plan::planner::{plan_nodes, with_new_certificates};
+use crate::tools::status::gather;
+use crate::tools::status::overview::Overview;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::fs;
@@ -304,7 +304,7 @@ fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
 
 #[test]
 fn a_cluster_is_not_formed_while_a_founder_is_unreachable() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventory/three-hosts.yaml");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../inventory/three-hosts.yaml");
     let inventory = Topology::load(&file).unwrap();
     assert!(plan_nodes(&inventory, &Facts::default()).fatal_blocker().is_none());
     let out_of_reach = Some(("it is down".to_owned(), "start it".to_owned()));

@@ -1,7 +1,7 @@
 //! Tests the sidecar's etcd API against real nodes, and compares it with a real etcd.
 
 #[allow(dead_code, reason = "the sidecar uses more of it")]
-#[path = "../../../src/etcd/mod.rs"]
+#[path = "../../../src/server/etcd/mod.rs"]
 mod api;
 pub mod certificates;
 mod differential;

@@ -6,16 +6,16 @@
 
 use super::destroy_check::check_destroy_target;
 use super::sidecars::remove_from_host;
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::apply::nodes::stop::halt;
-use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::placement::homes::{key_names, must_be_here};
-use crate::controller::facts::sidecars::{Sidecar, folder};
-use crate::controller::facts::state::STATE;
-use crate::controller::host::remove::remove_known;
-use crate::controller::host::{Halt, NodePaths};
-use crate::controller::keys::{self, KeysError};
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::apply::nodes::stop::halt;
+use crate::desired::{Connection, NodeSpec};
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::placement::homes::{key_names, must_be_here};
+use crate::facts::sidecars::{Sidecar, folder};
+use crate::facts::state::STATE;
+use crate::host::remove::remove_known;
+use crate::host::{Halt, NodePaths};
+use crate::keys::{self, KeysError};
 use crate::transport::pki::identity;
 use crate::transport::pki::no_follow::Confined;
 use crate::wire::error::{Code, Failure};

@@ -7,17 +7,15 @@
 //! doubtful if a host cannot be inspected, or if it holds a cluster with the same name but
 //! different keys.
 
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::QUERY_TIMEOUT;
-use crate::controller::facts::observe::membership::newest;
-use crate::controller::facts::placement::host_records::recorded_nodes;
-use crate::controller::facts::placement::locate::{
-    Owner, Stray, listed, owner, recorded_members, stray,
-};
-use crate::controller::facts::state::{KnownMember, KnownMembers};
-use crate::controller::host::NodePaths;
-use crate::controller::host::executable::hex;
-use crate::controller::host::wait::in_parallel;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::QUERY_TIMEOUT;
+use crate::facts::observe::membership::newest;
+use crate::facts::placement::host_records::recorded_nodes;
+use crate::facts::placement::locate::{Owner, Stray, listed, owner, recorded_members, stray};
+use crate::facts::state::{KnownMember, KnownMembers};
+use crate::host::NodePaths;
+use crate::host::executable::hex;
+use crate::host::wait::in_parallel;
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
 use sha2::{Digest as _, Sha256};

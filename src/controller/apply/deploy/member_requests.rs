@@ -7,14 +7,14 @@
 //! In this module, a *learner* is a node that applies the log to its *store*, a copy of the
 //! key-value data.
 
-use crate::controller::apply::nodes::NodeManager;
-use crate::controller::apply::nodes::guard::Disruption;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
-use crate::controller::facts::observe::membership::{Membership, newest};
-use crate::controller::host::node_command::run_on_node;
-use crate::controller::host::reach::run::CommandOutput;
-use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
+use crate::apply::nodes::NodeManager;
+use crate::apply::nodes::guard::Disruption;
+use crate::desired::NodeSpec;
+use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
+use crate::facts::observe::membership::{Membership, newest};
+use crate::host::node_command::run_on_node;
+use crate::host::reach::run::CommandOutput;
+use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
@@ -406,8 +406,8 @@ impl NodeManager<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::facts::observe::membership::MemberRoles;
-    use crate::wire::show::report::tests::sample;
+    use crate::facts::observe::membership::MemberRoles;
+    use paxos_ssh_server::internal::status::sample;
 
     #[test]
     fn answers_of_nodes_are_understood() {

@@ -6,25 +6,23 @@
 
 use super::member_requests::LEARNER;
 use super::{Deployer, start};
-use crate::controller::apply::nodes::guard::Disruption;
-use crate::controller::apply::nodes::stop::stop_node;
-use crate::controller::apply::rotation::commands::Signing;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::found::NodeFacts;
-use crate::controller::facts::observe::membership::newest;
-use crate::controller::facts::placement::host_records::{
-    forget_host, recorded_paths, state_if_owned,
-};
-use crate::controller::host::found::FileState;
-use crate::controller::host::{NodePaths, names};
-use crate::controller::keys::files::write_text;
-use crate::controller::keys::issued::Target;
-use crate::controller::keys::nodes::NODE_KEY;
-use crate::controller::plan::scale::set_voters;
-use crate::controller::plan::step::{Action, Step};
+use crate::apply::nodes::guard::Disruption;
+use crate::apply::nodes::stop::stop_node;
+use crate::apply::rotation::commands::Signing;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::found::NodeFacts;
+use crate::facts::observe::membership::newest;
+use crate::facts::placement::host_records::{forget_host, recorded_paths, state_if_owned};
+use crate::host::found::FileState;
+use crate::host::{NodePaths, names};
+use crate::keys::files::write_text;
+use crate::keys::issued::Target;
+use crate::keys::nodes::NODE_KEY;
 use crate::paxos::ballot::VoterGeneration;
 use crate::paxos::members::change::{MemberChange, RoleSet};
+use crate::plan::scale::set_voters;
+use crate::plan::step::{Action, Step};
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
 use std::time::SystemTime;

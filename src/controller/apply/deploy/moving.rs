@@ -7,16 +7,16 @@
 //! old and new addresses. Finally, the controller updates each address in the log.
 
 use super::{Deployer, install_settings};
-use crate::controller::apply::nodes::NodeManager;
-use crate::controller::apply::nodes::guard::Disruption;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::faults::has_quorum;
-use crate::controller::host::error::HostError;
-use crate::controller::host::wait::{becomes_true, in_parallel};
-use crate::controller::host::{NodePaths, in_keys};
-use crate::controller::plan::step::{Action, Step};
+use crate::apply::nodes::NodeManager;
+use crate::apply::nodes::guard::Disruption;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::faults::has_quorum;
+use crate::host::error::HostError;
+use crate::host::wait::{becomes_true, in_parallel};
+use crate::host::{NodePaths, in_keys};
 use crate::paxos::members::change::MemberChange;
+use crate::plan::step::{Action, Step};
 use crate::transport::peers::routes::ADDRESSES;
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;

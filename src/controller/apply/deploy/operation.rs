@@ -4,11 +4,11 @@
 //! A journal stores an operation as a verb and a list of arguments. Journals of earlier releases
 //! must stay readable, so the order and spelling of the arguments must not change. The operations
 //! of `paxos-ctl keys` are in
-//! [`rotation::operation`](crate::controller::apply::rotation::operation).
+//! [`rotation::operation`](crate::apply::rotation::operation).
 
 use super::revisions::{from_args, to_arg};
-use crate::controller::facts::journal::Run;
-use crate::controller::plan::MemberOptions;
+use crate::facts::journal::Run;
+use crate::plan::MemberOptions;
 use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 
@@ -28,7 +28,7 @@ pub(crate) struct DeployOptions {
 pub(crate) enum Operation {
     Deploy(DeployOptions),
     /// Upgrades the nodes. `binary` is the path of the new binary. `program` is the
-    /// [name](crate::controller::host::program::Program::name) of that build, such as `0.1.0-ab`.
+    /// [name](crate::host::program::Program::name) of that build, such as `0.1.0-ab`.
     Upgrade {
         program: String,
         binary: PathBuf,

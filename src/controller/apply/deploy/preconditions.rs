@@ -14,17 +14,17 @@
 //! the cluster's keys directory.
 
 use super::{Deployer, has_settings_too_new, stale_plan_error};
-use crate::controller::apply::rotation::commands::KeyManager;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::access::AccessLists;
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::gather::of_nodes;
-use crate::controller::facts::sidecar_files::{SidecarFacts, is_revoked};
-use crate::controller::facts::sidecars::Sidecar;
-use crate::controller::host::sidecar::call::SidecarState;
-use crate::controller::host::sidecar::paths::CERTIFICATE;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::plan::step::{Action, SidecarAction, Step};
+use crate::apply::rotation::commands::KeyManager;
+use crate::desired::NodeSpec;
+use crate::facts::access::AccessLists;
+use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::gather::of_nodes;
+use crate::facts::sidecar_files::{SidecarFacts, is_revoked};
+use crate::facts::sidecars::Sidecar;
+use crate::host::sidecar::call::SidecarState;
+use crate::host::sidecar::paths::CERTIFICATE;
+use crate::host::wait::in_parallel;
+use crate::plan::step::{Action, SidecarAction, Step};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
@@ -212,8 +212,8 @@ fn compare_setup(host: &str, planned: &SidecarState, now: &SidecarState) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::facts::observe::membership::Membership;
-    use crate::controller::plan::planner::tests::{running, settled, three_nodes};
+    use crate::facts::observe::membership::Membership;
+    use crate::plan::planner::tests::{running, settled, three_nodes};
 
     #[test]
     fn a_change_to_any_entry_of_a_node_refuses_the_plan() {

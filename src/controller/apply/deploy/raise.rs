@@ -8,13 +8,13 @@
 //! earlier binary to roll back to, so its first complete deployment raises the version
 //! automatically.
 
-use crate::controller::apply::nodes::NodeManager;
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{NodePaths, Wanted, names};
+use crate::apply::nodes::NodeManager;
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
+use crate::facts::observe::membership::Membership;
+use crate::host::wait::in_parallel;
+use crate::host::{NodePaths, Wanted, names};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;

@@ -3,16 +3,16 @@
 
 use super::operation::DeployOptions;
 use crate::advice::rounded;
-use crate::controller::apply::kubernetes::ApplicationSecret;
-use crate::controller::apply::kubernetes::apply::why_not_running;
-use crate::controller::apply::kubernetes::workload::Workload;
-use crate::controller::apply::rotation::commands::KeyManager;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::host::wait::poll_until;
-use crate::controller::keys::files::write_text;
-use crate::controller::keys::{DAY, OPERATOR};
-use crate::controller::plan::MemberOptions;
-use crate::controller::plan::access::Change;
+use crate::apply::kubernetes::ApplicationSecret;
+use crate::apply::kubernetes::apply::why_not_running;
+use crate::apply::kubernetes::workload::Workload;
+use crate::apply::rotation::commands::KeyManager;
+use crate::facts::cluster::Cluster;
+use crate::host::wait::poll_until;
+use crate::keys::files::write_text;
+use crate::keys::{DAY, OPERATOR};
+use crate::plan::MemberOptions;
+use crate::plan::access::Change;
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};

@@ -5,13 +5,13 @@
 //! `paxos-ctl` binary on the hosts without saving a copy, and a package manager may since have
 //! replaced that `paxos-ctl` with a newer version.
 
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::host::found::FileState;
-use crate::controller::host::program::{PROGRAMS, Program};
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{Layout, NodePaths, Wanted, release};
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::found::{Facts, NodeFacts};
+use crate::host::found::FileState;
+use crate::host::program::{PROGRAMS, Program};
+use crate::host::wait::in_parallel;
+use crate::host::{Layout, NodePaths, Wanted, release};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};

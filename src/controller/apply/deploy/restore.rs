@@ -8,14 +8,14 @@
 //! nodes would vote again on slots that were already decided.
 
 use super::destroy_check::check_destroy_target;
+use crate::apply::nodes::NodeManager;
 use crate::config::{Environment, Loaded};
-use crate::controller::apply::nodes::NodeManager;
-use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::settings_file::settings_text;
-use crate::controller::facts::state::{Backup, ClusterState, Founder, Handout};
-use crate::controller::host::{NodePaths, names};
+use crate::desired::{Connection, NodeSpec};
+use crate::facts::cluster::Cluster;
+use crate::facts::settings_file::settings_text;
+use crate::facts::state::{Backup, ClusterState, Founder, Handout};
 use crate::files::bounded;
+use crate::host::{NodePaths, names};
 use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;

@@ -2,14 +2,14 @@
 //! command line. These commands do not change a sidecar's installed binary or settings.
 
 use super::sidecars::RECONNECT_PAUSE;
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::desired::sidecars::key_name;
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::sidecar_ports::PortSettings;
-use crate::controller::facts::sidecars::Sidecar;
-use crate::controller::host::sidecar::call::{SidecarState, Task};
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::ClusterKeys;
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::desired::sidecars::key_name;
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::sidecar_ports::PortSettings;
+use crate::facts::sidecars::Sidecar;
+use crate::host::sidecar::call::{SidecarState, Task};
+use crate::host::wait::in_parallel;
+use crate::keys::ClusterKeys;
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 

@@ -5,21 +5,21 @@
 //! fail for the same reason.
 
 use super::Deployer;
-use crate::controller::apply::rotation::commands::KeyManager;
-use crate::controller::apply::rotation::delivery::DeliveryState;
-use crate::controller::apply::rotation::revoke::other_copies_warning;
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::sidecar_files::{SidecarFacts, checksum, program};
-use crate::controller::facts::sidecars::Sidecar;
-use crate::controller::host::sidecar::call::Task;
-use crate::controller::host::sidecar::copies::{CERT, USERS};
-use crate::controller::host::wait::poll_until;
-use crate::controller::keys::ClusterKeys;
-use crate::controller::keys::issued::Target;
-use crate::controller::plan::step::SidecarAction::{
+use crate::apply::rotation::commands::KeyManager;
+use crate::apply::rotation::delivery::DeliveryState;
+use crate::apply::rotation::revoke::other_copies_warning;
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::sidecar_files::{SidecarFacts, checksum, program};
+use crate::facts::sidecars::Sidecar;
+use crate::host::sidecar::call::Task;
+use crate::host::sidecar::copies::{CERT, USERS};
+use crate::host::wait::poll_until;
+use crate::keys::ClusterKeys;
+use crate::keys::issued::Target;
+use crate::plan::step::SidecarAction::{
     Certify, Install, Remove, Revoke, RevokeOld, SendProgram, SetUsers, Start,
 };
-use crate::controller::plan::step::{SidecarAction, Step};
+use crate::plan::step::{SidecarAction, Step};
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 

@@ -6,8 +6,8 @@
 //! *refused* (failed before it changed anything).
 
 use super::operation::{DeployOptions, Operation};
-use crate::controller::apply::rotation::operation::{KeyOperation, PREFIX};
-use crate::controller::facts::journal::Run;
+use crate::apply::rotation::operation::{KeyOperation, PREFIX};
+use crate::facts::journal::Run;
 
 /// Unfinished work according to the files in the keys directory, not counting the journals.
 #[derive(Default)]

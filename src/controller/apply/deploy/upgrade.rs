@@ -15,12 +15,12 @@
 use super::operation::Operation;
 use super::raise::reported_or_stored_version;
 use super::replaced::{FetchedBinary, download_sources};
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::node_settings::lacks_call_backs;
-use crate::controller::host::program::Program;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{NodePaths, release};
+use crate::facts::cluster::Cluster;
+use crate::facts::found::Facts;
+use crate::facts::node_settings::lacks_call_backs;
+use crate::host::program::Program;
+use crate::host::wait::in_parallel;
+use crate::host::{NodePaths, release};
 use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 

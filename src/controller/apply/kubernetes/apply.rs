@@ -4,9 +4,9 @@
 //! including its private keys, into an annotation.
 
 use crate::advice::rounded;
-use crate::controller::host::pod::{KUBECTL, PROGRAM, Pod};
-use crate::controller::host::reach::child::{Tethered, deaf};
-use crate::controller::host::reach::pipe::{StderrCollector, TimedReader};
+use crate::host::pod::{KUBECTL, PROGRAM, Pod};
+use crate::host::reach::child::{Tethered, deaf};
+use crate::host::reach::pipe::{StderrCollector, TimedReader};
 use crate::wire::show::redact::{REDACTED, without_encoded};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
@@ -150,7 +150,7 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::pod::tests::pod;
+    use crate::host::pod::tests::pod;
 
     #[test]
     fn the_secret_goes_where_the_pods_are_unless_another_namespace_is_named() {

@@ -13,18 +13,18 @@
 //!   not delete it.
 
 use super::apply::{apply, get, why_not_running};
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::journal::RUNS;
-use crate::controller::host::NodePaths;
-use crate::controller::host::connection::Connection;
-use crate::controller::host::error::HostError;
-use crate::controller::host::examine::{Examined, Unexamined};
-use crate::controller::host::interface::Host;
-use crate::controller::host::pod::{Pod, is_pod_name};
-use crate::controller::host::protocol::{Answer, Call};
-use crate::controller::host::sidecar::paths::SidecarPaths;
-use crate::controller::keys::KeysError;
-use crate::controller::keys::files::{list, make_directory, write_text};
+use crate::facts::cluster::Cluster;
+use crate::facts::journal::RUNS;
+use crate::host::NodePaths;
+use crate::host::connection::Connection;
+use crate::host::error::HostError;
+use crate::host::examine::{Examined, Unexamined};
+use crate::host::interface::Host;
+use crate::host::pod::{Pod, is_pod_name};
+use crate::host::protocol::{Answer, Call};
+use crate::host::sidecar::paths::SidecarPaths;
+use crate::keys::KeysError;
+use crate::keys::files::{list, make_directory, write_text};
 use crate::transport::pki::certify::write_file;
 use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD, Engine};

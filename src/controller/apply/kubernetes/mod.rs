@@ -6,11 +6,11 @@
 
 pub(crate) mod apply;
 pub(crate) mod keys_secret;
-mod secret;
-pub(crate) mod workload;
+pub mod secret;
+pub mod workload;
 
-use crate::controller::desired::tuning::put;
-use crate::controller::desired::{NodeSpec, Topology};
+use crate::desired::tuning::put;
+use crate::desired::{NodeSpec, Topology};
 pub use secret::ApplicationSecret;
 pub use secret::secret_for;
 use serde_json::{Map, Value, json};
@@ -19,16 +19,16 @@ use workload::Workload;
 
 /// The manifest templates, with one object per file.
 const BASE: [&str; 6] = [
-    include_str!("../../../../k8s/base/serviceaccount.yaml"),
-    include_str!("../../../../k8s/base/configmap.yaml"),
-    include_str!("../../../../k8s/base/service.yaml"),
-    include_str!("../../../../k8s/base/networkpolicy.yaml"),
-    include_str!("../../../../k8s/base/poddisruptionbudget.yaml"),
-    include_str!("../../../../k8s/base/statefulset.yaml"),
+    include_str!("base/serviceaccount.yaml"),
+    include_str!("base/configmap.yaml"),
+    include_str!("base/service.yaml"),
+    include_str!("base/networkpolicy.yaml"),
+    include_str!("base/poddisruptionbudget.yaml"),
+    include_str!("base/statefulset.yaml"),
 ];
 
 /// The per-pod Services. The first Service in the file is used as the template.
-const POD_SERVICES: &str = include_str!("../../../../k8s/base/pod-services.yaml");
+const POD_SERVICES: &str = include_str!("base/pod-services.yaml");
 
 /// The label that a StatefulSet puts on each of its pods. The label's value is the pod's name.
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";

@@ -3,10 +3,10 @@
 
 use super::apply::apply;
 use super::keys_secret::secret_of;
-use crate::controller::desired::NodeSpec;
-use crate::controller::host::pod::{is_label, is_pod_name};
-use crate::controller::keys::{ClusterKeys, ConfigFiles, SshTarget};
+use crate::desired::NodeSpec;
 use crate::files::encoding;
+use crate::host::pod::{is_label, is_pod_name};
+use crate::keys::{ClusterKeys, ConfigFiles, SshTarget};
 use crate::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::fmt;

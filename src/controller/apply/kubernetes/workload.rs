@@ -1,9 +1,9 @@
 //! Checks that an inventory's nodes can run as a single StatefulSet, and collects their shared
 //! settings.
 
-use crate::controller::desired::tuning::Tuning;
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::host::pod::{CONTAINER, VOLUME, is_label};
+use crate::desired::tuning::Tuning;
+use crate::desired::{NodeSpec, Topology};
+use crate::host::pod::{CONTAINER, VOLUME, is_label};
 use crate::wire::error::{Code, Failure};
 use std::net::SocketAddr;
 use thiserror::Error;

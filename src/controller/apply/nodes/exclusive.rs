@@ -1,7 +1,7 @@
 //! Ensures that only one *run* (execution of a `paxos-ctl` command) at a time modifies a cluster's
 //! hosts.
 //!
-//! Before changing anything, a run acquires the [`lock`](crate::controller::host::lock) of every
+//! Before changing anything, a run acquires the [`lock`](crate::host::lock) of every
 //! reachable host, and holds it until the run finishes. If another run holds a lock, this run
 //! releases its own locks and fails with an error that identifies the holder. A host with nothing
 //! installed cannot be locked yet; [`ClusterLock::extend`] locks it after installation.
@@ -19,18 +19,18 @@
 //! known gaps:
 //!
 //! * The lock can be lost between the check and the change; see
-//!   [`lock`](crate::controller::host::lock).
+//!   [`lock`](crate::host::lock).
 //! * Nodes on the local machine have no such check. If `paxos-ctl` is suspended until its lock
 //!   expires, it still changes those nodes when it wakes up.
 
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::journal::user_at_host;
-use crate::controller::facts::placement::homes::must_not_be_elsewhere;
-use crate::controller::host::error::HostError;
-use crate::controller::host::interface::Host;
-use crate::controller::host::lock::{Busy, LockOwner, RENEW_EVERY, TTL};
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostState, NodePaths};
+use crate::facts::cluster::Cluster;
+use crate::facts::journal::user_at_host;
+use crate::facts::placement::homes::must_not_be_elsewhere;
+use crate::host::error::HostError;
+use crate::host::interface::Host;
+use crate::host::lock::{Busy, LockOwner, RENEW_EVERY, TTL};
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, NodePaths};
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
 use std::sync::Arc;

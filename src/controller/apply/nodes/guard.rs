@@ -2,12 +2,12 @@
 //! requests without that node.
 
 use super::{CATCH_UP_TIMEOUT, NodeManager};
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::NodeClient;
-use crate::controller::facts::observe::faults::{ClusterFaults, rolling_order};
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::host::wait::poll_unless_stopped;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::NodeClient;
+use crate::facts::observe::faults::{ClusterFaults, rolling_order};
+use crate::facts::observe::membership::Membership;
+use crate::host::wait::poll_unless_stopped;
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::members::margin::{Estimate, Impairment};
 use crate::wire::error::{Code, Failure};

@@ -9,18 +9,16 @@ pub(crate) mod stop;
 use super::nodes::exclusive::ClusterLock;
 use super::nodes::guard::{Disruption, sort_for_rolling};
 use super::nodes::stop::stop_node;
-use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::observe::client::{
-    Contact, NodeClient, NodeResponse, QUERY_TIMEOUT, leader,
-};
-use crate::controller::facts::observe::faults::{ClusterFaults, has_quorum};
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::observe::starting::is_progress;
-use crate::controller::facts::placement::homes::must_be_here;
-use crate::controller::facts::placement::host_records::recorded_paths;
-use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
-use crate::controller::host::{Layout, NodePaths, names, unit};
+use crate::desired::{Connection, NodeSpec};
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::observe::client::{Contact, NodeClient, NodeResponse, QUERY_TIMEOUT, leader};
+use crate::facts::observe::faults::{ClusterFaults, has_quorum};
+use crate::facts::observe::membership::Membership;
+use crate::facts::observe::starting::is_progress;
+use crate::facts::placement::homes::must_be_here;
+use crate::facts::placement::host_records::recorded_paths;
+use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
+use crate::host::{Layout, NodePaths, names, unit};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::margin::MarginReport;
 use crate::wire::show::report::StatusReport;

@@ -2,11 +2,11 @@
 
 use super::NodeManager;
 use crate::config::{Environment, Loaded, SettingsError};
-use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
-use crate::controller::host::found::FileState;
-use crate::controller::host::node_command::run_on_node;
-use crate::controller::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
+use crate::desired::{Connection, NodeSpec};
+use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
+use crate::host::found::FileState;
+use crate::host::node_command::run_on_node;
+use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
 use serde_json::Value;

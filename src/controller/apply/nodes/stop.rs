@@ -2,11 +2,11 @@
 //! unrelated program.
 
 use super::exclusive::ClusterLock;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::placement::homes::must_not_be_elsewhere;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{Halt, Halted, NodePaths};
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::placement::homes::must_not_be_elsewhere;
+use crate::host::wait::in_parallel;
+use crate::host::{Halt, Halted, NodePaths};
 use crate::wire::error::{Code, Failure};
 
 /// The result of halting one node.

@@ -6,20 +6,20 @@ use super::survivors::{
     Decision, as_logged, by_progress, decide_with, is_quorum, loses_nothing, votes,
 };
 use super::{Recovery, Survivor, SurvivorReport, undecided};
-use crate::controller::apply::nodes::NodeManager;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
-use crate::controller::facts::observe::faults::has_quorum;
-use crate::controller::facts::observe::membership::newest;
-use crate::controller::facts::placement::homes::must_be_here;
-use crate::controller::facts::placement::locate::{found_elsewhere, listed};
-use crate::controller::facts::state::ClusterState;
-use crate::controller::host::HostState;
-use crate::controller::host::remains::Remains;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::plan::blocker::from_backup_hint;
+use crate::apply::nodes::NodeManager;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
+use crate::facts::observe::faults::has_quorum;
+use crate::facts::observe::membership::newest;
+use crate::facts::placement::homes::must_be_here;
+use crate::facts::placement::locate::{found_elsewhere, listed};
+use crate::facts::state::ClusterState;
+use crate::host::HostState;
+use crate::host::remains::Remains;
+use crate::host::wait::in_parallel;
 use crate::paxos::ballot::VoterGeneration;
+use crate::plan::blocker::from_backup_hint;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
@@ -282,7 +282,7 @@ impl<'a> Recovery<'a> {
         for (node, inspected) in survivors.iter().zip(inspected) {
             let inspected = inspected.map_err(|error| {
                 let hint = format!("{}; or add {} to --lost", error.hint, error.node);
-                Failure { hint, ..Failure::from(error) }
+                Failure::from(error).with_hint(hint)
             })?;
             if !inspected.log {
                 let name = &node.name;

@@ -28,17 +28,17 @@ use super::deploy::moving::send_addresses;
 use super::nodes::NodeManager;
 use super::nodes::exclusive::ClusterLock;
 use super::rotation::commands::{KeyManager, Signing};
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::node_settings::settings_for_recovery;
-use crate::controller::facts::observe::client::QUERY_TIMEOUT;
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::state::{ClusterState, RecoveryRecord};
-use crate::controller::host::remains::Remains;
-use crate::controller::host::wait::STOP_GRACE;
-use crate::controller::host::{NodePaths, Wanted, names};
-use crate::controller::keys::Issuer;
-use crate::controller::keys::issued::Target;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::node_settings::settings_for_recovery;
+use crate::facts::observe::client::QUERY_TIMEOUT;
+use crate::facts::observe::membership::Membership;
+use crate::facts::state::{ClusterState, RecoveryRecord};
+use crate::host::remains::Remains;
+use crate::host::wait::STOP_GRACE;
+use crate::host::{NodePaths, Wanted, names};
+use crate::keys::Issuer;
+use crate::keys::issued::Target;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
@@ -402,7 +402,7 @@ fn undecided(why: String) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::tests::{state, three_nodes};
+    use crate::plan::planner::tests::{state, three_nodes};
 
     pub(super) fn names(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()

@@ -6,8 +6,8 @@
 //! store. Otherwise the cluster would elect a leader, but could never serve requests.
 
 use super::survivors::votes;
-use crate::controller::facts::state::ClusterState;
-use crate::controller::host::remains::Remains;
+use crate::facts::state::ClusterState;
+use crate::host::remains::Remains;
 use crate::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
 use crate::paxos::configuration::Roles;
 use crate::wire::log::recovery_file::decode_vote;
@@ -158,7 +158,7 @@ impl RoleGrants {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::tests::{state, three_nodes};
+    use crate::plan::planner::tests::{state, three_nodes};
 
     /// Calls `able_to_serve` for a cluster in which n1 and n2 are learners, and n3 is a witness (a
     /// voter without a store).

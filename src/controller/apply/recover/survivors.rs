@@ -13,8 +13,8 @@
 //! must always be reported.
 
 use super::roles::RoleGrants;
-use crate::controller::facts::state::ClusterState;
-use crate::controller::host::remains::{Remains, VOTES_BYTES_MAX};
+use crate::facts::state::ClusterState;
+use crate::host::remains::{Remains, VOTES_BYTES_MAX};
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
 use crate::paxos::members::unsafe_recovery::{UnsafeRecovery, is_known_chosen};
@@ -299,12 +299,12 @@ pub fn is_quorum(state: &ClusterState, survivors: &BTreeMap<String, Remains>) ->
 mod tests {
     use super::super::tests::{names as lost, open};
     use super::*;
-    use crate::controller::facts::state::RecoveryRecord;
-    use crate::controller::plan::planner::tests::three_nodes;
-    use crate::internal::controller::decide;
+    use crate::facts::state::RecoveryRecord;
+    use crate::internal::decide;
     use crate::paxos::ballot::{Incarnation, ProposalNumber};
     use crate::paxos::members::unsafe_recovery::known_chosen;
     use crate::paxos::message::Entry;
+    use crate::plan::planner::tests::three_nodes;
     use std::sync::Arc;
 
     fn state() -> ClusterState {

@@ -11,11 +11,11 @@
 //! the certificates that they receive.
 
 use super::commands::KeyManager;
-use crate::controller::desired::NodeSpec;
-use crate::controller::host::NodePaths;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::ClusterKeys;
-use crate::controller::keys::newer::file_in;
+use crate::desired::NodeSpec;
+use crate::host::NodePaths;
+use crate::host::wait::in_parallel;
+use crate::keys::ClusterKeys;
+use crate::keys::newer::file_in;
 use crate::transport::pki::certify::{BACKDATE, Certificate};
 use crate::transport::pki::identity::HOST_CERTIFICATE;
 use crate::wire::error::{Code, Failure};

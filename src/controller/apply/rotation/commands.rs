@@ -5,12 +5,12 @@
 //! before it locks a host or writes anything.
 
 use super::rotate_node::REPLACED;
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::keys::KeysError;
-use crate::controller::keys::issuer::Issuer;
-use crate::controller::plan::step::{Action, Plan, SidecarAction, Step};
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::keys::KeysError;
+use crate::keys::issuer::Issuer;
+use crate::plan::step::{Action, Plan, SidecarAction, Step};
 use crate::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
 use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;

@@ -12,12 +12,12 @@
 //! A node that did not receive the credentials must never be reported as updated.
 
 use super::commands::KeyManager;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Say;
-use crate::controller::facts::placement::locate::found_elsewhere;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::ClusterKeys;
-use crate::controller::plan::step::{CaAction, Step};
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Say;
+use crate::facts::placement::locate::found_elsewhere;
+use crate::host::wait::in_parallel;
+use crate::keys::ClusterKeys;
+use crate::plan::step::{CaAction, Step};
 use crate::wire::error::{Code, Failure};
 
 /// Returns the hint that tells the operator to run `keys resume`; see [`KeyManager::resume`].
@@ -174,9 +174,9 @@ mod tests {
     use super::super::rotate::Goal;
     use super::super::test_cluster::{TestCluster, TestHost, file, silent};
     use super::*;
-    use crate::controller::facts::state::ClusterState;
-    use crate::controller::keys::issued::Target;
-    use crate::controller::keys::tests::key_line;
+    use crate::facts::state::ClusterState;
+    use crate::keys::issued::Target;
+    use crate::keys::tests::key_line;
     use crate::transport::pki::bundle::CaRole;
     use crate::transport::pki::identity;
     use std::time::SystemTime;

@@ -8,12 +8,12 @@
 use super::commands::KeyManager;
 use super::delivery::DeliveryState;
 use super::newest::NEWEST_COPY;
-use crate::controller::desired::NodeSpec;
-use crate::controller::host::error::HostError;
-use crate::controller::host::wait::poll_until;
-use crate::controller::host::{HostState, NodePaths, Wanted, in_keys, names};
-use crate::controller::keys::newer::{Newer, newer};
-use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
+use crate::desired::NodeSpec;
+use crate::host::error::HostError;
+use crate::host::wait::poll_until;
+use crate::host::{HostState, NodePaths, Wanted, in_keys, names};
+use crate::keys::newer::{Newer, newer};
+use crate::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::wire::error::Failure;
 use crate::wire::show::report::StatusReport;
 use std::time::{Duration, SystemTime};

@@ -12,16 +12,16 @@
 //! proves it, or if a majority of the reachable hosts make such a claim.
 
 use super::commands::KeyManager;
-use crate::controller::host::NodePaths;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::ClusterKeys;
-use crate::controller::keys::issued::Coverage;
-use crate::controller::keys::newer::newer;
+use crate::host::NodePaths;
+use crate::host::wait::in_parallel;
+use crate::keys::ClusterKeys;
+use crate::keys::issued::Coverage;
+use crate::keys::newer::newer;
 use crate::wire::build::REVOKED_NAMES_VERSION;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 
-pub use crate::controller::keys::newer::Newer;
+pub use crate::keys::newer::Newer;
 
 /// The hint in the error that reports an outdated keys directory.
 pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
@@ -102,7 +102,7 @@ impl KeyManager<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::keys::newer::ignore_minority_roots;
+    use crate::keys::newer::ignore_minority_roots;
 
     #[test]
     fn newer_keys_need_one_proof_or_claims_from_a_majority() {

@@ -8,8 +8,8 @@
 //! starts over.
 
 use super::rotate::Goal;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::journal::Run;
+use crate::facts::cluster::Cluster;
+use crate::facts::journal::Run;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 

@@ -5,12 +5,12 @@
 //! messages with the leader over new connections.
 
 use super::commands::KeyManager;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::observe::client::{NodeClient, NodeResponse, QUERY_TIMEOUT, leader};
-use crate::controller::host::NodePaths;
-use crate::controller::host::probed::{Dial, Outcome};
-use crate::controller::host::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
-use crate::controller::keys::ClusterKeys;
+use crate::desired::NodeSpec;
+use crate::facts::observe::client::{NodeClient, NodeResponse, QUERY_TIMEOUT, leader};
+use crate::host::NodePaths;
+use crate::host::probed::{Dial, Outcome};
+use crate::host::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
+use crate::keys::ClusterKeys;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify;
 use crate::transport::pki::identity::host_principal;
@@ -162,7 +162,7 @@ fn missing_link(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::show::report::tests::sample;
+    use paxos_ssh_server::internal::status::sample;
 
     /// Returns the status of three nodes that last heard from each other `seconds` ago. n1 is the
     /// leader.

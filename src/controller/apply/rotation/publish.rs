@@ -15,10 +15,10 @@
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Say;
-use crate::controller::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
-use crate::controller::keys::ClusterKeys;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Say;
+use crate::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
+use crate::keys::ClusterKeys;
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {

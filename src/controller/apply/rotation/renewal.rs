@@ -11,12 +11,12 @@ use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
 use super::sidecars;
-use crate::controller::apply::kubernetes::ApplicationSecret;
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Say;
-use crate::controller::keys::{ClusterKeys, KeysError, OPERATOR};
-use crate::controller::plan::step::{CaAction, Step};
+use crate::apply::kubernetes::ApplicationSecret;
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Say;
+use crate::keys::{ClusterKeys, KeysError, OPERATOR};
+use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +72,7 @@ impl Renewal {
         // A missing CA key produces the same error for every node.
         reasons.dedup();
         let last = ctl_hint!("then renew again: {}", "keys renew");
-        Some(Failure { code, ..unfinished("not everything was renewed", reasons, last) })
+        Some(unfinished("not everything was renewed", reasons, last).with_code(code))
     }
 }
 

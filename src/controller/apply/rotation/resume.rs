@@ -3,8 +3,8 @@
 use super::commands::KeyManager;
 use super::delivery::Delivered;
 use super::rotate::{Goal, Rotated};
-use crate::controller::facts::cluster::Say;
-use crate::controller::plan::step::{CaAction, Step};
+use crate::facts::cluster::Say;
+use crate::plan::step::{CaAction, Step};
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {

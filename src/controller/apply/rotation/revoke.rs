@@ -4,9 +4,9 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing, defer_key_error};
 use super::delivery::Delivered;
-use crate::controller::facts::cluster::Say;
-use crate::controller::keys::issued::{RevocationCause, Revoked, Target};
-use crate::controller::keys::{Issuer, KeysError};
+use crate::facts::cluster::Say;
+use crate::keys::issued::{RevocationCause, Revoked, Target};
+use crate::keys::{Issuer, KeysError};
 use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
@@ -35,7 +35,8 @@ fn refusal(error: KeysError, target: &Target, is_person: bool) -> Failure {
         _ => return error.into(),
     };
     let failure = Failure::from(error);
-    Failure { hint: format!("{}; {advice}", failure.hint), ..failure }
+    let hint = format!("{}; {advice}", failure.hint);
+    failure.with_hint(hint)
 }
 
 impl KeyManager<'_> {
@@ -108,7 +109,7 @@ impl KeyManager<'_> {
         certified.must_be_complete().map_err(|failure| {
             let (lines, epoch) = (revoked.lines().join(", "), revoked.epoch);
             let message = format!("revoked {lines}; trust bundle {epoch}; {}", failure.message);
-            Failure { message, ..failure }
+            failure.with_message(message)
         })?;
         Ok((revoked, delivered))
     }

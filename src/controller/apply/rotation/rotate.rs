@@ -6,7 +6,7 @@
 //!    last.
 //!
 //! The trust bundle (the signed list of trusted CAs) in the keys directory records the stage; see
-//! [`ca_stages`](crate::controller::keys::ca_stages). Each node reports which bundle it uses.
+//! [`ca_stages`](crate::keys::ca_stages). Each node reports which bundle it uses.
 //! Anyone with the keys can therefore resume a rotation by repeating the current stage.
 //!
 //! A stage begins only after all nodes have received the previous stage's bundle, apart from nodes
@@ -23,15 +23,15 @@ use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState, incomplete_delivery};
 use super::sidecars;
-use crate::controller::apply::nodes::NodeManager;
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::apply::nodes::guard::sort_for_rolling;
-use crate::controller::facts::cluster::Say;
-use crate::controller::facts::observe::client::{QUERY_TIMEOUT, leader};
-use crate::controller::keys::ClusterKeys;
-use crate::controller::keys::ca_stages::Phase;
-use crate::controller::keys::issuer::Issuer;
-use crate::controller::plan::step::{CaAction, Step};
+use crate::apply::nodes::NodeManager;
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::apply::nodes::guard::sort_for_rolling;
+use crate::facts::cluster::Say;
+use crate::facts::observe::client::{QUERY_TIMEOUT, leader};
+use crate::keys::ClusterKeys;
+use crate::keys::ca_stages::Phase;
+use crate::keys::issuer::Issuer;
+use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};

@@ -20,15 +20,15 @@
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState};
-use crate::controller::apply::nodes::exclusive::ClusterLock;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Say;
-use crate::controller::host::NodePaths;
-use crate::controller::keys::ca_stages::Phase;
-use crate::controller::keys::files::{parse_public, read_key, write_text};
-use crate::controller::keys::issued::{Revoked, Target};
-use crate::controller::keys::issuer::Issuer;
-use crate::controller::keys::{ClusterKeys, KeysError};
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Say;
+use crate::host::NodePaths;
+use crate::keys::ca_stages::Phase;
+use crate::keys::files::{parse_public, read_key, write_text};
+use crate::keys::issued::{Revoked, Target};
+use crate::keys::issuer::Issuer;
+use crate::keys::{ClusterKeys, KeysError};
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::wire::error::{Code, Failure};
 use std::fs;

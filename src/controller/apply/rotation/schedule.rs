@@ -4,11 +4,11 @@
 //! The units are installed on the machine that has the cluster's keys directory. The service runs
 //! as the owner of that directory, and uses that user's ssh settings.
 
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::host::agent::ownership;
-use crate::controller::host::unit::{MARK, quoted};
-use crate::controller::keys::KeysError;
-use crate::controller::keys::files::write_text;
+use crate::facts::cluster::Cluster;
+use crate::host::agent::ownership;
+use crate::host::unit::{MARK, quoted};
+use crate::keys::KeysError;
+use crate::keys::files::write_text;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -11,15 +11,15 @@
 //! therefore read the certificate on the host twice: before signing a new one, and before
 //! delivering it. See [`current_permissions`].
 
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::sidecar_files::{
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::sidecar_files::{
     RENEW_BEFORE, certificate_in, checksum, is_accepted, is_revoked, needs_renewal,
 };
-use crate::controller::facts::sidecars::{self as record, Sidecar};
-use crate::controller::host::sidecar::call::{Files, SidecarState, Task};
-use crate::controller::host::sidecar::paths::CERTIFICATE;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::{ClusterKeys, Issuer, time_with_left};
+use crate::facts::sidecars::{self as record, Sidecar};
+use crate::host::sidecar::call::{Files, SidecarState, Task};
+use crate::host::sidecar::paths::CERTIFICATE;
+use crate::host::wait::in_parallel;
+use crate::keys::{ClusterKeys, Issuer, time_with_left};
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};

@@ -5,10 +5,10 @@
 
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::Node;
-use crate::controller::desired::NodeSpec;
-use crate::controller::host::node_command::run_on_node;
-use crate::controller::host::reach::run::CommandOutput;
-use crate::controller::keys::{ClusterKeys, OPERATOR};
+use crate::desired::NodeSpec;
+use crate::host::node_command::run_on_node;
+use crate::host::reach::run::CommandOutput;
+use crate::keys::{ClusterKeys, OPERATOR};
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;

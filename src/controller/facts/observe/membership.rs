@@ -2,8 +2,8 @@
 //! controller's saved state, or an inventory.
 
 use super::client::NodeResponse;
-use crate::controller::desired::{NodeSpec, Topology, role_names};
-use crate::controller::facts::state::{ClusterState, KnownMember, KnownMembers};
+use crate::desired::{NodeSpec, Topology, role_names};
+use crate::facts::state::{ClusterState, KnownMember, KnownMembers};
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::members::margin::Availability;
 use crate::wire::show::report::StatusReport;
@@ -171,9 +171,9 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::planner::tests::{state, three_nodes};
+    use crate::plan::planner::tests::{state, three_nodes};
     use crate::wire::show::report::JsonId;
-    use crate::wire::show::report::tests::sample;
+    use paxos_ssh_server::internal::status::sample;
 
     #[test]
     fn the_leader_says_which_acceptors_have_no_vote() {

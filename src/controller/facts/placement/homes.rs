@@ -10,18 +10,18 @@
 //! * which data directory was recorded at deployment, and
 //! * whether the node responds at its address.
 
-use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::journal;
-use crate::controller::facts::observe::client::NodeClient;
-use crate::controller::facts::state::{REMOVED, STATE};
-use crate::controller::host::agent::ownership;
-use crate::controller::host::found::OtherNode;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostState, names, program};
-use crate::controller::keys;
-use crate::controller::keys::ca_stages::new_ca_file;
-use crate::controller::keys::{issued, issuer};
+use crate::desired::{Connection, NodeSpec};
+use crate::facts::cluster::Cluster;
+use crate::facts::journal;
+use crate::facts::observe::client::NodeClient;
+use crate::facts::state::{REMOVED, STATE};
+use crate::host::agent::ownership;
+use crate::host::found::OtherNode;
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, names, program};
+use crate::keys;
+use crate::keys::ca_stages::new_ca_file;
+use crate::keys::{issued, issuer};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::{identity, no_follow};
@@ -319,7 +319,7 @@ pub(crate) fn key_names() -> Vec<String> {
         keys::archive::ARCHIVE,
         keys::SERIAL,
         REMOVED,
-        crate::controller::facts::state::UNPACKED_BACKUP,
+        crate::facts::state::UNPACKED_BACKUP,
     ]
     .map(str::to_owned)
     .into();

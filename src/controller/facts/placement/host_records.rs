@@ -4,11 +4,11 @@
 
 use super::homes::recorded_directory;
 use super::locate::{Owner, owner};
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::host::connection::Connection;
-use crate::controller::host::error::HostError;
-use crate::controller::host::{HostState, NodePaths};
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::host::connection::Connection;
+use crate::host::error::HostError;
+use crate::host::{HostState, NodePaths};
 use crate::transport::pki::certify;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -107,13 +107,13 @@ pub(crate) fn forget_host(cluster: &Cluster, node: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::reach::login::Login;
-    use crate::controller::host::reach::login::tests::login;
+    use crate::host::reach::login::Login;
+    use crate::host::reach::login::tests::login;
 
     #[test]
     fn a_note_records_how_to_reach_the_host() {
         let folder = tempfile::tempdir().unwrap();
-        let mut node = crate::controller::plan::planner::tests::three_nodes().nodes.remove(0);
+        let mut node = crate::plan::planner::tests::three_nodes().nodes.remove(0);
         let key = Some("/keys/id".into());
         node.connection = Connection::Ssh(Login { user: None, key, ..login() });
         // `~` refers to the remote home directory, so it must not be expanded locally.

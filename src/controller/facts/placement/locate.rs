@@ -6,14 +6,14 @@
 //! deployed, and which node owns a data directory.
 
 use super::host_records::recorded_paths;
-use crate::controller::desired::Connection;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
-use crate::controller::facts::state::{Handout, KnownMember};
-use crate::controller::host::agent::ports::SettingsOwner;
-use crate::controller::host::error::HostError;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostState, NodePaths, Wanted, in_keys, names};
+use crate::desired::Connection;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
+use crate::facts::state::{Handout, KnownMember};
+use crate::host::agent::ports::SettingsOwner;
+use crate::host::error::HostError;
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, NodePaths, Wanted, in_keys, names};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
 use std::fmt;

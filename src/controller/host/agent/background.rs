@@ -5,7 +5,7 @@
 //! become the node or sidecar. That code is also in this module: `become_service` for a process
 //! that systemd has started, and `become_daemon` otherwise.
 
-use crate::controller::host::names;
+use crate::host::names;
 use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Account;
 use rustix::fs::Mode;

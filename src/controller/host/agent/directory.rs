@@ -1,7 +1,7 @@
 //! Checks, on a node's host, whether the node can use its data directory.
 
-use crate::controller::host::probed::DirectoryState;
-use crate::controller::host::{Layout, NodePaths, mount, system, unless_missing};
+use crate::host::probed::DirectoryState;
+use crate::host::{Layout, NodePaths, mount, system, unless_missing};
 use crate::transport::pki::no_follow::Account;
 use rustix::fs::{Access, access};
 use std::fs;

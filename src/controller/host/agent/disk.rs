@@ -3,7 +3,7 @@
 //! The measurement writes a scratch file and then removes it. If the process is killed first, a
 //! later check removes the file.
 
-use crate::controller::host::probed::{Disk, Syncs};
+use crate::host::probed::{Disk, Syncs};
 use crate::transport::pki::no_follow::Confined;
 use rand::RngExt;
 use rustix::fs::statvfs;
@@ -129,7 +129,7 @@ fn summary(mut took: Vec<u64>) -> Syncs {
 mod tests {
     use super::super::lifecycle::remove;
     use super::*;
-    use crate::controller::host::NodePaths;
+    use crate::host::NodePaths;
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::time::SystemTime;

@@ -6,15 +6,13 @@ use super::ports::{missing, new_port_conflicts, port_conflicts};
 use super::remains::{SURVEY_VERSION, survey};
 use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
-use crate::controller::host::error::HostError;
-use crate::controller::host::found::FileState;
-use crate::controller::host::node_command::run_on_node;
-use crate::controller::host::process::start_time;
-use crate::controller::host::protocol::Digest;
-use crate::controller::host::started::{self, Outdated, awaits_deployment, has_log};
-use crate::controller::host::{
-    HostState, Layout, NodePaths, executable, names, system, unless_missing,
-};
+use crate::host::error::HostError;
+use crate::host::found::FileState;
+use crate::host::node_command::run_on_node;
+use crate::host::process::start_time;
+use crate::host::protocol::Digest;
+use crate::host::started::{self, Outdated, awaits_deployment, has_log};
+use crate::host::{HostState, Layout, NodePaths, executable, names, system, unless_missing};
 use crate::telemetry::log_file::{read_end, rotated_names};
 use crate::transport::pki::node_key;
 use std::collections::VecDeque;

@@ -1,11 +1,11 @@
 //! Installs a node's keys, settings and executable on this host.
 
 use super::local::context;
-use crate::controller::host::error::HostError;
-use crate::controller::host::executable::CHUNK_BYTES;
-use crate::controller::host::watch::Watched;
-use crate::controller::host::{Layout, NodePaths, in_keys, mount, names, started, system};
 use crate::files::is_out_of_space;
+use crate::host::error::HostError;
+use crate::host::executable::CHUNK_BYTES;
+use crate::host::watch::Watched;
+use crate::host::{Layout, NodePaths, in_keys, mount, names, started, system};
 use crate::transport::pki::certify::{self, Certificate};
 use crate::transport::pki::identity::{BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE};
 use crate::transport::pki::no_follow::{self, Confined};

@@ -14,11 +14,11 @@ use super::local::context;
 use super::ownership::{self, restore_owner};
 use super::service::{self, Service};
 use super::systemd::{self, Systemd};
-use crate::controller::host::error::HostError;
-use crate::controller::host::process::Identity;
-use crate::controller::host::remove::remove_known;
-use crate::controller::host::wait::poll_until;
-use crate::controller::host::{
+use crate::host::error::HostError;
+use crate::host::process::Identity;
+use crate::host::remove::remove_known;
+use crate::host::wait::poll_until;
+use crate::host::{
     Halt, Halted, Layout, NodePaths, names, process, started, system, unit, unless_missing,
 };
 use rustix::process::Signal;

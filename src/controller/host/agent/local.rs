@@ -5,19 +5,19 @@
 //!
 //! [`inspect`] inspects a node, [`install`] writes its files, and [`lifecycle`] starts and stops
 //! it. They touch only the node's own files and processes. See
-//! [`process`](crate::controller::host::process) for how those processes are identified.
+//! [`process`](crate::host::process) for how those processes are identified.
 
 use super::ownership::{self, restore_owner};
 use super::remains::{SURVEY, survey};
 use super::{inspect, install, lifecycle, probe, test_listener, trial_login};
-use crate::controller::host::error::HostError;
-use crate::controller::host::interface::{FETCH, Host};
-use crate::controller::host::lock::{Busy, LockOwner, Locks};
-use crate::controller::host::protocol::{Answer, Call};
-use crate::controller::host::sidecar::actions;
-use crate::controller::host::watch::Watched;
-use crate::controller::host::{Layout, NodePaths, names, system};
 use crate::files::is_out_of_space;
+use crate::host::error::HostError;
+use crate::host::interface::{FETCH, Host};
+use crate::host::lock::{Busy, LockOwner, Locks};
+use crate::host::protocol::{Answer, Call};
+use crate::host::sidecar::actions;
+use crate::host::watch::Watched;
+use crate::host::{Layout, NodePaths, names, system};
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -170,9 +170,9 @@ pub(crate) fn context<T, E: Error + 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::executable::CHUNK_BYTES;
-    use crate::controller::host::found::FileState;
-    use crate::controller::host::{HostState, Wanted};
+    use crate::host::executable::CHUNK_BYTES;
+    use crate::host::found::FileState;
+    use crate::host::{HostState, Wanted};
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;

@@ -8,10 +8,10 @@
 //! data directory. To prevent this, symlinks are never followed, and files with more than one hard
 //! link are skipped. The owner is always changed through an open file descriptor.
 
-use crate::controller::host::process::user_of;
-use crate::controller::host::system::{home_of, user_name};
-use crate::controller::host::unit::is_low_port;
-use crate::controller::host::{Layout, NodePaths};
+use crate::host::process::user_of;
+use crate::host::system::{home_of, user_name};
+use crate::host::unit::is_low_port;
+use crate::host::{Layout, NodePaths};
 use crate::transport::pki::no_follow::{Account, Confined};
 use std::os::unix::fs::{MetadataExt, chown, fchown};
 use std::path::{Path, PathBuf};

@@ -5,9 +5,9 @@
 //! the arguments of each process to all users. A node is therefore recognised even if it runs as
 //! another account or was started from another home directory.
 
-use crate::controller::host::found::{OtherNode, PortHolder};
-use crate::controller::host::process;
-use crate::controller::host::system::user_name;
+use crate::host::found::{OtherNode, PortHolder};
+use crate::host::process;
+use crate::host::system::user_name;
 use crate::transport::pki::no_follow;
 use serde::Deserialize;
 use std::fs;

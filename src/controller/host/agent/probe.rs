@@ -1,5 +1,5 @@
 //! Collects measurements of this host, such as available memory and fsync latency, for
-//! `paxos-ctl check`. The [`machine`](crate::controller::tools::check::machine) module evaluates
+//! `paxos-ctl check`. The [`machine`](crate::tools::check::machine) module evaluates
 //! them.
 //!
 //! The only change to the host is a temporary file for measuring the [`disk`](super::disk). That
@@ -12,10 +12,10 @@ use super::inspect::find;
 use super::lifecycle::is_unit;
 use super::trial_login;
 use crate::config::Environment;
-use crate::controller::host::error::HostError;
-use crate::controller::host::mount::Mount;
-use crate::controller::host::probed::{DirectoryState, Disk, IDENTITY_FILES, Probed, wall_clock};
-use crate::controller::host::{Layout, NodePaths, unit};
+use crate::host::error::HostError;
+use crate::host::mount::Mount;
+use crate::host::probed::{DirectoryState, Disk, IDENTITY_FILES, Probed, wall_clock};
+use crate::host::{Layout, NodePaths, unit};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::process::Command;
@@ -123,7 +123,7 @@ fn libc() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::names;
+    use crate::host::names;
     use crate::transport::pki::identity;
     use std::net::TcpListener;
 

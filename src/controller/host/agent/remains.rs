@@ -5,10 +5,10 @@
 //! does not need root, and runs as the node's account, which owns the log. Reading takes about as
 //! long as starting the node.
 
-use crate::controller::host::error::HostError;
-use crate::controller::host::reach::pipe::{StderrCollector, TimedReader};
-use crate::controller::host::wait::poll_until;
-use crate::controller::host::{NodePaths, names, system};
+use crate::host::error::HostError;
+use crate::host::reach::pipe::{StderrCollector, TimedReader};
+use crate::host::wait::poll_until;
+use crate::host::{NodePaths, names, system};
 use crate::wire::agent_frame::read_frame;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -16,7 +16,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-pub use crate::controller::host::remains::{Remains, VOTES_BYTES_MAX};
+pub use crate::host::remains::{Remains, VOTES_BYTES_MAX};
 
 /// The hidden subcommand that summarises a node's write-ahead log. Its argument is the node's
 /// settings file.

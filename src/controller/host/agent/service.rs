@@ -6,7 +6,7 @@
 use super::background::Daemon;
 use super::lifecycle::STOP_LIMIT;
 use super::systemd::Systemd;
-use crate::controller::host::process::Identity;
+use crate::host::process::Identity;
 use rustix::process::Signal;
 use std::io;
 use std::time::Duration;

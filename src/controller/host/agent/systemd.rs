@@ -10,10 +10,10 @@
 //! started without a unit can still be stopped.
 
 use super::lifecycle::STOP_LIMIT;
-use crate::controller::host::process::Identity;
-use crate::controller::host::system::{self, SETTINGS};
-use crate::controller::host::wait::poll_until;
-use crate::controller::host::{unit, unless_missing};
+use crate::host::process::Identity;
+use crate::host::system::{self, SETTINGS};
+use crate::host::wait::poll_until;
+use crate::host::{unit, unless_missing};
 use crate::transport::pki::certify::{write_file, write_if_space};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};

@@ -11,9 +11,9 @@
 //! The cost is one thread on each host, and a port that is open for a few seconds.
 
 use super::trial_login::event_loop;
-use crate::controller::host::NodePaths;
-use crate::controller::host::error::HostError;
-use crate::controller::host::probed::DIAL_TIMEOUT;
+use crate::host::NodePaths;
+use crate::host::error::HostError;
+use crate::host::probed::DIAL_TIMEOUT;
 use crate::paxos::ballot::{ClusterId, NodeId};
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::counters::Counters;

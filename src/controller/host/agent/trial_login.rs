@@ -14,9 +14,9 @@
 //! Private keys never leave this process. The whole test takes two handshakes for every pair of
 //! hosts, one in each direction.
 
-use crate::controller::host::error::HostError;
-use crate::controller::host::probed::{DIAL_TIMEOUT, Dial, Dialled, Outcome};
-use crate::controller::host::{NodePaths, names};
+use crate::host::error::HostError;
+use crate::host::probed::{DIAL_TIMEOUT, Dial, Dialled, Outcome};
+use crate::host::{NodePaths, names};
 use crate::transport::client::{ClientIdentity, DialError, Endpoint, HostCheck, PROBE, dial};
 use crate::transport::pki::certify::{self, PrivateKey, PublicKey};
 use crate::transport::pki::identity::NodeKeys;

@@ -13,9 +13,9 @@
 use super::connect_error::{ConnectError, SshExit};
 use super::login::Login;
 use super::remote_process::RemoteProcess;
-use crate::controller::host::executable::{ELF_HEADER_BYTES, arch_mismatch, hex, sha256};
-use crate::controller::host::protocol::Digest;
-use crate::controller::host::release;
+use crate::host::executable::{ELF_HEADER_BYTES, arch_mismatch, hex, sha256};
+use crate::host::protocol::Digest;
+use crate::host::release;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek};
 use std::path::{Path, PathBuf};

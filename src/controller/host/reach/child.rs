@@ -15,7 +15,7 @@
 //! seconds to finish its login, even after this process has exited, because sshd penalises a client
 //! that disconnects before logging in.
 
-use crate::controller::host::wait::poll_until;
+use crate::host::wait::poll_until;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

@@ -3,9 +3,9 @@
 
 use super::child;
 use super::login::{Login, SSH};
-use crate::controller::host::NodePaths;
-use crate::controller::host::error::HostError;
-use crate::controller::host::pod::{KUBECTL, PROGRAM, Pod};
+use crate::host::NodePaths;
+use crate::host::error::HostError;
+use crate::host::pod::{KUBECTL, PROGRAM, Pod};
 use std::io;
 
 /// The hint for a missing `ssh`.
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     fn login() -> Login {
-        Login { arguments: Vec::new(), ..crate::controller::host::reach::login::tests::login() }
+        Login { arguments: Vec::new(), ..crate::host::reach::login::tests::login() }
     }
 
     #[test]
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn errors_of_kubectl_have_a_remedy() {
         let error = io::Error::from(io::ErrorKind::UnexpectedEof);
-        let pod = crate::controller::host::pod::tests::pod();
+        let pod = crate::host::pod::tests::pod();
         for (stderr, reason, hint) in [
             ("sh: 1: exec: kubectl: not found", "cannot run kubectl", "install kubectl"),
             (

@@ -6,7 +6,7 @@ use super::child::Tethered;
 use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL, SshExit};
 use super::login::{Login, SSH};
 use super::pipe::{StderrCollector, TimedReader};
-use crate::controller::host::pod::{KUBECTL, Pod};
+use crate::host::pod::{KUBECTL, Pod};
 use crate::wire::agent_frame::{read_frame, write_frame};
 use crate::wire::error::REPORT_DEFECT;
 use rustix::process::{Pid, Signal, kill_process};
@@ -180,7 +180,7 @@ impl RemoteProcess {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::pod::tests::pod;
+    use crate::host::pod::tests::pod;
 
     #[test]
     fn a_write_that_is_not_read_times_out() {

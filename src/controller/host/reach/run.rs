@@ -8,8 +8,8 @@
 use super::connect_error::{ConnectError, NO_KUBECTL, lacks_program};
 use super::login::SSH;
 use super::pipe::{STDERR_DRAIN_TIMEOUT, each_chunk};
-use crate::controller::host::connection::Connection;
-use crate::controller::host::pod::{KUBECTL, Pod};
+use crate::host::connection::Connection;
+use crate::host::pod::{KUBECTL, Pod};
 use std::io::{self, Read, Write};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::sync_channel;

@@ -1,4 +1,4 @@
-//! The request and response types of a [`Call`](crate::controller::host::protocol::Call) that
+//! The request and response types of a [`Call`](crate::host::protocol::Call) that
 //! operates on a sidecar.
 //!
 //! The controller and the agent (its helper process on the host) may have different versions, so
@@ -6,7 +6,7 @@
 
 use super::paths::{ACCOUNT, SidecarPaths};
 use super::report::Report;
-use crate::controller::host::connection::Connection;
+use crate::host::connection::Connection;
 use crate::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,11 +5,11 @@
 
 use super::call::{CopyState, Setup};
 use super::paths::{KEY, SidecarPaths};
-use crate::controller::host::unless_missing;
 use crate::etcd::members::USERS_MAX;
 use crate::etcd::replacement::{CertificateFile, checksum};
 use crate::etcd::tls::{self, Pem};
 use crate::files::encoding;
+use crate::host::unless_missing;
 use crate::transport::pki::no_follow::{Account, Confined};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

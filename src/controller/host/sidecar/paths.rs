@@ -4,10 +4,10 @@
 //! upgraded and removed independently. Only root can write to the directories of the binary and the
 //! settings.
 
-use crate::controller::host::connection::Connection;
-use crate::controller::host::process::Identity;
-use crate::controller::host::unit::{FILES_MAX, HARDENING, MARK, STOP_TIMEOUT};
-use crate::controller::host::{Layout, NodePaths, names};
+use crate::host::connection::Connection;
+use crate::host::process::Identity;
+use crate::host::unit::{FILES_MAX, HARDENING, MARK, STOP_TIMEOUT};
+use crate::host::{Layout, NodePaths, names};
 use crate::wire::error::Code;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};

@@ -4,12 +4,12 @@
 use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup, SidecarState};
 use super::copies;
 use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
-use crate::controller::host::agent::background::Daemon;
-use crate::controller::host::agent::service::{self, Service};
-use crate::controller::host::agent::systemd::Systemd;
-use crate::controller::host::executable::hex;
-use crate::controller::host::process::Identity;
-use crate::controller::host::{system, unless_missing};
+use crate::host::agent::background::Daemon;
+use crate::host::agent::service::{self, Service};
+use crate::host::agent::systemd::Systemd;
+use crate::host::executable::hex;
+use crate::host::process::Identity;
+use crate::host::{system, unless_missing};
 use crate::transport::pki::no_follow::{Account, Confined};
 use rand::RngExt;
 use std::os::unix::fs::{PermissionsExt, lchown};

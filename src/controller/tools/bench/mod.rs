@@ -15,8 +15,8 @@ pub mod report;
 use crate::advice::rounded;
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
-use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::observe::client::Contact;
+use crate::facts::cluster::{Cluster, Say};
+use crate::facts::observe::client::Contact;
 use crate::wire::client_request::{At, Attach, Condition, Detail, Request, Response, Scan};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Page;
@@ -95,13 +95,8 @@ impl BenchClient {
 
     /// Lists the next page of keys, starting after `after`.
     async fn list(&self, after: Option<Bytes>) -> Result<Page, Failure> {
-        let call = Request::List(Scan {
-            prefix: Bytes::copy_from_slice(self.prefix.as_bytes()),
-            after,
-            limit: Some(LISTED_AT_ONCE),
-            detail: Detail::Keys,
-            ..Scan::default()
-        });
+        let prefix = Bytes::copy_from_slice(self.prefix.as_bytes());
+        let call = Request::List(Scan::new(prefix, after, Some(LISTED_AT_ONCE), Detail::Keys));
         match self.call(call).await? {
             Response::Listed(page) => Ok(page),
             other => {
@@ -168,7 +163,8 @@ pub(crate) fn run(
         (Err(failure), None) => Err(failure),
         (Err(failure), Some(left)) => {
             let message = format!("{}; {}", failure.message, left.message());
-            Err(Failure { message, hint: format!("{}; {}", failure.hint, left.hint), ..failure })
+            let hint = format!("{}; {}", failure.hint, left.hint);
+            Err(failure.with_message(message).with_hint(hint))
         }
     }
 }
@@ -268,7 +264,7 @@ fn must_have_successes(measured: Measured, options: &BenchOptions) -> Result<Mea
     Err(match failures.max_by_key(|(count, _)| *count) {
         Some((count, failure)) => {
             let message = format!("no request succeeded; {count} failed: {}", failure.message);
-            Failure { message, ..failure.clone() }
+            failure.clone().with_message(message)
         }
         None if measured.took < options.length => {
             let message = "interrupted before any request was measured";

@@ -1,7 +1,7 @@
 //! The `clock` check of `paxos-ctl check`, which measures clock skew between hosts.
 
 use super::report::{Grade, Row, span};
-use crate::controller::host::examine::Examined;
+use crate::host::examine::Examined;
 use crate::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
@@ -87,8 +87,8 @@ pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::probed::Probed;
-    use crate::controller::tools::check::machine::tests::probed;
+    use crate::host::probed::Probed;
+    use crate::tools::check::machine::tests::probed;
 
     const SECOND: i64 = 1_000_000;
 

@@ -4,9 +4,9 @@
 //! Successful logins share one report row. Each failure gets its own row, with the source address.
 
 use super::report::{Grade, Row, span};
-use crate::controller::desired::NodeSpec;
-use crate::controller::host::error::HostError;
-use crate::controller::host::probed::{DIAL_TIMEOUT, Dialled, Outcome};
+use crate::desired::NodeSpec;
+use crate::host::error::HostError;
+use crate::host::probed::{DIAL_TIMEOUT, Dialled, Outcome};
 use std::net::IpAddr;
 
 /// The results of one host's connection attempts.
@@ -251,8 +251,8 @@ fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::NodePaths;
-    use crate::controller::plan::planner::tests::three_nodes;
+    use crate::host::NodePaths;
+    use crate::plan::planner::tests::three_nodes;
 
     fn dialled(node: &str, outcome: Outcome) -> Dialled {
         let from = Some("10.0.0.1".parse().unwrap());

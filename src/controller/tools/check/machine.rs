@@ -8,10 +8,10 @@
 //! * `files`, `memory`: the open file limit and the available memory are sufficient.
 
 use super::report::{Grade, Row, size, span};
-use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::host::examine::{FailedAt, Unexamined};
-use crate::controller::host::mount::{Mount, MountKind, OVERLAY};
-use crate::controller::host::probed::{DirectoryState, Disk, Probed};
+use crate::desired::{Connection, NodeSpec};
+use crate::host::examine::{FailedAt, Unexamined};
+use crate::host::mount::{Mount, MountKind, OVERLAY};
+use crate::host::probed::{DirectoryState, Disk, Probed};
 use std::time::Duration;
 
 /// Warning threshold for p99 fsync latency, as recommended for etcd. Every write waits for an fsync
@@ -189,13 +189,13 @@ fn grade_open_files(name: &str, limit: Option<u64>) -> Row {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::controller::host::error::HostError;
-    use crate::controller::host::probed::Syncs;
-    use crate::controller::host::{HostState, NodePaths};
-    use crate::controller::plan::planner::tests::three_nodes;
+    use crate::host::error::HostError;
+    use crate::host::probed::Syncs;
+    use crate::host::{HostState, NodePaths};
+    use crate::plan::planner::tests::three_nodes;
     use std::path::PathBuf;
 
-    pub(in crate::controller::tools::check) fn probed() -> Probed {
+    pub(in crate::tools::check) fn probed() -> Probed {
         Probed {
             came: 0,
             left: 0,

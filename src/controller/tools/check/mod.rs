@@ -19,7 +19,7 @@
 //! | `cluster` | existing data is another cluster's, or conflicts with the state file | |
 //! | `link` | another host cannot log in to this host | the server's key cannot be verified |
 //!
-//! [`preflight`] drives the check. On each host, the [agent](crate::controller::host::agent) takes
+//! [`preflight`] drives the check. On each host, the [agent](crate::host::agent) takes
 //! measurements and logs in to the other hosts. Pure functions then grade the results: [`machine`]
 //! for resources, [`clocks`] for clock skew, [`occupied`] for existing installations, and [`links`]
 //! for logins. These modules define and explain the thresholds. If a value could not be measured,

@@ -2,14 +2,14 @@
 //! processes and data on a host.
 
 use super::report::{Grade, Row};
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::state::ClusterState;
-use crate::controller::host::HostState;
-use crate::controller::host::agent::ports::SettingsOwner;
-use crate::controller::host::error::HostError;
-use crate::controller::keys::ClusterKeys;
-use crate::controller::plan::blocker::{Blocker, blocker};
+use crate::desired::NodeSpec;
+use crate::facts::found::Facts;
+use crate::facts::state::ClusterState;
+use crate::host::HostState;
+use crate::host::agent::ports::SettingsOwner;
+use crate::host::error::HostError;
+use crate::keys::ClusterKeys;
+use crate::plan::blocker::{Blocker, blocker};
 use crate::transport::pki::certify::PublicKey;
 
 /// Checks that the node can listen on its port. `refused` is the error, if any, from starting a
@@ -102,10 +102,10 @@ fn foreign_owner(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::NodePaths;
-    use crate::controller::host::found::PortHolder;
-    use crate::controller::keys::tests::new_keys;
-    use crate::controller::plan::planner::tests::{state, three_nodes};
+    use crate::host::NodePaths;
+    use crate::host::found::PortHolder;
+    use crate::keys::tests::new_keys;
+    use crate::plan::planner::tests::{state, three_nodes};
     use crate::transport::pki::bundle::CaRole;
     use crate::transport::pki::certify;
 

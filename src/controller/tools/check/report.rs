@@ -1,6 +1,6 @@
 //! The output of `paxos-ctl check`, as a table or as JSON.
 
-use crate::controller::host::error::HostError;
+use crate::host::error::HostError;
 use crate::wire::show::report::table;
 use serde::Serialize;
 use std::cmp::Reverse;

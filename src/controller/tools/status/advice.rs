@@ -2,11 +2,11 @@
 //! suggests deploying again or replacing the lost nodes, but both need a quorum.
 
 use super::overview::{Observed, Overview};
-use crate::controller::apply::recover::Recovery;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::placement::locate::recorded_members;
-use crate::controller::host::HostState;
+use crate::apply::recover::Recovery;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::membership::Membership;
+use crate::facts::placement::locate::recorded_members;
+use crate::host::HostState;
 
 /// Overrides the advice in `overview` if the cluster must be recovered or restored from a backup.
 pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview) {

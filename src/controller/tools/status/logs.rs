@@ -6,11 +6,11 @@
 //! indefinitely. The order is based on the nodes' wall clocks, and is used only for display.
 
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
-use crate::controller::facts::placement::homes::must_be_here;
-use crate::controller::host::NodePaths;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
+use crate::facts::placement::homes::must_be_here;
+use crate::host::NodePaths;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::words::logs::LOG_LINES_MAX;

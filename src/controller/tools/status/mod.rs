@@ -9,21 +9,21 @@ pub(crate) mod overview;
 pub(crate) mod sidecars;
 
 use super::status::advice::advise;
-use crate::controller::desired::NodeSpec;
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::observe::client::{ClusterWideInfo, QUERY_TIMEOUT};
-use crate::controller::facts::observe::differences;
-use crate::controller::facts::observe::differences::Difference;
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::observe::starting::{LINES, progress};
-use crate::controller::facts::placement::homes::elsewhere;
-use crate::controller::facts::placement::locate::recorded_members;
-use crate::controller::facts::state::KnownMember;
-use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostState, NodePaths};
-use crate::controller::plan::planner::plan_nodes;
-use crate::controller::plan::scale::scaled;
+use crate::desired::NodeSpec;
+use crate::facts::cluster::Cluster;
+use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::observe::client::{ClusterWideInfo, QUERY_TIMEOUT};
+use crate::facts::observe::differences;
+use crate::facts::observe::differences::Difference;
+use crate::facts::observe::membership::Membership;
+use crate::facts::observe::starting::{LINES, progress};
+use crate::facts::placement::homes::elsewhere;
+use crate::facts::placement::locate::recorded_members;
+use crate::facts::state::KnownMember;
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, NodePaths};
+use crate::plan::planner::plan_nodes;
+use crate::plan::scale::scaled;
 use crate::wire::error::{Code, Failure};
 use overview::{Observed, Overview, overview};
 use std::collections::BTreeMap;
@@ -163,7 +163,7 @@ fn exists(cluster: &Cluster, found: &HostStates) -> bool {
 /// Builds the error for running nodes that cannot be queried because the credentials are unusable.
 fn credentials_error(cluster: &Cluster, failure: Failure) -> Failure {
     if !matches!(cluster.open_keys(), Ok(None)) {
-        return Failure { code: Code::BadSettings, ..failure };
+        return failure.with_code(Code::BadSettings);
     }
     let (name, directory) = (&cluster.topology.cluster, cluster.keys_dir.display());
     let message = format!(

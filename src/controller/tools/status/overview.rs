@@ -2,11 +2,11 @@
 //!
 //! The JSON fields are a stable interface. Fields may be added, but must not change meaning.
 
-use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::observe::client::{NodeResponse, leader};
-use crate::controller::facts::placement::homes::Elsewhere;
-use crate::controller::host::HostState;
-use crate::controller::plan::Blocker;
+use crate::desired::{NodeSpec, Topology};
+use crate::facts::observe::client::{NodeResponse, leader};
+use crate::facts::placement::homes::Elsewhere;
+use crate::host::HostState;
+use crate::plan::Blocker;
 use crate::wire::error::Failure;
 use crate::wire::show::report::{JsonId, StatusReport, status_exit, table};
 use serde::Serialize;
@@ -371,11 +371,11 @@ impl Overview {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::facts::placement::homes::Location;
-    use crate::controller::host::found::{OtherNode, PortHolder};
-    use crate::controller::plan::blocker::Attribute;
-    use crate::controller::plan::planner::tests::three_nodes;
-    use crate::wire::show::report::tests::sample;
+    use crate::facts::placement::homes::Location;
+    use crate::host::found::{OtherNode, PortHolder};
+    use crate::plan::blocker::Attribute;
+    use crate::plan::planner::tests::three_nodes;
+    use paxos_ssh_server::internal::status::sample;
 
     /// Returns observations of three deployed nodes. Only the nodes in `running` have a process.
     fn seen(

@@ -1,13 +1,13 @@
 //! Collects and formats the status of the sidecars for `paxos-ctl status`.
 
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::sidecar_files::is_revoked;
-use crate::controller::facts::sidecar_ports::PortSettings;
-use crate::controller::facts::sidecars::Sidecar;
-use crate::controller::host::sidecar::call::{SidecarState, Task};
-use crate::controller::host::wait::in_parallel;
-use crate::controller::keys::ClusterKeys;
+use crate::facts::cluster::Cluster;
+use crate::facts::found::Facts;
+use crate::facts::sidecar_files::is_revoked;
+use crate::facts::sidecar_ports::PortSettings;
+use crate::facts::sidecars::Sidecar;
+use crate::host::sidecar::call::{SidecarState, Task};
+use crate::host::wait::in_parallel;
+use crate::keys::ClusterKeys;
 use crate::wire::error::Failure;
 use crate::wire::show::report::table;
 use serde::Serialize;

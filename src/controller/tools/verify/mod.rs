@@ -15,9 +15,9 @@ mod traces;
 pub mod transfer;
 pub mod verdict;
 
-use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::host::wait::{becomes_true, poll_until};
+use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
+use crate::facts::observe::membership::Membership;
+use crate::host::wait::{becomes_true, poll_until};
 use crate::wire::words::logs::LOG_LINES_MAX;
 use parse::{elections, recording, status};
 use recorded::{Mark, Recording, after, mark, reaches};

@@ -2,7 +2,7 @@
 
 use super::recorded::{Recording, read};
 use super::verdict::{ElectionCount, NodeCommand};
-use crate::controller::facts::observe::client::NodeResponse;
+use crate::facts::observe::client::NodeResponse;
 
 /// The metric that counts the elections a node has started.
 const ELECTIONS: &str = "paxos_elections_started_total";

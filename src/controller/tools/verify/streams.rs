@@ -12,13 +12,13 @@ use crate::advice::rounded;
 use crate::client::endpoint::{
     ChannelEvent, CommandStream, NodeEndpoint, StreamInput, StreamOutput,
 };
-use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::found::Facts;
-use crate::controller::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, ROUND_TRIP};
-use crate::controller::facts::observe::membership::Membership;
-use crate::controller::host::node_command::run_on_node;
-use crate::controller::host::reach::run::CommandOutput;
-use crate::controller::plan::scale::scaled;
+use crate::facts::cluster::Cluster;
+use crate::facts::found::Facts;
+use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, ROUND_TRIP};
+use crate::facts::observe::membership::Membership;
+use crate::host::node_command::run_on_node;
+use crate::host::reach::run::CommandOutput;
+use crate::plan::scale::scaled;
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
 use serde::Deserialize;

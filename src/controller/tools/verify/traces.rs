@@ -8,8 +8,8 @@
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
-use crate::controller::facts::observe::client::NodeResponse;
-use crate::controller::facts::observe::membership::Membership;
+use crate::facts::observe::client::NodeResponse;
+use crate::facts::observe::membership::Membership;
 use crate::wire::show::event::{Direction, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@
 //! command and its response. All times come from the controller's clock.
 
 use super::verdict::{Check, FAILED_SHOWN, Findings, NodeCommand, Verdict, ms};
-use crate::controller::facts::observe::membership::Membership;
+use crate::facts::observe::membership::Membership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

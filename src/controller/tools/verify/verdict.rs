@@ -4,8 +4,8 @@
 //! Each result has lines of evidence that describe what was observed on which node. A line that
 //! reports a problem starts with "wrong: ", and any such line fails the check.
 
-use crate::controller::facts::observe::client::NodeResponse;
-use crate::controller::facts::observe::membership::{MemberRoles, Membership};
+use crate::facts::observe::client::NodeResponse;
+use crate::facts::observe::membership::{MemberRoles, Membership};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::{StatusReport, table};
 use serde::{Deserialize, Serialize};

@@ -1,0 +1,200 @@
+//! `paxos-ctl logs`: prints the last lines of each node's log. With `--follow` or `--protocol`, the
+//! output of all nodes is merged into one stream.
+//!
+//! With `--follow` the output never ends, so `-o json` prints one object per line.
+
+use super::reply::Reply;
+use crate::apply::left_to_kubernetes::{UnsupportedTask, reject_for_pods};
+use crate::cli::{exit, output};
+use crate::facts::cluster::Cluster;
+use crate::tools::status::logs::{
+    Body, LogRequest, LogsEnd, NodeLine, Shown, last_lines, merged_logs,
+};
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::event::Columns;
+use crate::wire::words::logs::{LOG_LINES_MAX, LogQuery};
+use crate::wire::words::request::Format;
+use clap::Args;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The default number of lines to show from each node's log.
+const LOG_LINES: usize = 50;
+
+#[derive(Args)]
+pub(crate) struct LogArgs {
+    /// The number of lines to show from each node
+    #[arg(short = 'n', long, default_value_t = LOG_LINES,
+          value_parser = clap::builder::RangedU64ValueParser::<usize>::new()
+              .range(1..=LOG_LINES_MAX as u64))]
+    lines: usize,
+    /// Shows protocol events from all nodes, in chronological order
+    #[arg(long)]
+    protocol: bool,
+    /// Shows only lines that contain this text, ignoring case
+    #[arg(long, value_name = "TEXT")]
+    grep: Option<String>,
+    /// Follows new lines until Ctrl-C
+    #[arg(short, long)]
+    follow: bool,
+    /// Shows only this node's log; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node: Vec<String>,
+}
+
+pub(crate) fn logs(
+    cluster: &Cluster,
+    names: &[String],
+    args: &LogArgs,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let LogArgs { lines, protocol, grep, follow, .. } = args;
+    let query = LogQuery {
+        lines: *lines,
+        protocol: *protocol,
+        follow: *follow,
+        grep: grep.clone(),
+        node: None,
+    };
+    if query.follow && !query.protocol {
+        reject_for_pods(cluster, names, UnsupportedTask::FollowLogs)?;
+    }
+    match (query.follow, query.protocol) {
+        (true, _) => followed(cluster, names, &query, format),
+        (false, true) => events(cluster, names, &query, format),
+        (false, false) => files(cluster, names, &query),
+    }
+}
+
+fn files(cluster: &Cluster, names: &[String], query: &LogQuery) -> Result<Reply, Failure> {
+    // With `--grep`, read the whole log, because a match may be older than the last `query.lines`
+    // lines.
+    let read = if query.grep.is_some() { usize::MAX } else { query.lines };
+    let mut logs = last_lines(cluster, names, read)?;
+    for (_, lines) in &mut logs {
+        lines.retain(|line| query.wants(line));
+        lines.drain(..lines.len().saturating_sub(query.lines));
+    }
+    let single = logs.len() == 1;
+    let mut text = String::new();
+    for (node, lines) in &logs {
+        if !single {
+            text.push_str(&format!("==> {node} <==\n"));
+        }
+        lines.iter().for_each(|line| text.push_str(&format!("{line}\n")));
+    }
+    let logs: Vec<Value> =
+        logs.iter().map(|(node, lines)| json!({"name": node, "lines": lines})).collect();
+    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "nodes": logs}) })
+}
+
+/// The output format and column widths for log lines.
+struct LineStyle {
+    format: Format,
+    columns: Columns,
+    node_width: usize,
+}
+
+impl LineStyle {
+    fn new(cluster: &Cluster, format: Format) -> LineStyle {
+        let names = || cluster.topology.nodes.iter().map(|node| node.name.as_str());
+        let node_width = names().map(|name| name.chars().count()).max().unwrap_or(0);
+        LineStyle { format, columns: Columns::for_names(names()), node_width }
+    }
+
+    /// Formats a log line, including the trailing newline.
+    fn line(&self, line: &NodeLine) -> String {
+        let (node, width) = (&line.node, self.node_width);
+        match (&line.body, self.format) {
+            (Body::Event(event), Format::Table) => event.to_line(self.columns),
+            (Body::Event(event), Format::Json) => event.to_json(),
+            (Body::Line(text), Format::Table) => format!("{node:width$}  {text}\n"),
+            (Body::Line(text), Format::Json) => {
+                format!("{}\n", json!({"node": node, "line": text}))
+            }
+        }
+    }
+}
+
+/// Prints the lines of all nodes as they arrive.
+fn followed(
+    cluster: &Cluster,
+    names: &[String],
+    query: &LogQuery,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let style = LineStyle::new(cluster, format);
+    let mut failed = false;
+    let mut show = |shown: Shown| match shown {
+        Shown::ConnectError(text) => {
+            output::stderr(format!("paxos-ctl: {text}\n").as_bytes());
+            true
+        }
+        Shown::Line(line) => {
+            let text = style.line(&line);
+            let written = if query.wants(&text) {
+                output::stdout(text.as_bytes())
+            } else {
+                output::Written::Done
+            };
+            failed |= written == output::Written::Failed;
+            written == output::Written::Done
+        }
+    };
+    let ended = merged_logs(cluster, names, request(query, query.lines), &mut show)?;
+    let exit = match ended {
+        LogsEnd::Interrupted => Code::Interrupted.exit(),
+        LogsEnd::Unread if failed => Code::Internal.exit(),
+        LogsEnd::Unread | LogsEnd::Done => exit::DONE,
+    };
+    Ok(Reply { exit, text: String::new(), json: Value::Null })
+}
+
+/// Returns the most recent protocol events of all nodes, in time order.
+fn events(
+    cluster: &Cluster,
+    names: &[String],
+    query: &LogQuery,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let style = LineStyle::new(cluster, format);
+    let (mut lines, mut errors) = (Vec::new(), Vec::new());
+    let mut show = |shown: Shown| {
+        match shown {
+            Shown::Line(line) if query.wants(&style.line(&line)) => lines.push(line),
+            Shown::Line(_) => {}
+            Shown::ConnectError(text) => errors.push(text),
+        }
+        true
+    };
+    let read = if query.grep.is_some() { LOG_LINES_MAX } else { query.lines };
+    let ended = merged_logs(cluster, names, request(query, read), &mut show)?;
+    if ended == LogsEnd::Interrupted {
+        let message = "the output of some nodes is incomplete";
+        return Err(Failure::new(Code::Interrupted, message, "try again"));
+    }
+    let mut left: BTreeMap<String, usize> = BTreeMap::new();
+    for line in &lines {
+        *left.entry(line.node.clone()).or_default() += 1;
+    }
+    lines.retain(|line| {
+        let left = left.entry(line.node.clone()).or_default();
+        *left = left.saturating_sub(1);
+        *left < query.lines
+    });
+    for error in &errors {
+        output::stderr(format!("paxos-ctl: {error}\n").as_bytes());
+    }
+    let text = lines.iter().map(|line| style.line(line)).collect();
+    let event = |line: &NodeLine| match &line.body {
+        Body::Event(event) => Some(json!(event)),
+        Body::Line(_) => None,
+    };
+    let events: Vec<Value> = lines.iter().filter_map(event).collect();
+    let json = json!({"ok": true, "events": events, "unreachable": errors});
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+fn request(query: &LogQuery, lines: usize) -> LogRequest {
+    LogRequest { lines, protocol: query.protocol, follow: query.follow }
+}

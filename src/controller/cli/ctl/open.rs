@@ -1,0 +1,115 @@
+//! Finds the inventory among the arguments, and opens its cluster.
+
+use super::arguments::Arguments;
+use super::progress::HostProgress;
+use super::unsupported_formats;
+use crate::advice::with_invocation;
+use crate::cli::keys::passphrase;
+use crate::desired::problem::InventoryError;
+use crate::desired::{Desired, files, state_directory};
+use crate::facts::cluster::Cluster;
+use crate::host::reach::host_pool::HostPool;
+use crate::host::watch::Watched;
+use crate::keys::default_directory;
+use crate::wire::error::{Code, Failure};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Splits the positional arguments into the inventory path and the node names.
+///
+/// The inventory is chosen in this order:
+///
+/// 1. The first argument that looks like a path.
+/// 2. The value of `-i` or `PAXOS_INVENTORY`.
+/// 3. The first argument that is the name of an existing file.
+pub(super) fn split(
+    parsed: &Arguments,
+    args: &[String],
+) -> Result<(PathBuf, Vec<String>), Failure> {
+    let is_path =
+        |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
+    let is_file = |word: &String| parsed.inventory.is_none() && Path::new(word).is_file();
+    let mut names = args.to_vec();
+    let index = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
+    let named = index.map(|index| PathBuf::from(names.remove(index)));
+    match named.or_else(|| parsed.inventory.clone()) {
+        Some(file) => Ok((file, names)),
+        None => {
+            let message = match names.first() {
+                None => "no inventory was given".to_owned(),
+                Some(name) => format!("no inventory was given, and \"{name}\" is not a file"),
+            };
+            let hint = ctl_hint!(
+                "pass it as an argument ({}), with -i FILE, or in PAXOS_INVENTORY",
+                "status inventory/local.yaml"
+            );
+            Err(Failure::usage(message, hint))
+        }
+    }
+}
+
+pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired), Failure> {
+    let sources =
+        files::gather(file).map_err(|problem| InventoryError { problems: vec![*problem] })?;
+    let desired = Desired::from_sources(&sources, &state_directory()).map_err(|error| {
+        unsupported_formats::refusal(file, &sources.text).unwrap_or_else(|| error.into())
+    })?;
+    let topology = desired.topology.clone();
+    let bad = |what: &str, path: &Path, error: std::io::Error| {
+        let message = format!("cannot find {what} {}: {error}", path.display());
+        Failure::new(Code::BadSettings, message, "give a path that exists")
+    };
+    let typed = file;
+    let file = std::fs::canonicalize(file).map_err(|error| bad("the inventory", file, error))?;
+    let absolute = |path: &Path| plain(path).map_err(|error| bad("the keys", path, error));
+    let usual = absolute(&default_directory(&file, &topology.cluster))?;
+    let keys_dir = parsed.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
+    record_flags(typed, (keys_dir != usual).then_some(keys_dir.as_path()));
+    let tool = std::env::current_exe();
+    let tool = tool.map_err(|error| bad("the running binary", Path::new("paxos-ctl"), error))?;
+    let host = Arc::new(HostPool::watched(Watched::by(Arc::new(HostProgress))));
+    let ask = passphrase::prompt;
+    let (binary, backup, force) = (None, None, false);
+    Ok((
+        Cluster {
+            topology,
+            file,
+            keys_dir,
+            own_binary: tool,
+            binary,
+            backup,
+            host,
+            prompt: ask,
+            force,
+        },
+        desired,
+    ))
+}
+
+/// Records the `-i` and `--keys-dir` flags, so that commands suggested in hints refer to the same
+/// cluster.
+fn record_flags(inventory: &Path, keys_dir: Option<&Path>) {
+    let flag = |name: &str, path: Option<&Path>| {
+        let flag = |path: &Path| format!(" {name} {}", shell_words::quote(&path.to_string_lossy()));
+        path.map(flag).unwrap_or_default()
+    };
+    let is_in_environment =
+        std::env::var_os("PAXOS_INVENTORY").is_some_and(|named| Path::new(&named) == inventory);
+    with_invocation(|invocation| {
+        invocation.inventory_flag = flag("-i", (!is_in_environment).then_some(inventory));
+        invocation.keys_flag = flag("--keys-dir", keys_dir);
+    });
+}
+
+/// Makes `path` absolute and removes `..` components. The path does not need to exist.
+fn plain(path: &Path) -> std::io::Result<PathBuf> {
+    use std::path::Component;
+    let mut plain = PathBuf::new();
+    for part in std::path::absolute(path)?.components() {
+        match part {
+            Component::ParentDir => _ = plain.pop(),
+            part => plain.push(part),
+        }
+    }
+    Ok(plain)
+}

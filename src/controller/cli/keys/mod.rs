@@ -1,0 +1,590 @@
+//! `paxos-ctl keys` issues, lists and revokes keys. `paxos-ctl ssh-config` prints an OpenSSH
+//! configuration that uses these keys.
+//!
+//! The modules `rotate`, `renew` and `diagnose` implement the corresponding subcommands.
+//! `given_key` reads a public key file supplied by the user, and `passphrase` prompts for the
+//! passphrase of a CA.
+
+mod diagnose;
+mod given_key;
+pub(crate) mod passphrase;
+pub(crate) mod renew;
+pub(crate) mod rotate;
+
+use super::exit;
+use crate::apply::rotation::commands::KeyManager;
+use crate::apply::rotation::delivery::Delivered;
+use crate::apply::rotation::operation::KeyOperation;
+use crate::apply::rotation::revoke::other_copies_warning;
+use crate::apply::rotation::rotate::Goal;
+use crate::cli::ctl::audit::journaled;
+use crate::cli::ctl::positional::{InventoryArg, NodeArgs};
+use crate::cli::ctl::progress::reporter;
+use crate::cli::ctl::reply::Reply;
+use crate::cli::output::warn;
+use crate::desired::{Desired, PlainKey};
+use crate::facts::cluster::{Cluster, Say};
+use crate::keys::issued::{Issued, IssuedState, RevocationCause, Target};
+use crate::keys::{ConfigFiles, OPERATOR};
+use crate::transport::pki::certify::PersonGrant;
+use crate::transport::pki::rights::Rights;
+use crate::transport::pki::trust_bundle::Revocation;
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::report::table;
+use crate::wire::words::request::Format;
+use clap::{Args, Subcommand};
+use renew::{PeopleArgs, schedule};
+use rotate::{RotationArgs, stage};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// How long a certificate is valid by default: a working day.
+const VALID_DEFAULT: &str = "12h";
+
+const NO_HOST_REACHED: &str = "no host could be reached to check that this copy of the keys \
+    directory is up to date; if it is not, the nodes may refuse the new certificate";
+
+#[derive(Subcommand)]
+pub(super) enum KeysVerb {
+    /// Creates the root key, the CAs and the trust bundle, and deploys nothing
+    Init {
+        #[command(flatten)]
+        words: InventoryArg,
+    },
+    /// Issues a certificate to a person or an application
+    Issue(Issue),
+    /// Lists issued certificates and revocations
+    List {
+        #[command(flatten)]
+        words: InventoryArg,
+    },
+    /// Revokes a certificate or a key on every node, and closes its connections
+    Revoke {
+        /// What to revoke: a person or node name, a certificate's serial or key ID, or a key or
+        /// certificate file. Use person:NAME for a name that is recorded only in another copy of
+        /// the keys directory
+        #[arg(value_name = "NAME|SERIAL|KEYFILE")]
+        what: String,
+        #[command(flatten)]
+        words: InventoryArg,
+        /// The reason to record in the list of revocations
+        #[arg(long, value_name = "TEXT", default_value = "")]
+        reason: String,
+        /// Takes the host locks from a hung paxos-ctl
+        #[arg(long)]
+        take_over: bool,
+    },
+    /// Renews the certificates of the named nodes, or all that expire soon
+    ///
+    /// Suitable for cron and timers: with --yes it never prompts. Unreachable hosts are skipped,
+    /// and reported at the end.
+    Renew {
+        #[command(flatten)]
+        words: NodeArgs,
+        #[command(flatten)]
+        people: PeopleArgs,
+        /// Deliver over the hosts' own sshd; always on, kept for compatibility
+        #[arg(long)]
+        over_host_ssh: bool,
+    },
+    /// Prints a systemd service and timer that renew certificates every day on this machine
+    Schedule {
+        #[command(flatten)]
+        words: InventoryArg,
+        #[command(flatten)]
+        people: PeopleArgs,
+        /// Writes the units into this directory, such as /etc/systemd/system
+        #[arg(long, value_name = "DIR")]
+        into: Option<PathBuf>,
+    },
+    /// Replaces a CA or the key of a node, or renews all certificates of a kind, while the cluster
+    /// runs
+    Rotate {
+        #[command(flatten)]
+        words: InventoryArg,
+        #[command(flatten)]
+        what: RotationArgs,
+        /// Pauses the rotation once all nodes trust the new CA (learned), or once the new CA signs
+        /// certificates (switched)
+        #[arg(long, value_name = "STAGE", conflicts_with_all = NOT_STAGED, value_parser = stage())]
+        until: Option<Goal>,
+        /// Does not wait for these nodes, separated by commas, even if that causes an outage
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+    },
+    /// Undoes a CA rotation, provided that every node still trusts the old CA
+    Rollback {
+        #[command(flatten)]
+        words: InventoryArg,
+        /// Does not wait for these nodes, separated by commas
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+    },
+    /// Delivers the newest trust bundle and certificates to nodes that lack them, and continues a
+    /// rotation
+    Resume {
+        #[command(flatten)]
+        words: InventoryArg,
+        /// Does not wait for these nodes, separated by commas, even if that causes an outage
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+        /// Takes the host locks from a hung paxos-ctl
+        #[arg(long)]
+        take_over: bool,
+    },
+    /// Explains why a key or certificate is accepted or refused; exit 3 if refused
+    Diagnose {
+        /// A private key (with its certificate, if there is one next to it), a public key or a
+        /// certificate
+        #[arg(value_name = "KEYFILE")]
+        file: PathBuf,
+        #[command(flatten)]
+        words: InventoryArg,
+        /// Assumes that the client connects from this address
+        #[arg(long, value_name = "ADDRESS")]
+        from: Option<IpAddr>,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct Issue {
+    /// The name of the person or application
+    name: String,
+    #[command(flatten)]
+    words: InventoryArg,
+    /// Permissions, separated by commas: admin, write, read, write:app1/, backup, compact
+    #[arg(long, value_name = "RIGHTS")]
+    role: String,
+    /// How long the certificate is valid, such as 8h or 30d
+    #[arg(long, value_name = "TIME", default_value = VALID_DEFAULT)]
+    valid: String,
+    /// Certifies this public key instead of creating a key pair
+    #[arg(long, value_name = "FILE")]
+    public_key: Option<PathBuf>,
+    /// Allows logins only from these addresses, like OpenSSH's source-address
+    #[arg(long, value_name = "CIDR")]
+    source_address: Option<String>,
+    /// Allows only this command, like OpenSSH's force-command
+    #[arg(long, value_name = "COMMAND")]
+    force_command: Option<String>,
+}
+
+/// The `keys rotate` options that conflict with `--until`. They select rotations that have no
+/// intermediate stage at which `--until` could pause.
+const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
+
+impl KeysVerb {
+    pub(super) fn positional(&self) -> &[String] {
+        match self {
+            KeysVerb::Renew { words, .. } => &words.words,
+            KeysVerb::Init { words }
+            | KeysVerb::Issue(Issue { words, .. })
+            | KeysVerb::List { words }
+            | KeysVerb::Revoke { words, .. }
+            | KeysVerb::Schedule { words, .. }
+            | KeysVerb::Rotate { words, .. }
+            | KeysVerb::Rollback { words, .. }
+            | KeysVerb::Resume { words, .. }
+            | KeysVerb::Diagnose { words, .. } => &words.words,
+        }
+    }
+
+    /// Returns whether the subcommand accepts node names as positional arguments.
+    pub(super) fn takes_names(&self) -> bool {
+        matches!(self, KeysVerb::Renew { .. })
+    }
+}
+
+/// Generates the ssh_config for `person`, who is the operator or another certificate holder.
+/// `files_in` is the folder that will hold the key files on that person's machine.
+pub(super) fn ssh_config(
+    cluster: &Cluster,
+    person: &str,
+    has_own_key: bool,
+    files_in: Option<&str>,
+) -> Result<Reply, Failure> {
+    let keys = cluster.existing_keys()?;
+    if person != OPERATOR && !keys.has_person(person)? {
+        let message =
+            format!("no certificate for {person:?} found in {}", keys.directory().display());
+        let hint = ctl_hint!("issue one: {}", "keys issue NAME --role ROLE");
+        return Err(Failure::new(Code::NotFound, message, hint));
+    }
+    let files = match files_in {
+        Some(folder) => ConfigFiles::in_folder(folder_in_config(folder)?, person),
+        None => keys.config_files(person),
+    };
+    let mut targets = cluster.ssh_targets();
+    if files_in.is_some() {
+        // This configuration is for another machine, such as an application's pod, which may lack
+        // kubectl. Connect to the nodes' pods directly instead of tunnelling through kubectl.
+        cluster.without_kubectl(&mut targets);
+    }
+    let text = match has_own_key {
+        true => keys.ssh_config_for_own_key(&targets, &files)?,
+        false => keys.ssh_config(&targets, person, &files)?,
+    };
+    let json = json!({"ok": true, "ssh_config": text});
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
+    let is_plain = |c: char| !c.is_control() && !matches!(c, '"' | '\'' | '\\' | '$' | '%');
+    if folder.is_empty() || !folder.chars().all(is_plain) {
+        let message = format!("{folder:?} cannot be used as a folder in an ssh_config");
+        return Err(Failure::usage(
+            message,
+            "use a path that contains no quotes, such as '~/paxos'",
+        ));
+    }
+    Ok(Path::new(folder))
+}
+
+/// The context of a `keys` subcommand. The subcommand records its steps in a journal file, so that
+/// it can be resumed after an interruption.
+#[derive(Clone, Copy)]
+pub(super) struct KeysCommand<'a> {
+    pub(super) cluster: &'a Cluster,
+    /// The nodes that the command does not wait for (`--force`).
+    pub(super) left_out: &'a [String],
+    pub(super) format: Format,
+}
+
+impl KeysCommand<'_> {
+    pub(super) fn run<T>(
+        self,
+        operation: &KeyOperation,
+        work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let args = operation.args(self.cluster)?;
+        journaled(self.cluster, operation.verb(), &args, &mut reporter(self.format), |on_step| {
+            let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+            let done = work(manager, on_step)?;
+            manager.deliver_to_sidecars(on_step).map(|()| done)
+        })
+    }
+}
+
+pub(super) fn keys(
+    cluster: &Cluster,
+    desired: &Desired,
+    verb: &KeysVerb,
+    names: &[String],
+    format: Format,
+) -> Result<Reply, Failure> {
+    if !matches!(verb, KeysVerb::Init { .. }) {
+        // Fail early if the cluster has no keys, so that no keys or journal are created as a side
+        // effect.
+        cluster.existing_keys()?;
+    }
+    let command = KeysCommand { cluster, left_out: &[], format };
+    match verb {
+        KeysVerb::Init { .. } => init(cluster),
+        KeysVerb::Issue(wanted) => issue(cluster, wanted),
+        KeysVerb::List { .. } => list(cluster),
+        KeysVerb::Revoke { what, reason, take_over, .. } => {
+            command.revoke(what, reason, None, *take_over, &desired.people)
+        }
+        KeysVerb::Renew { people, .. } => command.renew(names, people),
+        KeysVerb::Schedule { people, into, .. } => schedule(cluster, people, into.as_deref()),
+        KeysVerb::Rotate { what, until, force, .. } => KeysCommand { left_out: force, ..command }
+            .rotate_what(what, until.unwrap_or(Goal::Done)),
+        KeysVerb::Rollback { force, .. } => KeysCommand { left_out: force, ..command }.roll_back(),
+        KeysVerb::Resume { force, take_over, .. } => {
+            KeysCommand { left_out: force, ..command }.resume(Goal::Done, *take_over)
+        }
+        KeysVerb::Diagnose { file, from, .. } => diagnose::diagnose(cluster, desired, file, *from),
+    }
+}
+
+fn init(cluster: &Cluster) -> Result<Reply, Failure> {
+    let name = &cluster.topology.cluster;
+    let known = cluster.open_keys()?.is_some();
+    let issuer = cluster.open_or_make_keys()?;
+    let keys = issuer.keys();
+    let directory = keys.directory();
+    let made = if known { "already exist" } else { "were created" };
+    let text = format!(
+        "the keys of cluster {name} {made} in {}\ncluster id {}, trust bundle {}\n",
+        directory.display(),
+        keys.cluster_id(),
+        keys.trust_bundle().epoch
+    );
+    let json = json!({
+        "ok": true,
+        "changed": !known,
+        "directory": directory,
+        "cluster_id": keys.cluster_id().to_string(),
+        "epoch": keys.trust_bundle().epoch,
+    });
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
+    let Issue { name, role, valid, public_key, .. } = wanted;
+    let rights = Rights::from_words(role.split(',').map(str::trim)).map_err(|error| {
+        Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
+    })?;
+    warn(&rights.warnings());
+    let lifetime = crate::files::quantity::long_duration(valid).ok_or_else(|| {
+        let message = format!("invalid duration {valid:?}");
+        Failure::usage(message, "for example, use --valid 8h or --valid 30d")
+    })?;
+    let line = public_key.as_deref().map(given_key::read).transpose()?;
+    let issuer = KeyManager::of(cluster).issuer()?;
+    let compared = KeyManager::of(cluster).must_be_newest(issuer.keys())?;
+    let grant = PersonGrant {
+        name: name.clone(),
+        rights,
+        source_addresses: wanted.source_address.clone(),
+        force_command: wanted.force_command.clone(),
+    };
+    // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
+    // expressed in ssh_config syntax, and no certificate should be issued in that case.
+    let private = public_key.as_deref().and_then(private_half);
+    let ssh_config =
+        issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+    let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
+    let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
+    let mut warnings: Vec<String> = wider.iter().map(wider_certificate_warning).collect();
+    if !compared.reached_any_host {
+        warnings.push(NO_HOST_REACHED.to_owned());
+    }
+    warn(&warnings);
+    let until = time(issued.valid_before);
+    let mut text = format!(
+        "issued {} until {until}\ncertificate {}\n",
+        issued.key_id,
+        issued.certificate.display()
+    );
+    if let Some(key) = &issued.key {
+        text.push_str(&format!("key {}\n", key.display()));
+    }
+    text.push_str(&format!("ssh_config {}\n", ssh_config.display()));
+    let key = issued.key.as_ref().or(private.as_ref());
+    if let (Some(_), Some(node)) = (key, cluster.topology.nodes.first()) {
+        let file = shell_words::quote(&ssh_config.to_string_lossy()).into_owned();
+        text.push_str(&format!("\ntry next:\n  ssh -F {file} {} paxos status\n", node.name));
+    }
+    let json = json!({
+        "ok": true,
+        "key_id": issued.key_id,
+        "serial": issued.serial.to_string(),
+        "certificate": issued.certificate,
+        "key": issued.key,
+        "ssh_config": ssh_config,
+        "valid_before": until,
+        "warnings": warnings,
+    });
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Returns the warning that the certificate `older` is still valid, and allows more than the
+/// certificate that was just issued.
+fn wider_certificate_warning(older: &Issued) -> String {
+    let (key_id, until) = (&older.key_id, time(older.valid_before));
+    let rights = older.permissions.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
+    ctl_hint!(
+        "the older certificate {key_id} (permissions: {rights}) still works until {until}, without \
+         the limits of the new one; to revoke only that certificate, run: {}",
+        "keys revoke {key_id}"
+    )
+}
+
+/// Returns the private key next to a `.pub` file, if the key exists and its path can be written in
+/// an ssh_config.
+fn private_half(public: &Path) -> Option<PathBuf> {
+    let is_public = public.extension().is_some_and(|extension| extension == "pub");
+    let private = std::fs::canonicalize(public.with_extension("")).ok()?;
+    let text = private.to_str()?;
+    // If an ssh_config cannot represent the path, the user has to add the key manually.
+    let is_writable = !text.contains("${") && !text.contains(char::is_control);
+    (is_public && is_writable && private.is_file()).then_some(private)
+}
+
+pub(super) fn time(time: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+fn list(cluster: &Cluster) -> Result<Reply, Failure> {
+    let keys = cluster.existing_keys()?;
+    let now = SystemTime::now();
+    let issued = keys.issued()?;
+    let state = |one: &Issued| match one.state(now) {
+        IssuedState::Valid => "valid",
+        IssuedState::NotValidYet => "not valid yet",
+        IssuedState::Expired => "ran out",
+        IssuedState::Revoked => "revoked",
+        IssuedState::CaDropped => "CA dropped",
+        IssuedState::CaUnknown => "CA unknown",
+    };
+    let rows = issued.iter().map(|one| {
+        let (id, role) = (one.key_id.clone(), one.role.name().to_owned());
+        let reason = one.reason.clone().unwrap_or_default();
+        let state = state(one).to_owned();
+        let rights = match (&one.permissions, &one.person) {
+            (Some(rights), _) => rights.to_string(),
+            (None, Some(_)) => "unknown".to_owned(),
+            (None, None) => "-".to_owned(),
+        };
+        [one.serial.to_string(), id, role, time(one.valid_before), state, rights, reason]
+    });
+    let header = ["SERIAL", "KEY ID", "CA", "VALID UNTIL", "STATE", "PERMISSIONS", "REASON"];
+    let text = table(header, rows);
+    let entry = |one: &Issued| {
+        json!({
+            "serial": one.serial.to_string(),
+            "key_id": one.key_id,
+            "role": one.role.name(),
+            "person": one.person,
+            "key": one.key,
+            "valid_before": time(one.valid_before),
+            "state": state(one).replace(' ', "_").to_lowercase(),
+            "rights": one.permissions.as_ref().map(Rights::to_string),
+            "revoked": one.revoked_by.is_some(),
+            "revoked_by": one.revoked_by,
+            "reason": one.reason,
+        })
+    };
+    let json = json!({
+        "ok": true,
+        "epoch": keys.trust_bundle().epoch,
+        "issued": issued.iter().map(entry).collect::<Vec<_>>(),
+    });
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Interprets the argument of `keys revoke` as a serial number, a key ID, a file path or a name, in
+/// that order.
+fn target(what: &str, cluster: &str) -> Target {
+    if let Ok(serial) = what.parse() {
+        return Target::Serial(serial);
+    }
+    let is_key_id = what.split_once('/').is_some_and(|(owner, serial)| {
+        let is_ours = owner.ends_with(&format!("@{cluster}"))
+            || owner.ends_with(&format!(".{cluster}.paxos"))
+            || owner.starts_with(&format!("node:{cluster}:"));
+        is_ours && serial.parse::<u64>().is_ok()
+    });
+    if is_key_id && !Path::new(what).is_file() {
+        Target::KeyId(what.to_owned())
+    } else if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
+        Target::File(PathBuf::from(what))
+    } else if let Some(name) = what.strip_prefix("person:") {
+        Target::Person(name.to_owned())
+    } else {
+        Target::Name(what.to_owned())
+    }
+}
+
+/// Returns a warning if the revocation may fail to lock the user out. For example, the name may be
+/// misspelled, or the inventory may list a public key with which the user can log in without a
+/// certificate.
+fn target_warning(
+    cluster: &Cluster,
+    listed: &[PlainKey],
+    target: &Target,
+) -> Result<Option<String>, Failure> {
+    let issued = cluster.existing_keys()?.issued()?;
+    let is_listed = |name: &str| listed.iter().any(|one| one.name == name);
+    Ok(match target {
+        Target::Name(name) | Target::Person(name) if is_listed(name) => Some(format!(
+            "revoking a name does not affect the key that paxos_people lists for {name}; revoke \
+             that key's file, or remove the entry and deploy"
+        )),
+        Target::Person(name) if issued.iter().all(|one| one.person.as_ref() != Some(name)) => {
+            Some(format!(
+                "this copy of the keys directory has no record of {name}; check its spelling. \
+                 Unix accounts and certificates from other CAs are not affected"
+            ))
+        }
+        Target::KeyId(key_id) if issued.iter().all(|one| one.key_id != *key_id) => Some(format!(
+            "this copy of the keys directory has no record of {key_id}; check its spelling"
+        )),
+        _ => None,
+    })
+}
+
+/// Formats a revocation for display.
+fn revocation_text(revocation: &Revocation) -> String {
+    match revocation {
+        Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
+        Revocation::KeyId(key_id) => format!("certificate {key_id}"),
+        Revocation::Fingerprint(_) => revocation.to_string(),
+        Revocation::Name(it) => format!("every certificate issued for {} so far", it.name),
+    }
+}
+
+impl KeysCommand<'_> {
+    /// Runs `keys revoke`. `resumed` identifies the interrupted command to continue, if any.
+    pub(super) fn revoke(
+        self,
+        what: &str,
+        reason: &str,
+        resumed: Option<String>,
+        take_over: bool,
+        listed: &[PlainKey],
+    ) -> Result<Reply, Failure> {
+        let target = target(what, &self.cluster.topology.cluster);
+        let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
+        let cause = RevocationCause { reason, request: Some(&request) };
+        let operation = KeyOperation::Revoke {
+            target: what.to_owned(),
+            reason: reason.to_owned(),
+            request: Some(request.clone()),
+        };
+        let (revoked, delivered) =
+            self.run(&operation, |keys, on_step| keys.revoke(&target, cause, take_over, on_step))?;
+        let epoch = revoked.epoch;
+        let word = if revoked.changed { "revoked" } else { "already revoked:" };
+        let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
+        let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
+        let mut warnings = Vec::new();
+        if revoked.misses_other_copies {
+            warnings.push(other_copies_warning());
+        }
+        warnings.extend(target_warning(self.cluster, listed, &target)?);
+        warn(&warnings);
+        let json = json!({
+            "changed": revoked.changed,
+            "revoked": revoked.lines(),
+            "epoch": epoch,
+            "warnings": warnings,
+        });
+        Ok(delivered_reply(text, json, &delivered))
+    }
+}
+
+/// Builds a reply from `text` and `json`, adding the key delivery status of each node.
+pub(super) fn delivered_reply(mut text: String, mut json: Value, delivered: &[Delivered]) -> Reply {
+    let mut nodes = Vec::new();
+    for Delivered { node, reached } in delivered {
+        let (word, words) = reached.describe();
+        text.push_str(&format!("{node}: {words}\n"));
+        nodes.push(json!({"name": node, "reached": word}));
+    }
+    json["nodes"] = nodes.into();
+    json["ok"] = true.into();
+    Reply { exit: exit::DONE, text, json }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_target_of_a_revocation_is_recognised_by_its_form() {
+        let file = |path: &str| Target::File(PathBuf::from(path));
+        let target = |what| target(what, "c");
+        assert_eq!(target("alice@c/17"), Target::KeyId("alice@c/17".to_owned()));
+        assert_eq!(target("person:alice"), Target::Person("alice".to_owned()));
+        assert_eq!(target("17"), Target::Serial(17));
+        assert_eq!(target("alice"), Target::Name("alice".to_owned()));
+        assert_eq!(target("./alice"), file("./alice"));
+        assert_eq!(target("alice.pub"), file("alice.pub"));
+        assert_eq!(target("keys/c/people/alice"), file("keys/c/people/alice"));
+        assert_eq!(target("-3"), Target::Name("-3".to_owned()));
+    }
+}

@@ -1,0 +1,206 @@
+//! `paxos-ctl keys renew` and `paxos-ctl keys schedule`: renew certificates now, or every day.
+
+use super::{KeysCommand, delivered_reply, time};
+use crate::apply::kubernetes::ApplicationSecret;
+use crate::apply::rotation::operation::KeyOperation;
+use crate::apply::rotation::renewal::{Renewal, RenewalRequest};
+use crate::apply::rotation::schedule::{UNIT_DIRECTORY, Unit, install, units_of};
+use crate::cli::ctl::reply::Reply;
+use crate::cli::{exit, output};
+use crate::facts::cluster::Cluster;
+use crate::keys::KeysError;
+use crate::wire::error::Failure;
+use crate::wire::show::escape::harmless;
+use crate::wire::words::request::Format;
+use clap::Args;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// Whose certificates are renewed beside those of nodes.
+#[derive(Args, Clone, Default)]
+pub(crate) struct PeopleArgs {
+    /// Also renews the certificate of this person or application, if it expires soon
+    #[arg(long = "person", value_name = "NAME,…", value_delimiter = ',')]
+    people: Vec<String>,
+    /// Also renews the certificate of this application, if it expires soon, and writes its
+    /// credentials to this Kubernetes Secret
+    #[arg(long = "secret", value_name = "APPLICATION=[NAMESPACE/]SECRET,…", value_delimiter = ',')]
+    secrets: Vec<ApplicationSecret>,
+}
+
+/// The flags of [`PeopleArgs`] as they are written on the command line, as in `--person=alice`. A
+/// renewal saves its command-line arguments in a journal file, so that it can be resumed after an
+/// interruption.
+const PERSON: &str = "--person=";
+const SECRET: &str = "--secret=";
+
+impl PeopleArgs {
+    /// Converts these options back into command-line arguments, for a journal or a systemd unit.
+    fn args(&self) -> Vec<String> {
+        let people = self.people.iter().map(|name| format!("{PERSON}{name}"));
+        people.chain(self.secrets.iter().map(|secret| format!("{SECRET}{secret}"))).collect()
+    }
+
+    fn request(&self, nodes: &[String]) -> RenewalRequest {
+        let PeopleArgs { people, secrets } = self.clone();
+        RenewalRequest { nodes: nodes.to_vec(), people, secrets }
+    }
+
+    /// Parses the arguments recorded in a journal into node names and flags.
+    fn split(args: &[String]) -> (Vec<String>, PeopleArgs) {
+        let (mut nodes, mut given) = (Vec::new(), PeopleArgs::default());
+        for word in args {
+            match (word.strip_prefix(PERSON), word.strip_prefix(SECRET)) {
+                (Some(name), _) => given.people.push(name.to_owned()),
+                (_, Some(secret)) => given.secrets.extend(secret.parse().ok()),
+                _ => nodes.push(word.clone()),
+            }
+        }
+        (nodes, given)
+    }
+}
+
+impl KeysCommand<'_> {
+    /// Renews the certificates of `nodes`. If `nodes` is empty, renews all certificates that expire
+    /// soon.
+    pub(super) fn renew(self, nodes: &[String], people: &PeopleArgs) -> Result<Reply, Failure> {
+        let (wanted, args) = (people.request(nodes), [nodes, &people.args()].concat());
+        let mut renewal = None;
+        // If any certificate could not be renewed, the journal records the run as failed.
+        let ran = self.run(&KeyOperation::Renew(args), |keys, on_step| {
+            let renewal = renewal.insert(keys.renew(&wanted, on_step)?);
+            renewal.failure().map_or(Ok(()), Err)
+        });
+        match (renewal, ran) {
+            (Some(renewal), Ok(())) => Ok(reply(&renewal)),
+            (Some(renewal), Err(failure)) => self.partial_reply(&renewal, failure),
+            (None, ran) => Err(ran.expect_err("a run without an outcome failed")),
+        }
+    }
+
+    /// Like [`KeysCommand::renew`], but takes the arguments from the journal of an interrupted run.
+    pub(super) fn renew_again(self, args: &[String]) -> Result<Reply, Failure> {
+        let (nodes, people) = PeopleArgs::split(args);
+        self.renew(&nodes, &people)
+    }
+
+    /// Reports a renewal in which some certificates could not be renewed. With JSON output, one
+    /// object holds both the list of renewed certificates and the error. With text output, the list
+    /// goes to standard output and the error goes to standard error.
+    fn partial_reply(self, renewal: &Renewal, failure: Failure) -> Result<Reply, Failure> {
+        let mut reply = reply(renewal);
+        if self.format == Format::Table {
+            output::stdout(harmless(&reply.text).as_bytes());
+            return Err(failure);
+        }
+        reply.exit = failure.code.exit();
+        reply.json["ok"] = false.into();
+        reply.json["error"] = json!(failure);
+        Ok(reply)
+    }
+}
+
+/// Renews the certificates that expire soon, and writes each application's credentials to its
+/// Kubernetes Secret.
+pub(crate) fn renew_into(
+    cluster: &Cluster,
+    secrets: Vec<ApplicationSecret>,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let people = PeopleArgs { people: Vec::new(), secrets };
+    KeysCommand { cluster, left_out: &[], format }.renew(&[], &people)
+}
+
+fn reply(renewal: &Renewal) -> Reply {
+    let next_due = renewal.next_due.map(time);
+    let mut text = if !renewal.renewed.is_empty() {
+        format!("renewed the certificates of {}\n", renewal.renewed.join(", "))
+    } else if renewal.missed.is_empty() {
+        "no certificate is due for renewal\n".to_owned()
+    } else {
+        String::new()
+    };
+    if let (Some(next_due), true) = (&next_due, renewal.missed.is_empty()) {
+        text.push_str(&format!("the next one is due on {next_due}\n"));
+    }
+    let missed = renewal.missed.iter().map(|one| {
+        let Failure { code, message, hint, .. } = &one.why;
+        json!({"name": one.name, "code": code.name(), "message": message, "hint": hint})
+    });
+    let missed: Vec<_> = missed.collect();
+    let json = json!({"renewed": renewal.renewed, "failed": missed, "next_due": next_due});
+    delivered_reply(text, json, &renewal.delivered)
+}
+
+/// Prints the systemd units for daily renewal, or writes them into `directory`.
+pub(crate) fn schedule(
+    cluster: &Cluster,
+    people: &PeopleArgs,
+    directory: Option<&Path>,
+) -> Result<Reply, Failure> {
+    let keys = cluster.existing_keys()?;
+    let wanted = people.request(&[]);
+    for name in wanted.people() {
+        if !keys.has_person(name)? {
+            return Err(KeysError::NotIssued(name.to_owned()).into());
+        }
+    }
+    print_or_install(units_of(cluster, &people.args()), directory)
+}
+
+/// Prints a service and its timer, or writes them into a directory.
+pub(crate) fn print_or_install(
+    units: [Unit; 2],
+    directory: Option<&Path>,
+) -> Result<Reply, Failure> {
+    let [_, Unit { name: timer, .. }] = &units;
+    let text = match directory {
+        None => units.iter().map(|unit| format!("# {}\n{}\n", unit.name, unit.text)).collect(),
+        Some(directory) => {
+            let paths = install(&units, directory)?;
+            let lines = paths.iter().map(|path| format!("wrote {}\n", path.display()));
+            lines.chain([how_to_start(directory, &paths, timer)]).collect()
+        }
+    };
+    let units = units.iter().map(|unit| json!({"name": unit.name, "text": unit.text}));
+    let json = json!({"ok": true, "units": units.collect::<Vec<_>>(), "directory": directory});
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Returns instructions for starting a timer whose unit files are in `directory`.
+fn how_to_start(directory: &Path, units: &[PathBuf], timer: &str) -> String {
+    let start = format!("start it: sudo systemctl enable --now {timer}\n");
+    if directory.canonicalize().as_deref().unwrap_or(directory) == Path::new(UNIT_DIRECTORY) {
+        return start;
+    }
+    let units = shell_words::join(units.iter().map(|path| path.to_string_lossy()));
+    format!("install it: sudo cp {units} {UNIT_DIRECTORY}/\n{start}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_are_copied_to_where_systemd_finds_them_before_they_are_enabled() {
+        let hint = |directory: &str| {
+            let directory = Path::new(directory);
+            how_to_start(directory, &["r.service", "r.timer"].map(|n| directory.join(n)), "r.timer")
+        };
+        let start = "start it: sudo systemctl enable --now r.timer\n";
+        assert_eq!(hint("/etc/systemd/system/"), start);
+        let copy = "install it: sudo cp 'a b/r.service' 'a b/r.timer' /etc/systemd/system/\n";
+        assert_eq!(hint("a b"), format!("{copy}{start}"));
+    }
+
+    #[test]
+    fn a_journal_keeps_whose_certificates_were_to_be_renewed() {
+        let secret = "app=shop/paxos-client";
+        let given =
+            PeopleArgs { people: vec!["alice".to_owned()], secrets: vec![secret.parse().unwrap()] };
+        let args = [vec!["node1".to_owned()], given.args()].concat();
+        assert_eq!(args, ["node1", "--person=alice", "--secret=app=shop/paxos-client"]);
+        let (nodes, again) = PeopleArgs::split(&args);
+        assert_eq!((nodes, again.args()), (vec!["node1".to_owned()], given.args()));
+    }
+}

@@ -1,0 +1,217 @@
+//! `paxos-ctl keys rotate`, `keys rollback` and `keys resume`: replace a CA or a node's key, renew
+//! certificates, and continue an interrupted rotation.
+
+use super::{KeysCommand, delivered_reply};
+use crate::apply::rotation::commands::KeyManager;
+use crate::apply::rotation::delivery::DeliveryState;
+use crate::apply::rotation::operation::KeyOperation;
+use crate::apply::rotation::rotate::{Goal, Rotated};
+use crate::cli::ctl::plan::steps_text;
+use crate::cli::ctl::reply::Reply;
+use crate::cli::output;
+use crate::desired::PlainKey;
+use crate::facts::cluster::Cluster;
+use crate::keys::ca_stages::Phase;
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify;
+use crate::wire::error::Failure;
+use crate::wire::words::request::Format;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use serde_json::json;
+
+/// What is to be rotated.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct RotationArgs {
+    /// Replaces this CA
+    #[arg(long, alias = "authority", value_name = "ROLE", value_parser = ca_role())]
+    ca: Option<CaRole>,
+    /// Replaces the SSH key of this node; the new one is created on its host
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Reissues the host certificates of all nodes, with the same CA
+    #[arg(long)]
+    hosts: bool,
+    /// Reissues the peer certificates of all nodes, with the same CA
+    #[arg(long)]
+    peers: bool,
+    /// Reissues the certificates of people in the keys directory, with the same CA
+    #[arg(long)]
+    operators: bool,
+}
+
+fn ca_role() -> impl TypedValueParser<Value = CaRole> {
+    let names = PossibleValuesParser::new(["host", "peer", "operator", "root"]);
+    names.map(|name| CaRole::from_name(&name).expect("clap validated the name"))
+}
+
+/// Returns the parser for `--until`, the stage at which a CA rotation pauses.
+pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
+    let names = PossibleValuesParser::new(["learned", "switched"]);
+    names.map(|name| Goal::named(&name).expect("clap validated the name"))
+}
+
+impl KeysCommand<'_> {
+    pub(super) fn rotate_what(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
+        match what {
+            RotationArgs { ca: Some(role), .. } => self.rotate(*role, goal),
+            RotationArgs { node: Some(node), .. } => self.rotate_node(node),
+            RotationArgs { hosts: true, .. } => self.renew_all(CaRole::Host),
+            RotationArgs { peers: true, .. } => self.renew_all(CaRole::Peer),
+            RotationArgs { .. } => self.renew_all(CaRole::Operator),
+        }
+    }
+
+    fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
+        let operation = KeyOperation::RotateNode(node.to_owned());
+        let work = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step));
+        let replaced = work?;
+        let (key, revoked) = (&replaced.key, &replaced.revoked);
+        let lines = revoked.lines().join(", ");
+        let epoch = revoked.epoch;
+        let text = format!("the key of {node} is {key}; revoked {lines}; trust bundle {epoch}\n");
+        let json = json!({
+            "node": node,
+            "key": key,
+            "revoked": revoked.lines(),
+            "epoch": epoch,
+        });
+        Ok(delivered_reply(text, json, &replaced.delivered))
+    }
+
+    fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
+        let operation = KeyOperation::RenewAll(role);
+        let renewed = self.run(&operation, |keys, on_step| keys.renew_all(role, on_step))?;
+        let text = if renewed.names.is_empty() {
+            format!("there are no {role} certificates to renew\n")
+        } else {
+            format!(
+                "renewed the {role} certificates of {}; the old ones are valid until they expire\n",
+                renewed.names.join(", ")
+            )
+        };
+        let json = json!({"kind": role.name(), "renewed": renewed.names});
+        Ok(delivered_reply(text, json, &renewed.delivered))
+    }
+
+    fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
+        self.show_rotation(Some(role), goal)?;
+        let operation = KeyOperation::RotateCa(role, goal);
+        let rotated = self.run(&operation, |keys, on_step| keys.rotate(role, goal, on_step))?;
+        self.rotated(&rotated)
+    }
+
+    pub(super) fn roll_back(self) -> Result<Reply, Failure> {
+        self.show_rotation(None, Goal::Undone)?;
+        let operation = KeyOperation::RollBack;
+        let rotated = self.run(&operation, |keys, on_step| keys.roll_back(on_step))?;
+        self.rotated(&rotated)
+    }
+
+    pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
+        self.show_rotation(None, goal)?;
+        let work = self.run(&KeyOperation::Resume(goal), |keys, on_step| {
+            keys.resume(goal, take_over, on_step)
+        });
+        let (rotated, delivered) = work?;
+        if let Some(rotated) = rotated {
+            return self.rotated(&rotated);
+        }
+        Ok(delivered_reply(String::new(), json!({}), &delivered))
+    }
+
+    /// Prints the planned steps before a rotation starts or resumes, unless the output format is
+    /// JSON.
+    fn show_rotation(self, role: Option<CaRole>, goal: Goal) -> Result<(), Failure> {
+        if self.format == Format::Table {
+            let steps = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+            let steps = steps.plan_rotation(role, goal)?;
+            if !steps.is_empty() {
+                let text = steps_text(&steps, &self.cluster.topology.cluster);
+                output::stdout(text.as_bytes());
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the reply that reports which stage a CA rotation has reached.
+    fn rotated(self, rotated: &Rotated) -> Result<Reply, Failure> {
+        let keys = self.cluster.existing_keys()?;
+        let (role, epoch) = (rotated.role, keys.trust_bundle().epoch);
+        let signer = certify::print(keys.signing_key(role)?);
+        let nodes = if rotated.delivered.iter().any(|one| one.reached == DeliveryState::LeftOut) {
+            "every node that was not left out"
+        } else {
+            "every node"
+        };
+        let text = match rotated.phase {
+            Phase::Learning => format!(
+                "{nodes} trusts the new {role} CA; the old one, {signer}, still signs; trust \
+                 bundle {epoch}\n"
+            ),
+            Phase::Switched => format!(
+                "the new {role} CA {signer} signs; the old one is still trusted; trust bundle \
+                 {epoch}\n"
+            ),
+            _ => format!("the {role} CA is {signer}; trust bundle {epoch}\n"),
+        };
+        let json = json!({
+            "authority": role.name(),
+            "stage": phase_name(rotated.phase),
+            "signs": signer,
+            "epoch": epoch,
+            "people": rotated.people,
+        });
+        let mut reply = delivered_reply(text, json, &rotated.delivered);
+        let is_settled = rotated.phase == Phase::Settled;
+        if !rotated.people.is_empty() {
+            let people = rotated.people.join(", ");
+            let since = if is_settled {
+                "no longer works"
+            } else {
+                "stops working when the old CA is dropped"
+            };
+            reply.text.push_str(&format!(
+                "new certificates for {people}; a copy of an older certificate {since}\n"
+            ));
+        }
+        if !is_settled {
+            let next = ctl_hint!("continue: {}; or undo: {}\n", "keys resume", "keys rollback");
+            reply.text.push_str(&next);
+        }
+        Ok(reply)
+    }
+}
+
+/// Resumes an unfinished `paxos-ctl keys` operation.
+pub(crate) fn resume(
+    cluster: &Cluster,
+    listed: &[PlainKey],
+    operation: KeyOperation,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let command = KeysCommand { cluster, left_out: &[], format };
+    match operation {
+        KeyOperation::RotateCa(role, goal) => command.rotate(role, goal),
+        KeyOperation::RotateNode(node) => command.rotate_node(&node),
+        KeyOperation::RenewAll(role) => command.renew_all(role),
+        KeyOperation::RollBack => command.roll_back(),
+        KeyOperation::Resume(goal) => command.resume(goal, false),
+        KeyOperation::Revoke { target, reason, request } => {
+            command.revoke(&target, &reason, request, false, listed)
+        }
+        KeyOperation::Renew(args) => command.renew_again(&args),
+    }
+}
+
+fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Settled => "settled",
+        Phase::Learning => "learned",
+        Phase::Switched => "switched",
+        Phase::Returning => "returning",
+        Phase::DroppingOld => "forgetting",
+        Phase::DroppingNew => "dropping",
+    }
+}

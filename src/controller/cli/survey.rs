@@ -1,0 +1,92 @@
+//! Internal subcommands that `paxos-ctl` runs on a host to inspect the log of a stopped node. See
+//! [`crate::host::agent::remains`].
+
+use super::backups::folder::head_of;
+use super::{exit, output};
+use crate::config::Settings;
+use crate::disk::LogOwner;
+use crate::disk::log::{scan, survey};
+use crate::host::remains::Remains;
+use crate::node::start::restored::SNAPSHOTS;
+use crate::paxos::ballot::Slot;
+use crate::paxos::message::{Payload, Vote};
+use crate::paxos::record::Record;
+use crate::store::operation::Operation;
+use crate::store::upkeep::Upkeep;
+use crate::wire::agent_frame::write_frame;
+use crate::wire::error::Code;
+use crate::wire::log::command::decode_command;
+use crate::wire::log::marks::decode_upkeep;
+use bytes::Bytes;
+use serde::Serialize;
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+
+/// Calls `read` on a node's data directory and prints the result. The only argument in `args` is
+/// the path of the node's settings file.
+pub(super) fn run<T: Serialize>(args: &[OsString], read: fn(&Path, &LogOwner) -> Outcome<T>) -> u8 {
+    let report = || -> Outcome<()> {
+        let [settings] = args else { return Err("expected SETTINGS".into()) };
+        let settings = Settings::load(Path::new(settings))?;
+        let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
+        Ok(write_frame(&mut std::io::stdout().lock(), &read(&settings.data_dir, &owner)?)?)
+    };
+    match report() {
+        Ok(()) => exit::DONE,
+        Err(error) => {
+            output::stderr(format!("{error}\n").as_bytes());
+            Code::Internal.exit()
+        }
+    }
+}
+
+pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
+    let directory = data.join("log");
+    let recovered = survey(&directory, owner)?;
+    Ok(Remains { idle: idle_time(&directory), ..Remains::of(&recovered) })
+}
+
+/// Returns the highest cluster version (the version of the cluster's data formats) recorded in the
+/// log or the newest snapshot.
+///
+/// A log entry that raises the version is included even if this node has only accepted it, because
+/// the other nodes may have committed it. The entries are decoded but not applied to a store,
+/// because applying one of them may be what crashed the node.
+pub(super) fn cluster_version(data: &Path, owner: &LogOwner) -> Outcome<u16> {
+    let mut logged = None;
+    let mut visit = |record: &Record<Bytes>| logged = logged.max(version_in(record));
+    let recovered = scan(&data.join("log"), owner, &mut visit)?;
+    if recovered.genesis.is_none() || recovered.fenced {
+        return Err("its log is missing or an old copy".into());
+    }
+    let files = fs::read_dir(data.join(SNAPSHOTS)).into_iter().flatten().flatten();
+    let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
+    let first = match files.map(|file| file.path()).filter(is_snapshot).max() {
+        Some(newest) => head_of(&newest).ok_or("its newest snapshot is damaged")?.cluster_version,
+        None if recovered.truncation_point <= Slot(1) => 1,
+        None => return Err("its snapshot is missing".into()),
+    };
+    Ok(first.max(logged.unwrap_or_default()))
+}
+
+fn version_in(record: &Record<Bytes>) -> Option<u16> {
+    let (Record::Accepted(Vote { entry, .. }) | Record::Learned { entry, .. }) = record else {
+        return None;
+    };
+    let Payload::Command(command) = &entry.payload else { return None };
+    match (decode_upkeep(command), decode_command(command).map(|it| it.operation)) {
+        (Ok(Upkeep::Version(to)), _) | (_, Ok(Operation::RaiseVersion { to })) => Some(to),
+        _ => None,
+    }
+}
+
+/// Returns the time since the most recent modification of any file in the directory.
+fn idle_time(directory: &Path) -> Option<Duration> {
+    let entries = fs::read_dir(directory).ok()?.flatten();
+    let newest = entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()?;
+    SystemTime::now().duration_since(newest).ok()
+}

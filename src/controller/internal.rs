@@ -1,0 +1,111 @@
+//! Gives tests access to the controller (`paxos-ctl`): inventories, the data derived from them, and
+//! operations on nodes that run on the local machine.
+
+use crate::apply::recover::survivors::{Decision, decide_with};
+use crate::desired::state_directory;
+use crate::facts::cluster::{Cluster, Say};
+use crate::host::NodePaths;
+use crate::host::agent::local::LocalHost;
+use crate::host::interface::Host;
+use crate::host::remains::Remains;
+use crate::keys::signers::nobody;
+use crate::keys::{ClusterKeys, KeyFile, KeysError};
+use crate::tools::check::preflight;
+use crate::wire::error::Failure;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use crate::apply::kubernetes::{manifests, secret_for, yaml};
+pub use crate::apply::recover::survivors::ranking;
+pub use crate::apply::rotation::schedule;
+pub use crate::desired::groups::Sources;
+pub use crate::desired::problem::InventoryError;
+pub use crate::desired::tuning::Tuning;
+pub use crate::desired::{Desired, NodeSpec, PlainKey, Topology, files, groups};
+pub use crate::facts::observe::membership;
+pub use crate::facts::settings_file::settings_text;
+pub use crate::facts::state::{ClusterState, STATE};
+pub use crate::tools::bench::{latencies, loops};
+pub use crate::tools::check::report::{Grade, Report, Row};
+pub use crate::tools::verify;
+
+impl Topology {
+    /// Reads an inventory and the variable files next to it.
+    pub fn load(file: &Path) -> Result<Topology, InventoryError> {
+        let sources = files::gather(file).map_err(|it| InventoryError { problems: vec![*it] })?;
+        Topology::from_sources(&sources, &state_directory())
+    }
+
+    /// See [`Desired::from_sources`].
+    pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Topology, InventoryError> {
+        Ok(Desired::from_sources(sources, state_home)?.topology)
+    }
+
+    /// Returns the names of the hosts that match a `--limit` pattern.
+    pub fn matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
+        self.hosts_matching(&self.sidecars, pattern)
+    }
+}
+
+/// Returns the certificates and the trust bundle to install on a node.
+pub fn credentials(keys: &ClusterKeys, node: &str) -> Result<Vec<KeyFile>, KeysError> {
+    keys.credentials(node)
+}
+
+/// Formats the key as a line of `people`, a node's file of authorized public keys.
+pub fn people_line(key: &PlainKey) -> Result<String, String> {
+    key.line()
+}
+
+/// Plans a recovery from quorum loss in which no surviving node is given a new role.
+pub fn decide(
+    state: &ClusterState,
+    survivors: &BTreeMap<String, Remains>,
+    from: &str,
+    lost: &[String],
+) -> Result<Decision, String> {
+    decide_with(state, survivors, from, lost, &Default::default())
+}
+
+/// Runs `paxos-ctl check` for nodes on the local machine. `tool` is the executable that a
+/// deployment would install.
+pub fn check_locally(
+    topology: Topology,
+    keys_dir: PathBuf,
+    tool: PathBuf,
+    progress: Say<'_>,
+) -> Result<Report, Failure> {
+    let (file, host) = (topology.file.clone(), local_host());
+    let cluster = Cluster {
+        topology,
+        file,
+        keys_dir,
+        own_binary: tool,
+        binary: None,
+        backup: None,
+        host,
+        prompt: nobody,
+        force: false,
+    };
+    preflight::check(&cluster, progress)
+}
+
+fn local_host() -> Arc<dyn Host> {
+    Arc::new(LocalHost::default())
+}
+
+/// Creates the key of a local node unless it has one, and returns the public key.
+pub fn ensure_local_key(paths: &NodePaths, comment: &str) -> Result<String, Failure> {
+    Ok(local_host().ensure_node_key(paths, comment)?)
+}
+
+/// Writes a file into the directory of a local node.
+pub fn write_local(paths: &NodePaths, name: &str, mode: u32, bytes: &[u8]) -> Result<(), Failure> {
+    Ok(local_host().receive(paths, name, mode, bytes)?)
+}
+
+/// Stops and removes a local node. Returns the files that were not deleted.
+pub fn remove_local(paths: &NodePaths) -> Result<Vec<PathBuf>, Failure> {
+    Ok(local_host().remove(paths)?)
+}

@@ -7,5 +7,7 @@
 //! If a test needs an item that no released path leads to, declare the item `pub`, and re-export it
 //! from the module `internal` of its crate.
 
+pub use paxos_ssh_client::internal as client;
 pub use paxos_ssh_controller::internal as controller;
-pub use paxos_ssh_server::internal::{api, client, fuzzing, node, store, transport, wire};
+pub use paxos_ssh_protocol::internal::{store, transport, wire};
+pub use paxos_ssh_server::internal::{api, fuzzing, node};

@@ -1,110 +1,94 @@
 //! A Multi-Paxos coordination service whose only transport is SSH.
 //!
-//! Applications that use a cluster need only the [`client`] module. To see the documentation of the
-//! other modules, enable the `internal-docs` feature.
+//! Applications need only the [`client`] module, which is also available without the rest of the
+//! project as the crate `paxos-ssh-client`.
 //!
-//! The rest of this page is a guide to the source code: the order in which to read the modules, the
-//! dependencies between them, and the rules that they all follow. The protocol is explained in
-//! `docs/internals/protocol.md`, and the design decisions in `docs/decisions/`.
+//! The rest of this page is a guide to the source code: its crates and modules in reading order,
+//! and the rules that they all follow. The protocol is explained in `docs/internals/protocol.md`,
+//! and the design decisions in `docs/decisions/`.
 //!
-//! # Reading order
+//! # Crates
 //!
-//! 1. [`paxos`]: the consensus protocol. Start with `ballot`, `quorum` and `message`, then read the
-//!    three roles (`acceptor`, `proposer`, `learner`), `election`, and finally `replica`, which
-//!    combines them. `effects` defines the I/O that the protocol requests, and its order.
-//! 2. [`gossip`]: spreads the status of non-voting nodes through the cluster, for monitoring only.
-//! 3. [`store`]: client requests and the replicated state machine, which holds keys with revisions
-//!    and the sessions that deduplicate retried commands.
-//! 4. [`wire`]: encodes and decodes frames, messages, log records and commands, and parses the
-//!    command-line arguments of client requests.
-//! 5. [`disk`]: the write-ahead log, crash recovery and snapshots. It also has simulated disks for
-//!    tests, which lose or tear unsynced writes.
-//! 6. [`transport`]: SSH identities and certificates, the SSH server, and outgoing connections.
-//! 7. [`config`]: the settings that an operator can change, and where each value comes from.
-//! 8. [`node`]: the driver, which feeds events to the protocol and performs the I/O that the
-//!    protocol requests. One thread owns all state.
-//! 9. [`api`]: the interfaces that a node offers to clients: `ssh node paxos get k`, batches, the
-//!    local socket, and health and metrics over HTTP.
-//! 10. [`client`]: the client library, which connects to nodes and retries requests.
-//! 11. [`sidecar`]: a process that runs next to an application and connects it to the cluster.
-//! 12. [`controller`]: deploys the nodes of an inventory. It creates keys, makes a plan, and runs
-//!     the plan's steps.
-//! 13. [`cli`]: command-line parsing, output and exit codes. Both binaries are thin wrappers around
-//!     this module.
-//!
-//! The remaining modules support those above:
-//!
-//! * [`planted`]: deliberate bugs that the simulator must find. The binaries never contain them.
-//! * [`telemetry`]: logging and metrics, used by [`disk`] and the layers above it.
-//! * [`files`]: reads files that users write.
-//! * [`recipes`]: operations that take several requests, such as watches and locks. Both [`api`]
-//!   and [`client`] use them.
-//! * [`daemon`]: runs a node or a sidecar as a process.
-//! * [`etcd`]: the messages of etcd's API, which the sidecar serves.
-//! * [`top`]: the live cluster view, which runs on a node or in the local binaries.
-//! * [`ctrl_c`]: makes an interrupted process exit in the way that a shell expects.
-//! * [`names`]: host name resolution.
-//! * [`advice`]: the hints in messages, and the commands that the hints suggest.
-//! * `released`: a compatibility layer that preserves the public API of earlier releases (module
-//!   paths, types and functions). The rest of the crate does not use it, except for `client::Error`
-//!   and `bundle::ReleasedCopy`, which support that API.
-//! * [`tenants`]: shares the resource pools of a node or a sidecar among its users.
-//! * [`internal`]: re-exports private items for tests, benchmarks and fuzzers, without any
-//!   stability guarantee.
-//!
-//! # Dependencies
-//!
-//! A module may import another module only if a path of arrows leads there in the diagram below.
-//! `tests/tidy.rs` enforces this rule, using a table of the same dependencies.
+//! This package holds the two programs, the tests and the benchmarks. The code is in four library
+//! crates, each in a folder of `src/`. A crate depends only on those to its left:
 //!
 //! ```text
-//!                    cli
-//!          ┌──────────┴───────────┐
-//!          ▼                      ▼
-//!       sidecar ─────────┐    controller
-//!          │             ▼        │
-//!          ▼           client ◀───┤
-//!         api            │        │
-//!          │             │        │
-//!          ▼             │        │
-//!         node           │        │
-//!        ┌─┴────────┐    │        │
-//!        ▼          ▼    ▼        │
-//!       disk      transport ◀─────┘
-//!        └────┬─────┘
-//!             ▼
-//!            wire
-//!          ┌──┴────┐
-//!          ▼       ▼
-//!        store   gossip
-//!          └──┬────┘
-//!             ▼
-//!           paxos
-//!
-//!       other modules imports        imported by
-//!       config        wire           node, api, controller
-//!       recipes       wire, etcd     api, client, sidecar
-//!       top           wire           api
-//!       tenants       wire           transport, node, api, sidecar
-//!       etcd          names          recipes, sidecar
-//!       names         nothing        etcd, transport, controller
-//!       telemetry     nothing        disk, transport, config and above
-//!       files         nothing        all
-//!       advice        nothing        all
-//!       ctrl_c        nothing        controller, cli
+//! protocol ◀── client ◀── server ◀── controller ◀── paxos-ssh (this package)
 //! ```
+//!
+//! The root of each crate imports the modules of the crates that it depends on, so a path such as
+//! `crate::wire` means the same everywhere. The table in `tests/tidy.rs` says which module may
+//! import which, and that test enforces it.
+//!
+//! ## `src/protocol`
+//!
+//! 1. `paxos`: the consensus protocol. Start with `ballot`, `quorum` and `message`, then read the
+//!    three roles (`acceptor`, `proposer`, `learner`), `election`, and finally `replica`, which
+//!    combines them. `effects` defines the I/O that the protocol requests, and its order.
+//! 2. `gossip`: spreads the status of non-voting nodes through the cluster, for monitoring only.
+//! 3. `store`: client requests and the replicated state machine, which holds keys with revisions
+//!    and the sessions that deduplicate retried commands.
+//! 4. `wire`: encodes and decodes frames, messages, log records and commands, and parses the
+//!    command-line arguments of client requests.
+//! 5. `transport`: SSH identities and certificates, the SSH server, and outgoing connections.
+//! 6. `recipes`: operations that take several requests, such as watches and locks. Clients, nodes
+//!    and sidecars all run them.
+//!
+//! The remaining modules of this crate support the others:
+//!
+//! * `advice`: the hints in messages, and the commands that the hints suggest.
+//! * `files`: reads files that users write.
+//! * `names`: host name resolution.
+//! * `planted`: deliberate bugs that the simulator must find. The binaries never contain them.
+//! * `telemetry`: metrics, the watchdog, and the macros that write log lines.
+//! * `tenants`: shares the resource pools of a node or a sidecar among its users.
+//!
+//! ## `src/client`
+//!
+//! The whole crate is the `client` library, which connects to nodes and retries requests.
+//!
+//! ## `src/server`
+//!
+//! 1. `disk`: the write-ahead log, crash recovery and snapshots. It also has simulated disks for
+//!    tests, which lose or tear unsynced writes.
+//! 2. `config`: the settings that an operator can change, and where each value comes from.
+//! 3. `node`: the driver, which feeds events to the protocol and performs the I/O that the protocol
+//!    requests. One thread owns all state.
+//! 4. `api`: the interfaces that a node offers to clients: `ssh node paxos get k`, batches, the
+//!    local socket, and health and metrics over HTTP. `top` renders the live view of the cluster.
+//! 5. `sidecar`: a process that runs next to an application and connects it to the cluster. `etcd`
+//!    has the messages of etcd's API, which the sidecar serves.
+//! 6. `daemon`: runs a node or a sidecar as a process. `logging` sets up its log.
+//!
+//! ## `src/controller`
+//!
+//! 1. The `controller` deploys the nodes of an inventory. It creates keys, makes a plan, and runs
+//!    the plan's steps. Its own `lib.rs` describes its layers.
+//! 2. `cli`: command-line parsing, output and exit codes, for both `paxos` and `paxos-ctl`.
+//!    `ctrl_c` makes an interrupted process exit in the way that a shell expects.
+//!
+//! This crate is optimised for size, and the others for speed. Rust compiles generic and async code
+//! in the crate that calls it, so this crate must start the request path through functions that are
+//! neither, such as `daemon::run`.
+//!
+//! ## This package
+//!
+//! * `bin`: the two programs, which only choose the allocator and call `cli`.
+//! * `released`: lists every released path, and the item that it leads to today. Each crate has a
+//!   module of the same name for its frozen copies of released types.
+//! * `internal`: further items for tests, benchmarks and fuzzers, without any stability guarantee.
 //!
 //! `docs/internals/architecture.md` follows a write through these modules, and explains how to add
 //! a client command.
 //!
 //! # Design rules
 //!
-//! * Code in [`paxos`], [`gossip`] and [`store`] never reads a clock, uses unseeded randomness,
+//! * Code in `paxos`, `gossip` and `store` never reads a clock, uses unseeded randomness,
 //!   accesses a file or socket, starts a thread, blocks, or iterates over a hash map. The same
 //!   input gives the same output in production, in the simulator and in the model checker.
 //! * The protocol's roles never call each other. They communicate only through messages.
 //! * A promise or a vote cannot be sent before its log record is durable. These messages have their
-//!   own type, [`paxos::message::Pledge`], which cannot be queued for immediate sending.
+//!   own type, `paxos::message::Pledge`, which cannot be queued for immediate sending.
 //! * It is impossible to construct a quorum system whose quorums do not intersect, or a
 //!   configuration that lacks a proposer or a learner.
 //! * Only the replicated log decides which nodes vote. Files, flags and gossip do not.
@@ -113,9 +97,9 @@
 //!   it cannot cast votes that contradict the votes it has forgotten.
 //! * Assertions stay enabled in release builds, and never check input from a peer. Invalid input is
 //!   rejected, counted and reported.
-//! * Every message and log record is encoded in [`wire`], with a version number. [`store`] defines
-//!   the layout of its rows, and [`disk`] defines the files that contain records and rows.
-//! * Only [`transport`] knows that the network uses SSH. Higher layers never inspect keys,
+//! * Every message and log record is encoded in `wire`, with a version number. `store` defines
+//!   the layout of its rows, and `disk` defines the files that contain records and rows.
+//! * Only `transport` knows that the network uses SSH. Higher layers never inspect keys,
 //!   certificates or addresses to identify a client or a peer.
 //! * Safety does not depend on the transport, which may drop, duplicate and reorder messages.
 //! * A client never gets a "not the leader" error. A node forwards the request, or holds it until
@@ -132,11 +116,14 @@
 #[cfg(all(feature = "planted", feature = "programs"))]
 compile_error!("the binaries must not contain planted bugs; build with --no-default-features");
 
-pub mod client;
 #[doc(hidden)]
 pub mod internal;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 mod released;
 
+#[doc(inline)]
+pub use released::client;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub use released::*;
+pub use released::{
+    api, cli, config, controller, disk, files, gossip, node, paxos, planted, settings, sidecar,
+    store, telemetry, transport, wire,
+};

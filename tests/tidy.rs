@@ -31,8 +31,11 @@ use source::Source;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// Each folder of `src/`, and the folders that it may import. `paxos` imports none, so that it can
-/// become a crate of its own.
+/// The folders of `src/` that hold a crate.
+const CRATES: &[&str] = &["protocol", "client", "server", "controller"];
+
+/// The import rules: each top-level module, and the modules that it may import. The manifests add
+/// only that a crate cannot import one that comes after it in `CRATES`.
 const TABLE: &[(&str, &[&str])] = &[
     ("paxos", &[]),
     ("gossip", &["paxos"]),
@@ -41,11 +44,12 @@ const TABLE: &[(&str, &[&str])] = &[
     ("advice", &[]),
     ("ctrl_c", &[]),
     ("names", &[]),
+    ("logging", &["telemetry"]),
     ("wire", &["paxos", "gossip", "store"]),
     ("disk", &["paxos", "store", "wire", "telemetry"]),
     ("tenants", &["store", "wire", "telemetry"]),
     ("transport", &["paxos", "wire", "telemetry", "tenants", "names"]),
-    ("config", &["paxos", "wire", "telemetry"]),
+    ("config", &["paxos", "wire", "telemetry", "logging"]),
     (
         "node",
         &[
@@ -61,7 +65,7 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     ("etcd", &["names"]),
-    ("recipes", &["etcd", "wire"]),
+    ("recipes", &["wire"]),
     ("top", &["wire"]),
     (
         "api",
@@ -89,6 +93,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "config",
             "telemetry",
             "ctrl_c",
+            "daemon",
             "names",
             "etcd",
             "sidecar",
@@ -109,6 +114,21 @@ const TABLE: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
+    (
+        "daemon",
+        &[
+            "api",
+            "config",
+            "disk",
+            "logging",
+            "node",
+            "paxos",
+            "sidecar",
+            "telemetry",
+            "transport",
+            "wire",
+        ],
+    ),
     ("telemetry", &[]),
     ("planted", &[]),
     (
@@ -118,8 +138,9 @@ const TABLE: &[(&str, &[&str])] = &[
             "client",
             "controller",
             "ctrl_c",
+            "daemon",
             "disk",
-            "gossip",
+            "etcd",
             "node",
             "paxos",
             "recipes",
@@ -140,8 +161,11 @@ const TABLE: &[(&str, &[&str])] = &[
             "client",
             "controller",
             "disk",
+            "gossip",
+            "logging",
             "node",
             "paxos",
+            "planted",
             "config",
             "sidecar",
             "store",
@@ -167,9 +191,14 @@ const CONTROLLER_BANS: &[(&str, &[&str], &str)] = &[
     ("plan", &["Cluster", "ClusterKeys", "Host", "SystemTime", "fs", "thread"], "make it a fact"),
 ];
 
-/// The path prefixes of the files that may use the frozen compatibility API in `src/released/`.
+/// The path prefixes of the files outside the `released` folders that may use frozen types.
 const NAMES_RELEASED: &[&str] = &[
-    "src/released/",
+    // These export frozen types.
+    "src/lib.rs",
+    "src/client/lib.rs",
+    "src/client/rpc/mod.rs",
+    // It defines the cache that the released methods named `bundle` need.
+    "src/protocol/transport/pki/bundle.rs",
     // The errors of the Rust client hold the released `Failure`.
     "src/client/error.rs",
     "tests/library/released_",
@@ -241,35 +270,32 @@ const CALLERS_OF: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "trans
 /// Async crates, which the code and tests in `NEVER_WAITS` must not use. A seed reproduces a run
 /// only if the simulator alone decides what runs next.
 const WAITING: &[&str] = &["tokio", "russh"];
-const NEVER_WAITS: &[&str] = &["tests/sim/", "src/paxos/", "src/gossip/", "src/store/"];
+const NEVER_WAITS: &[&str] =
+    &["tests/sim/", "src/protocol/paxos/", "src/protocol/gossip/", "src/protocol/store/"];
 
-/// Every folder may import these: `advice` and `files` import no other folder, and `released` holds
-/// what folders re-export under their released paths.
+/// Every folder may import these: `advice` and `files` import no other folder, and a rule of its
+/// own limits the use of `released`.
 const OPEN_TO_ALL: &[&str] = &["advice", "files", "released"];
 
 /// Code that may put quoted commands in its messages, for `advice::decode` to parse. This covers
 /// nodes and sidecars, which send hints to clients, and two files whose hints are constants.
+/// The paths start within a crate.
 const QUOTES_COMMANDS: &[&str] = &[
     "api/",
-    "cli/daemon/",
+    "daemon/",
     "disk/",
     "node/",
     "paxos/",
     "sidecar/",
     "transport/",
     "cli/backups/unpack.rs",
-    "controller/keys/nodes.rs",
+    "keys/nodes.rs",
 ];
 
 /// Code that mentions commands in help, views or descriptions, and is exempt from the rule on
 /// hints.
-const WITHOUT_HINTS: &[&str] = &[
-    "api/health.rs",
-    "cli/daemon/mod.rs",
-    "controller/host/agent/trial_login.rs",
-    "top/",
-    "wire/words/help.rs",
-];
+const WITHOUT_HINTS: &[&str] =
+    &["api/health.rs", "daemon/mod.rs", "host/agent/trial_login.rs", "top/", "wire/words/help.rs"];
 
 /// The most source files in one folder, so that it stays easy to survey.
 const FOLDER_FILES_MAX: usize = 25;
@@ -355,27 +381,43 @@ mod arrow_rules {
     #[test]
     fn an_import_against_the_arrows_is_seen() {
         let rule = arrows::imports;
-        assert_eq!(lines(rule, "src/paxos/x.rs", "use crate::wire::frame::Frame;"), [1]);
-        assert_eq!(lines(rule, "src/paxos/x.rs", "\nfn f() { crate::node::g(); }"), [2]);
-        assert_eq!(lines(rule, "src/paxos/x.rs", "use super::super::disk;"), [1]);
-        assert_eq!(lines(rule, "src/paxos/mod.rs", "use super::disk::log;"), [1]);
-        assert_eq!(lines(rule, "src/paxos/x.rs", "mod m { use super::super::super::disk; }"), [1]);
+        assert_eq!(lines(rule, "src/protocol/paxos/x.rs", "use crate::wire::frame::Frame;"), [1]);
+        assert_eq!(lines(rule, "src/protocol/paxos/x.rs", "\nfn f() { crate::node::g(); }"), [2]);
+        assert_eq!(lines(rule, "src/protocol/paxos/x.rs", "use super::super::disk;"), [1]);
+        assert_eq!(lines(rule, "src/protocol/paxos/mod.rs", "use super::disk::log;"), [1]);
+        assert_eq!(
+            lines(rule, "src/protocol/paxos/x.rs", "mod m { use super::super::super::disk; }"),
+            [1]
+        );
         let group = "use crate::{paxos::ballot::Slot,\n store::{A, B as C},\n api::x};";
-        assert_eq!(lines(rule, "src/wire/x.rs", group), [3]);
-        assert_eq!(lines(rule, "src/wire/x.rs", "use crate::*;"), [1]);
-        assert_eq!(lines(rule, "src/node/x.rs", "use paxos_ssh::cli::main;"), [1]);
+        assert_eq!(lines(rule, "src/protocol/wire/x.rs", group), [3]);
+        assert_eq!(lines(rule, "src/protocol/wire/x.rs", "use crate::*;"), [1]);
+        assert_eq!(lines(rule, "src/server/node/x.rs", "use paxos_ssh::cli::main;"), [1]);
+        assert_eq!(lines(rule, "src/server/top/x.rs", "use paxos_ssh_client::Client;"), [1]);
+        assert_eq!(lines(rule, "src/controller/plan/x.rs", "use crate::cli::output;"), [1]);
         assert_eq!(lines(rule, "src/bin/paxos.rs", "fn main() { paxos_ssh::node::run() }"), [1]);
-        assert_eq!(lines(rule, "src/api/x.rs", "#[cfg(test)]\nmod t { use crate::cli; }"), [2]);
+        assert_eq!(
+            lines(rule, "src/server/api/x.rs", "#[cfg(test)]\nmod t { use crate::cli; }"),
+            [2]
+        );
     }
 
     #[test]
     fn an_import_along_the_arrows_passes() {
         let rule = arrows::imports;
-        assert!(lines(rule, "src/paxos/x.rs", "use super::ballot::Slot; use std::fmt;").is_empty());
-        assert!(lines(rule, "src/paxos/x.rs", "mod m { use super::super::quorum; }").is_empty());
-        assert!(lines(rule, "src/disk/x.rs", "use crate::{paxos, store::Engine};").is_empty());
+        assert!(
+            lines(rule, "src/protocol/paxos/x.rs", "use super::ballot::Slot; use std::fmt;")
+                .is_empty()
+        );
+        assert!(
+            lines(rule, "src/protocol/paxos/x.rs", "mod m { use super::super::quorum; }")
+                .is_empty()
+        );
+        assert!(
+            lines(rule, "src/server/disk/x.rs", "use crate::{paxos, store::Engine};").is_empty()
+        );
         let words = "// crate::cli\n/* crate::cli /* */ */ const A: &str = r#\"crate::cli\"#;";
-        assert!(lines(rule, "src/paxos/x.rs", words).is_empty());
+        assert!(lines(rule, "src/protocol/paxos/x.rs", words).is_empty());
     }
 
     #[test]
@@ -387,11 +429,11 @@ mod arrow_rules {
     fn an_upward_import_in_the_controller_is_seen() {
         let rule = layers::controller;
         assert_eq!(lines(rule, "src/controller/facts/mod.rs", "use super::tools::status;"), [1]);
-        assert_eq!(lines(rule, "src/controller/desired/x.rs", "use crate::controller::keys;"), [1]);
+        assert_eq!(lines(rule, "src/controller/desired/x.rs", "use crate::keys;"), [1]);
         assert_eq!(lines(rule, "src/controller/new.rs", ""), [1]);
         assert_eq!(lines(rule, "src/controller/apply/x.rs", "fn f(all: &Desired) {}"), [1]);
         assert_eq!(lines(rule, "src/controller/plan/x.rs", "fn f(at: &Cluster) {}"), [1]);
-        let down = "use super::step::Step; use crate::controller::{facts::found, told};";
+        let down = "use super::step::Step; use crate::{facts::found, told};";
         assert!(lines(rule, "src/controller/plan/x.rs", down).is_empty());
     }
 
@@ -402,23 +444,23 @@ mod arrow_rules {
 
     #[test]
     fn the_name_of_a_released_item_is_seen() {
-        let host = "pub mod error;\npub use crate::released::wire::*;\npub use error::Code;";
-        let offences = |text: &str| {
-            let files = [Source::new("src/wire/mod.rs", host), Source::new("src/api/x.rs", text)];
-            released::names(&files).len()
-        };
-        assert_eq!(offences("use crate::wire::failure::Failure;"), 1);
-        assert_eq!(offences("fn f() { crate::released::wire::g() }"), 1);
-        assert_eq!(offences("use crate::wire::{Code, error::Failure};"), 0);
+        let lines = |text: &str| lines(released::names, "src/server/api/x.rs", text);
+        assert_eq!(lines("use paxos_ssh_protocol::released::wire_failure::Failure;"), [1]);
+        assert_eq!(lines("fn f() { crate::released::api::g() }"), [1]);
+        assert!(lines("use crate::wire::{Code, error::Failure};").is_empty());
     }
 
     #[test]
     fn a_test_that_uses_a_released_item_is_seen() {
-        let host = "pub mod error;\npub use crate::released::wire::*;";
+        let exports = "pub use crate::wire::log::entry;
+            pub mod error { pub use paxos_ssh_protocol::wire::error::Code; }
+            pub mod failure { pub use paxos_ssh_protocol::released::failure::{Code, Failure}; }";
         let offences = |path: &str, text: &str| {
-            released::names(&[Source::new("src/wire/mod.rs", host), Source::new(path, text)]).len()
+            let files = [Source::new("src/released/wire.rs", exports), Source::new(path, text)];
+            released::names(&files).len()
         };
         for text in [
+            "use paxos_ssh::wire::entry::encode;",
             "use paxos_ssh::wire::{error::Code, failure::Failure};",
             "use paxos_ssh::wire::*;",
             "use paxos_ssh::wire::{self, error};\nfn f(_: wire::failure::Code) {}",
@@ -429,7 +471,6 @@ mod arrow_rules {
             }
             assert_eq!(offences("tests/library/released_x.rs", text), 0, "{text}");
         }
-        assert_eq!(offences("src/api/x.rs", "#[cfg(test)]\nuse crate::wire::failure;"), 1);
         assert_eq!(offences("tests/sim/x.rs", "use crate::wire::failure;"), 0);
     }
 
@@ -492,14 +533,20 @@ mod arrow_rules {
             "use tracing::info;",
             "async fn f() {}",
         ] {
-            assert!(judge("src/paxos/x.rs", text) > 0, "paxos: {text}");
+            assert!(judge("src/protocol/paxos/x.rs", text) > 0, "paxos: {text}");
             let allowed = text.contains("bytes::");
-            assert_eq!(judge("src/store/x.rs", text) == 0, allowed, "store: {text}");
-            assert_eq!(judge("src/node/x.rs", text), 0, "node: {text}");
+            assert_eq!(judge("src/protocol/store/x.rs", text) == 0, allowed, "store: {text}");
+            assert_eq!(judge("src/server/node/x.rs", text), 0, "node: {text}");
         }
-        assert_eq!(judge("src/paxos/x.rs", "// tokio\n/// an Instant\nfn f() {}"), 0);
-        assert_eq!(judge("src/paxos/x.rs", "#[cfg(test)]\nmod t { use tracing::info; }"), 0);
-        assert_eq!(judge("src/paxos/x.rs", "#[cfg(not(test))]\nmod t { use tracing::info; }"), 1);
+        assert_eq!(judge("src/protocol/paxos/x.rs", "// tokio\n/// an Instant\nfn f() {}"), 0);
+        assert_eq!(
+            judge("src/protocol/paxos/x.rs", "#[cfg(test)]\nmod t { use tracing::info; }"),
+            0
+        );
+        assert_eq!(
+            judge("src/protocol/paxos/x.rs", "#[cfg(not(test))]\nmod t { use tracing::info; }"),
+            1
+        );
     }
 
     #[test]
@@ -511,8 +558,11 @@ mod arrow_rules {
     fn a_second_user_of_an_owned_crate_is_seen() {
         let text = "use russh::keys::{Certificate,\n ssh_key::Fingerprint};";
         assert_eq!(lines(arrows::owners, "src/controller/keys/mod.rs", text), [1, 2]);
-        assert_eq!(lines(arrows::owners, "src/cli/mod.rs", "fn f() { russh::x() }"), [1]);
-        assert!(lines(arrows::owners, "src/transport/server.rs", text).is_empty());
+        assert_eq!(
+            lines(arrows::owners, "src/controller/cli/mod.rs", "fn f() { russh::x() }"),
+            [1]
+        );
+        assert!(lines(arrows::owners, "src/protocol/transport/server.rs", text).is_empty());
     }
 
     #[test]
@@ -542,14 +592,18 @@ mod arrow_rules {
     #[test]
     fn a_simulator_that_waits_is_seen() {
         let rule = arrows::waiting;
-        for path in ["tests/sim/x.rs", "tests/sim/checks/x.rs", "src/paxos/x.rs", "src/store/x.rs"]
-        {
+        for path in [
+            "tests/sim/x.rs",
+            "tests/sim/checks/x.rs",
+            "src/protocol/paxos/x.rs",
+            "src/protocol/store/x.rs",
+        ] {
             let text = "//! No tokio.\nuse tokio::time;\nfn f() { russh::x(); tokio_util::y() }";
             assert_eq!(lines(rule, path, text), [2, 3, 3], "{path}");
             let tests = "#[cfg(test)]\nmod t { #[tokio::test]\nasync fn f() {} }";
             assert_eq!(lines(rule, path, tests), [2], "{path}");
         }
-        assert!(lines(rule, "src/node/x.rs", "use tokio::time;").is_empty());
+        assert!(lines(rule, "src/server/node/x.rs", "use tokio::time;").is_empty());
         assert!(lines(rule, "tests/sim/x.rs", "let tokio = 1; // russh\nf(\"tokio\")").len() == 1);
     }
 
@@ -560,17 +614,17 @@ mod arrow_rules {
 
     #[test]
     fn a_folder_off_the_map_is_seen() {
-        let library = "//! [`paxos`] is the protocol.\npub mod paxos;\npub mod ghost;";
         let files = [
-            Source::new("src/lib.rs", library),
-            Source::new("src/paxos/mod.rs", ""),
-            Source::new("src/attic/mod.rs", ""),
+            Source::new("src/lib.rs", "//! `paxos` is the protocol, and `controller` deploys it."),
+            Source::new("src/protocol/paxos/mod.rs", ""),
+            Source::new("src/controller/plan/mod.rs", ""),
+            Source::new("src/server/attic/mod.rs", ""),
         ];
         let found: Vec<String> = arrows::map(&files).into_iter().map(|v| v.what).collect();
-        for word in ["no row", "src/attic is not in", "ghost is no folder", "ghost is not in"] {
-            assert!(found.iter().any(|what| what.contains(word)), "{word}: {found:?}");
+        for words in ["attic has no row", "attic is not in the map"] {
+            assert!(found.iter().any(|what| what.contains(words)), "{words}: {found:?}");
         }
-        assert_eq!(found.len(), 4, "{found:?}");
+        assert_eq!(found.len(), 2, "{found:?}");
     }
 }
 
@@ -586,11 +640,11 @@ mod limit_rules {
     #[test]
     fn a_long_file_is_seen() {
         let long = "fn f() {}\n".repeat(FILE_LINES_MAX + 1);
-        assert_eq!(lines(limits::file_length, "src/api/x.rs", &long), [FILE_LINES_MAX + 1]);
+        assert_eq!(lines(limits::file_length, "src/server/api/x.rs", &long), [FILE_LINES_MAX + 1]);
         let tests = format!("fn f() {{}}\n#[cfg(test)]\nmod tests {{\n{long}\n}}");
-        assert!(lines(limits::file_length, "src/api/x.rs", &tests).is_empty());
+        assert!(lines(limits::file_length, "src/server/api/x.rs", &tests).is_empty());
         let helper = format!("#[cfg(test)]\nfn helper() {{}}\n{long}");
-        assert_eq!(lines(limits::file_length, "src/api/x.rs", &helper).len(), 1);
+        assert_eq!(lines(limits::file_length, "src/server/api/x.rs", &helper).len(), 1);
     }
 
     #[test]
@@ -603,11 +657,11 @@ mod limit_rules {
         let text =
             |lines| format!("\nfn f(g: fn(u8), a: [u8; 2]) {{\n{}}}", "g(1);\n".repeat(lines));
         let long = text(FUNCTION_LINES_MAX - 1);
-        assert_eq!(lines(limits::function_length, "src/api/x.rs", &long), [2]);
+        assert_eq!(lines(limits::function_length, "src/server/api/x.rs", &long), [2]);
         let fits = text(FUNCTION_LINES_MAX - 2);
-        assert!(lines(limits::function_length, "src/api/x.rs", &fits).is_empty());
+        assert!(lines(limits::function_length, "src/server/api/x.rs", &fits).is_empty());
         let declared = format!("trait T {{ fn f();\n{} }}", "fn g();\n".repeat(FUNCTION_LINES_MAX));
-        assert!(lines(limits::function_length, "src/api/x.rs", &declared).is_empty());
+        assert!(lines(limits::function_length, "src/server/api/x.rs", &declared).is_empty());
     }
 
     #[test]
@@ -635,7 +689,7 @@ mod limit_rules {
 
     #[test]
     fn a_crowded_folder_is_seen() {
-        let file = |number| Source::new(&format!("src/node/x{number}.rs"), "");
+        let file = |number| Source::new(&format!("src/server/node/x{number}.rs"), "");
         let files: Vec<Source> = (0..=FOLDER_FILES_MAX).map(file).collect();
         assert_eq!(limits::folder_size(&files).len(), 1);
         assert!(limits::folder_size(&files[1..]).is_empty());
@@ -644,16 +698,16 @@ mod limit_rules {
     #[test]
     fn a_deep_or_nameless_file_is_seen() {
         for path in [
-            "src/node/state/inner/x.rs",
+            "src/server/node/state/inner/x.rs",
             "src/controller/host/agent/inner/x.rs",
             "src/util/mod.rs",
-            "src/node/helpers.rs",
-            "src/node/lock_manager.rs",
+            "src/server/node/helpers.rs",
+            "src/server/node/lock_manager.rs",
             "tests/common/mod.rs",
         ] {
             assert_eq!(lines(limits::places, path, "").len(), 1, "{path}");
         }
-        for path in ["src/node/commonplace.rs", "src/controller/host/agent/x.rs"] {
+        for path in ["src/server/node/commonplace.rs", "src/controller/host/agent/x.rs"] {
             assert!(lines(limits::places, path, "").is_empty(), "{path}");
         }
     }
@@ -665,8 +719,8 @@ mod limit_rules {
 
     #[test]
     fn a_file_without_a_head_is_seen() {
-        assert_eq!(lines(limits::heads, "src/api/x.rs", "use std::fmt;\n//! Late."), [1]);
-        assert!(lines(limits::heads, "src/api/x.rs", "//! A thing.\n").is_empty());
+        assert_eq!(lines(limits::heads, "src/server/api/x.rs", "use std::fmt;\n//! Late."), [1]);
+        assert!(lines(limits::heads, "src/server/api/x.rs", "//! A thing.\n").is_empty());
     }
 }
 
@@ -746,9 +800,9 @@ mod text_rules {
     fn work_left_behind_is_seen() {
         let rule = text::left_behind;
         let text = format!("fn f() {{ {}!() }}\n// {}: later", "todo", ["FIX", "ME"].concat());
-        assert_eq!(lines(rule, "src/api/x.rs", &text), [1, 2]);
+        assert_eq!(lines(rule, "src/server/api/x.rs", &text), [1, 2]);
         assert_eq!(lines(rule, "docs/x.md", &["- TO", "DO write"].concat()), [1]);
-        assert!(lines(rule, "src/api/x.rs", "fn f(todo: u8) { todo + 1 }").is_empty());
+        assert!(lines(rule, "src/server/api/x.rs", "fn f(todo: u8) { todo + 1 }").is_empty());
     }
 
     #[test]
@@ -759,7 +813,7 @@ mod text_rules {
     #[test]
     fn an_assertion_that_is_off_in_release_is_seen() {
         let text = "fn f() {\n debug_assert_eq!(1, 1); assert_eq!(1, 1) }";
-        assert_eq!(lines(text::assertions, "src/paxos/x.rs", text), [2]);
+        assert_eq!(lines(text::assertions, "src/protocol/paxos/x.rs", text), [2]);
     }
 
     #[test]
@@ -771,7 +825,7 @@ mod text_rules {
     fn an_unwrap_is_seen() {
         let text =
             "fn f() { x()\n.unwrap(); y().unwrap_or(1) }\n#[cfg(test)]\nmod t { x.unwrap() }";
-        assert_eq!(lines(text::unwraps, "src/wire/x.rs", text), [2]);
+        assert_eq!(lines(text::unwraps, "src/protocol/wire/x.rs", text), [2]);
         assert!(lines(text::unwraps, "tests/x.rs", text).is_empty());
     }
 
@@ -783,8 +837,8 @@ mod text_rules {
     #[test]
     fn a_stray_print_is_seen() {
         let text = "fn f() {\n println!(\"x\"); eprintln!(\"y\") }";
-        assert_eq!(lines(text::prints, "src/node/x.rs", text), [2]);
-        assert!(lines(text::prints, "src/cli/x.rs", text).is_empty());
+        assert_eq!(lines(text::prints, "src/server/node/x.rs", text), [2]);
+        assert!(lines(text::prints, "src/controller/cli/x.rs", text).is_empty());
     }
 
     #[test]
@@ -799,7 +853,7 @@ mod text_rules {
             f("see `paxos status`");
             f("another paxos-ctl runs", "paxos get k", ctl_hint!("see {}", "status"));"#;
         assert_eq!(lines(hints::plain_commands, "src/controller/x.rs", text), [1, 3]);
-        assert_eq!(lines(hints::plain_commands, "src/node/x.rs", text), [1]);
+        assert_eq!(lines(hints::plain_commands, "src/server/node/x.rs", text), [1]);
     }
 
     #[test]
@@ -810,12 +864,15 @@ mod text_rules {
     #[test]
     fn a_queue_without_a_bound_is_seen() {
         let rule = text::queues;
-        assert_eq!(lines(rule, "src/node/x.rs", "use std::sync::mpsc::{channel, Sender};"), [1]);
+        assert_eq!(
+            lines(rule, "src/server/node/x.rs", "use std::sync::mpsc::{channel, Sender};"),
+            [1]
+        );
         let through = "use std::sync::mpsc;\nfn f() { let (a, b) = mpsc::channel(); }";
-        assert_eq!(lines(rule, "src/node/x.rs", through), [2]);
+        assert_eq!(lines(rule, "src/server/node/x.rs", through), [2]);
         let runtime =
             "use tokio::sync::mpsc;\nfn f() { mpsc::channel(1); mpsc::unbounded_channel(); }";
-        assert_eq!(lines(rule, "src/node/x.rs", runtime), [2]);
+        assert_eq!(lines(rule, "src/server/node/x.rs", runtime), [2]);
     }
 
     #[test]
@@ -853,10 +910,12 @@ mod text_rules {
 fn the_tree_was_read() {
     // A walk that finds nothing would pass every rule above.
     let has = |path: &str| tree().iter().any(|file| file.path == path);
-    for path in ["Cargo.toml", "src/lib.rs", "src/paxos/ballot.rs", "tests/tidy.rs", ".ci/run"] {
+    for path in
+        ["Cargo.toml", "src/lib.rs", "src/protocol/paxos/ballot.rs", "tests/tidy.rs", ".ci/run"]
+    {
         assert!(has(path), "{path} was not read");
     }
-    let ballot = tree().iter().find(|file| file.path == "src/paxos/ballot.rs");
+    let ballot = tree().iter().find(|file| file.path == "src/protocol/paxos/ballot.rs");
     let tokens = ballot.map_or(&[][..], |file| &file.tokens);
     assert!(tokens.iter().any(|token| token.test) && tokens.iter().any(|token| !token.test));
 }

@@ -13,7 +13,7 @@ use paxos_ssh::wire::local::{self, parse_piece_header, piece_header};
 /// The most chunk lengths in a split pattern. The pattern repeats until the stream ends.
 const CUTS_MAX: usize = 7;
 
-/// The size of a frame's length prefix; see `src/wire/frame.rs`.
+/// The size of a frame's length prefix; see `src/protocol/wire/frame.rs`.
 const LENGTH_BYTES: usize = 4;
 
 /// Input: the number of chunk lengths, the lengths, and then the stream.

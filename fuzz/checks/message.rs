@@ -69,7 +69,7 @@ fn peer_message(body: &Bytes) -> bool {
 }
 
 /// Like [`stable`], for encoders that leave out something that their decoder accepts, such as the
-/// request id of a get. The tests in `src/wire/properties` state what may be left out.
+/// request id of a get. The tests in `src/protocol/wire/properties` state what may be left out.
 fn stable_once_encoded<T: PartialEq + Debug, E: Debug>(
     body: &Bytes,
     decode: fn(&Bytes) -> Result<T, E>,

@@ -1,5 +1,5 @@
 //! Builds log segments directly, as a second implementation of the format in
-//! `src/disk/log/segment.rs`.
+//! `src/server/disk/log/segment.rs`.
 //!
 //! A fuzzer cannot get past checksums on its own. This builder computes valid checksums for any
 //! content, so that impossible records and inconsistent lengths reach the reader's later checks. It

@@ -1,5 +1,5 @@
 //! Fuzzes snapshot loading with arbitrary blocks under valid checksums and totals. To build such
-//! files, this module reimplements the format of `src/disk/snapshots/file.rs`.
+//! files, this module reimplements the format of `src/server/disk/snapshots/file.rs`.
 //!
 //! A snapshot that loads must be unchanged after it is written and loaded again.
 

@@ -23,7 +23,7 @@
 #![allow(missing_docs, reason = "items are `pub` here only to share them with the other crates")]
 
 #[macro_use]
-extern crate paxos_ssh_server;
+extern crate paxos_ssh_protocol;
 
 pub mod apply;
 pub mod cli;
@@ -37,7 +37,6 @@ pub mod plan;
 pub mod released;
 pub mod tools;
 
-use paxos_ssh_server::{
-    advice, client, config, daemon, disk, etcd, files, names, node, paxos, recipes, sidecar, store,
-    telemetry, top, transport, wire,
-};
+use paxos_ssh_client as client;
+use paxos_ssh_protocol::{advice, files, names, paxos, recipes, store, telemetry, transport, wire};
+use paxos_ssh_server::{config, daemon, disk, etcd, node, sidecar, top};

@@ -1,4 +1,4 @@
-//! Every released path of this package outside [`client`](crate::client), and the item that it
+//! Every released path of this package, and the item that it
 //! leads to today.
 //!
 //! The items are listed one by one. The other crates also declare items `pub` only to share them
@@ -8,6 +8,7 @@
 
 pub mod api;
 pub mod cli;
+pub mod client;
 pub mod config;
 pub mod controller;
 pub mod disk;
@@ -24,5 +25,5 @@ pub mod wire;
 
 pub mod planted {
     #[cfg(feature = "planted")]
-    pub use paxos_ssh_server::planted::{Bug, in_force, plant};
+    pub use paxos_ssh_protocol::planted::{Bug, in_force, plant};
 }

@@ -1,31 +1,26 @@
-//! Everything of `paxos-ssh` except for the controller and the command line.
+//! The processes that serve requests: the node and the sidecar.
+//!
+//! **This crate is internal, and may change in any release.** The documentation of the package
+//! `paxos-ssh` (`src/lib.rs`) describes each module.
 
 #![allow(missing_docs, reason = "items are `pub` here only to share them with the other crates")]
 
 #[macro_use]
-pub mod planted;
-
-#[macro_use]
-pub mod advice;
+extern crate paxos_ssh_protocol;
 
 pub mod api;
-pub mod client;
 pub mod config;
 pub mod daemon;
 pub mod disk;
 pub mod etcd;
-pub mod files;
-pub mod gossip;
 pub mod internal;
-pub mod names;
+pub mod logging;
 pub mod node;
-pub mod paxos;
-pub mod recipes;
 pub mod released;
 pub mod sidecar;
-pub mod store;
-pub mod telemetry;
-pub mod tenants;
 pub mod top;
-pub mod transport;
-pub mod wire;
+
+use paxos_ssh_client as client;
+use paxos_ssh_protocol::{
+    advice, files, gossip, names, paxos, recipes, store, telemetry, tenants, transport, wire,
+};

@@ -29,7 +29,7 @@ mod keys;
 mod linearizable;
 mod membership;
 #[allow(dead_code, reason = "for the client of etcd that the tests borrow")]
-#[path = "../../src/server/names/mod.rs"]
+#[path = "../../src/protocol/names/mod.rs"]
 mod names;
 mod pages;
 mod pods;

@@ -1,5 +1,5 @@
 //! Checks that the model checker finds the planted bugs: deliberate bugs in the Paxos core
-//! (`src/planted`).
+//! (`src/protocol/planted`).
 //!
 //! `FOUND` lists the bugs that the small runs find. `MISSED` lists those that they cannot find,
 //! with the reason, to document the model's limits. The test fails if a bug is in the wrong list.

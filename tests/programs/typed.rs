@@ -277,14 +277,19 @@ fn hints_work_as_typed() {
 /// `cargo install --git URL` needs exactly one package with binaries, and it searches every
 /// directory that is not hidden.
 #[test]
-fn cargo_finds_one_package_in_the_repository() {
+fn cargo_finds_one_package_with_programs_in_the_repository() {
+    fn has_programs(package: &Path) -> bool {
+        let manifest = fs::read_to_string(package.join("Cargo.toml")).unwrap();
+        let folders = ["src/bin", "src/main.rs", "examples"];
+        manifest.contains("[[bin]]") || folders.iter().any(|path| package.join(path).exists())
+    }
     fn packages(folder: &Path, found: &mut Vec<String>) {
         for entry in fs::read_dir(folder).unwrap() {
             let (path, name) = entry.map(|entry| (entry.path(), entry.file_name())).unwrap();
             let name = name.to_string_lossy();
             if path.is_dir() && !name.starts_with('.') && name != "target" {
                 packages(&path, found);
-            } else if name == "Cargo.toml" {
+            } else if name == "Cargo.toml" && has_programs(folder) {
                 found.push(path.to_string_lossy().into_owned());
             }
         }

@@ -1,4 +1,4 @@
-//! Property tests of the codecs that the unit tests in `src/wire` do not cover: values survive a
+//! Property tests of the codecs that the unit tests in `src/protocol/wire` do not cover: values survive a
 //! round trip, and truncated input is rejected.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Tests the messages with which a node that stores no data queries a node that does: their
 //! encoding must not change, and no input may cause a panic. The round-trip tests are in
-//! `src/wire/properties`.
+//! `src/protocol/wire/properties`.
 
 use bytes::Bytes;
 use paxos_ssh::internal::store::outcome_code;

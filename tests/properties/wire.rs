@@ -1,5 +1,5 @@
 //! Pins the exact encoding of messages, log records and commands, and tests their decoders with
-//! malformed input. The round-trip tests are in `src/wire/properties`.
+//! malformed input. The round-trip tests are in `src/protocol/wire/properties`.
 
 use bytes::Bytes;
 use paxos_ssh::internal::store::{Command, Operation};

@@ -1,5 +1,5 @@
 //! Checks that the simulator finds every planted bug, that is, every deliberate bug in
-//! `src/planted`.
+//! `src/protocol/planted`.
 //!
 //! A *hunt* enables one bug and runs simulations until one fails. It starts with any *schedule*
 //! (scripted scenario) that targets the bug. It continues with a few random simulations, five-node

@@ -1,4 +1,4 @@
-//! Maps planted bugs (the deliberate bugs in `src/planted`) to the scripted scenarios that target
+//! Maps planted bugs (the deliberate bugs in `src/protocol/planted`) to the scripted scenarios that target
 //! them. `--hunt` runs these scenarios first. They set up situations that could stall a cluster
 //! permanently or execute a request twice, and they also run as normal tests.
 

@@ -1,12 +1,12 @@
 //! Rules on imports, and on what pure code may call.
 
-use super::source::{Mention, Source};
+use super::source::Source;
 use super::{
     CALLERS_OF, NEVER_WAITS, OPEN_TO_ALL, PURE, TABLE, Violation, WAITING, WORDS_NOT_PURE,
 };
 use std::collections::BTreeMap;
 
-/// Checks that each folder of `src/` imports only the folders in its row of `TABLE`.
+/// Checks that each module imports only the modules in its row of `TABLE`.
 pub fn imports(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with("src/")) {
@@ -14,7 +14,8 @@ pub fn imports(files: &[Source]) -> Vec<Violation> {
         // A folder without a row is reported once, by `map`.
         let Some((_, allowed)) = TABLE.iter().find(|(name, _)| *name == folder) else { continue };
         for mention in file.mentions() {
-            let Some(target) = own_module(&mention) else { continue };
+            let path = mention.resolved();
+            let Some(target) = path.first().map(String::as_str) else { continue };
             if mention.test && target == "internal" {
                 continue;
             }
@@ -33,25 +34,6 @@ pub fn imports(files: &[Source]) -> Vec<Violation> {
         }
     }
     violations
-}
-
-/// Returns the top-level module that a path refers to, if the path is within this crate.
-fn own_module(mention: &Mention) -> Option<&str> {
-    let mut path = mention.path.iter().map(String::as_str).peekable();
-    match path.next()? {
-        "crate" | "paxos_ssh" => path.next(),
-        "super" => {
-            let mut ups = 1;
-            while path.peek() == Some(&"super") {
-                path.next();
-                ups += 1;
-            }
-            // A path that stays within the folder does not count as an import.
-            let at_root = mention.module.len() <= ups;
-            if at_root { path.next() } else { None }
-        }
-        _ => None,
-    }
 }
 
 /// Checks that deterministic folders use no clocks, randomness, files, sockets, threads or hash
@@ -162,7 +144,7 @@ pub fn owners(files: &[Source]) -> Vec<Violation> {
                     violations.push(Violation::new(
                         file,
                         mention.line,
-                        format!("uses {name}, which only src/{owner} may; use what {owner} offers"),
+                        format!("uses {name}, which only {owner} may; use what {owner} offers"),
                     ));
                 }
             }
@@ -191,37 +173,21 @@ pub fn waiting(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Checks that the folders of `src/`, the rows of `TABLE` and the modules of `src/lib.rs` match.
+/// Checks that each top-level module has a row in `TABLE`, and a line in the map in `src/lib.rs`.
 pub fn map(files: &[Source]) -> Vec<Violation> {
+    let library = files.iter().find(|file| file.path == "src/lib.rs");
+    let map = library.map_or("", |file| &file.text);
+    let first_files: BTreeMap<&str, &Source> =
+        files.iter().rev().filter_map(|file| Some((file.folder()?, file))).collect();
     let mut violations = Vec::new();
-    let Some(library) = files.iter().find(|file| file.path == "src/lib.rs") else {
-        return violations;
-    };
-    let declared: Vec<(&str, usize)> = (0..library.tokens.len())
-        .filter(|i| library.is(*i, "mod") && library.is(*i + 2, ";"))
-        .map(|i| (library.tokens[i + 1].text.as_str(), library.tokens[i].line))
-        .collect();
-    let mut seen = Vec::new();
-    for file in files {
-        let Some(folder) = file.folder().filter(|folder| !seen.contains(folder)) else { continue };
-        seen.push(folder);
-        if !TABLE.iter().any(|(name, _)| *name == folder) {
-            let what = format!("src/{folder} has no row in the import table of tests/tidy.rs");
+    for (name, file) in first_files {
+        if !TABLE.iter().any(|(row, _)| *row == name) {
+            let what = format!("{name} has no row in the import table of tests/tidy.rs");
             violations.push(Violation::new(file, 1, what));
         }
-        if folder != "bin" && !declared.iter().any(|(name, _)| *name == folder) {
-            let what = format!("src/{folder} is not in src/lib.rs; add it to the map");
+        if !map.contains(&format!("`{name}`")) {
+            let what = format!("{name} is not in the map in src/lib.rs; say there what it is for");
             violations.push(Violation::new(file, 1, what));
-        }
-    }
-    for (name, line) in declared.into_iter().filter(|(name, _)| *name != "released") {
-        if !seen.contains(&name) {
-            let what = format!("module {name} is no folder under src; folders are the unit here");
-            violations.push(Violation::new(library, line, what));
-        }
-        if !library.text.contains(&format!("[`{name}`]")) {
-            let what = format!("module {name} is not in the map at the head of this file; say");
-            violations.push(Violation::new(library, line, format!("{what} what it is for")));
         }
     }
     violations

@@ -1,7 +1,7 @@
 //! Import cycles among the files of `src/`.
 //!
-//! A file imports another if a path in it leads there. Test code is left out, and so is
-//! `src/released/`, which others only re-export. Any other re-export is an import like the rest.
+//! A file imports another if a path in it leads there. Test code is left out, and so are the
+//! `released` folders. A re-export is an import like any other.
 
 use super::source::{Mention, Source};
 use super::{CYCLE_FILES_MAX, Violation};
@@ -13,7 +13,7 @@ type Graph = Vec<BTreeSet<usize>>;
 /// Checks that no import cycle has more than `CYCLE_FILES_MAX` files.
 pub fn cycles(files: &[Source]) -> Vec<Violation> {
     let is_module = |file: &&Source| {
-        file.is_rust() && !file.module().is_empty() && !file.path.starts_with("src/released/")
+        file.is_rust() && !file.module().is_empty() && file.folder() != Some("released")
     };
     let files: Vec<&Source> = files.iter().filter(is_module).collect();
     let graph = graph(&files);

@@ -1,5 +1,5 @@
-//! Checks that messages suggest commands through `src/advice`. A command in a plain string would
-//! lack the flags that the user passed.
+//! Checks that messages suggest commands through `src/protocol/advice`. A command in a plain string
+//! would lack the flags that the user passed.
 
 use super::source::Source;
 use super::{QUOTES_COMMANDS, Violation, WITHOUT_HINTS};
@@ -23,7 +23,10 @@ fn commands(text: &str) -> impl Iterator<Item = usize> {
 pub fn plain_commands(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files {
-        let Some(path) = file.path.strip_prefix("src/") else { continue };
+        let Some((_, path)) = file.path.strip_prefix("src/").and_then(|it| it.split_once('/'))
+        else {
+            continue;
+        };
         let is_among = |starts: &[&str]| starts.iter().any(|start| path.starts_with(start));
         if is_among(WITHOUT_HINTS) {
             continue;
@@ -43,7 +46,8 @@ pub fn plain_commands(files: &[Source]) -> Vec<Violation> {
                 !(is_exempt || (is_quoted && is_among(QUOTES_COMMANDS)))
             };
             if !is_help && commands(&text).any(is_plain) {
-                let what = "a command in plain text; src/advice/mod.rs says how to write it";
+                let what =
+                    "a command in plain text; src/protocol/advice/mod.rs says how to write it";
                 violations.push(Violation::new(file, token.line, what.to_owned()));
             }
         }

@@ -89,13 +89,11 @@ pub fn folder_size(files: &[Source]) -> Vec<Violation> {
     crowded.map(violation).collect()
 }
 
-/// Limits folders under `src/` to two levels, and bans vague names such as `utils`.
+/// Limits the folders within a crate to two levels, and bans vague names such as `utils`.
 pub fn places(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
-        // The controller gets an extra level for its layers.
-        let deepest = if file.folder() == Some("controller") { 4 } else { 3 };
-        if file.path.starts_with("src/") && file.path.matches('/').count() > deepest {
+        if file.path.starts_with("src/") && file.path.matches('/').count() > 4 {
             let what = "its folder is nested too deeply; move the file up";
             violations.push(Violation::new(file, 1, what.to_string()));
         }

@@ -1,8 +1,8 @@
-//! Checks that the frozen compatibility API in `src/released/` is used only there and in the
-//! compatibility tests.
+//! Checks that the frozen types and the old paths of earlier releases are used only in the
+//! `released` folders and in the compatibility tests.
 //!
-//! Modules re-export frozen items under their original paths. A name that such a module neither
-//! declares nor imports explicitly must therefore be a frozen item.
+//! The product can reach a frozen type only through a `released` folder. Tests and benchmarks use
+//! the paths of the package `paxos-ssh`, and `src/released/` shows where each of those leads.
 //!
 //! Current types also have compatibility methods. Most take a frozen type, which the caller has to
 //! mention. The rest are recognised by the usual name of their receiver, because this check has no
@@ -12,39 +12,19 @@ use super::source::{Mention, Source};
 use super::{NAMES_RELEASED, RELEASED_CALLS, Violation};
 use std::collections::{BTreeMap, BTreeSet};
 
-const DECLARING: [&str; 8] = ["const", "enum", "fn", "mod", "static", "struct", "trait", "type"];
-
-fn is_reexport(file: &Source, line: usize) -> bool {
-    file.text
-        .lines()
-        .nth(line - 1)
-        .is_some_and(|text| text.starts_with("pub use crate::released::"))
+/// Returns the paths of `paxos_ssh` that lead to a frozen type, or are old names of a module.
+fn old_paths(files: &[Source]) -> BTreeSet<Vec<String>> {
+    let exports = files.iter().filter(|file| file.path.starts_with("src/released/"));
+    let is_old = |it: &Mention| it.path[0] == "crate" || it.path.iter().any(|it| it == "released");
+    let exported = |it: Mention| [&it.module[1..], &it.path[it.path.len() - 1..]].concat();
+    exports.flat_map(Source::mentions).filter(is_old).map(exported).collect()
 }
 
-/// The names that a file declares or re-exports, if it also re-exports released ones.
-fn own_names(file: &Source) -> Option<BTreeSet<&str>> {
-    if !file.text.contains("pub use crate::released::") {
-        return None;
-    }
-    let mut names = BTreeSet::new();
-    for (at, token) in file.tokens.iter().enumerate() {
-        if token.text == "use" && !token.test && !is_reexport(file, token.line) {
-            let statement = file.tokens[at..].iter().take_while(|token| token.text != ";");
-            names.extend(statement.map(|token| token.text.as_str()).filter(|name| *name != "*"));
-        } else if DECLARING.contains(&token.text.as_str()) {
-            names.extend(file.tokens.get(at + 1).map(|name| name.text.as_str()));
-        }
-    }
-    Some(names)
-}
-
-/// The path from the root of the library, if the mention spells it out.
+/// The path within the project, if the mention spells it out.
 fn library_path(file: &Source, mention: &Mention) -> Option<Vec<String>> {
-    let mut path = match mention.path[0].as_str() {
-        "paxos_ssh" => mention.path[1..].to_vec(),
-        "crate" | "super" if file.path.starts_with("src/") => mention.resolved(),
-        _ => return None,
-    };
+    let first = mention.path[0].as_str();
+    let is_own = file.path.starts_with("src/") && ["crate", "super"].contains(&first);
+    let mut path = (is_own || first.starts_with("paxos_ssh")).then(|| mention.resolved())?;
     path.retain(|part| part != "self");
     Some(path)
 }
@@ -76,24 +56,21 @@ fn released_calls(file: &Source) -> impl Iterator<Item = Violation> {
 }
 
 pub fn names(files: &[Source]) -> Vec<Violation> {
+    let old_paths = old_paths(files);
     let is_checked = |file: &&Source| {
-        file.is_rust() && !NAMES_RELEASED.iter().any(|start| file.path.starts_with(start))
+        let is_exempt = NAMES_RELEASED.iter().any(|start| file.path.starts_with(start));
+        file.is_rust() && file.folder() != Some("released") && !is_exempt
     };
-    let files: Vec<&Source> = files.iter().filter(is_checked).collect();
-    let library = files.iter().filter(|file| file.path.starts_with("src/"));
-    let hosts: BTreeMap<Vec<String>, BTreeSet<&str>> =
-        library.filter_map(|file| Some((file.module(), own_names(file)?))).collect();
     let mut violations = Vec::new();
-    for file in files {
+    for file in files.iter().filter(is_checked) {
         for (mention, path) in library_paths(file) {
-            // A glob counts, because it imports the released names too.
-            let is_lacking =
-                |at: usize| hosts.get(&path[..at]).is_some_and(|names| !names.contains(&*path[at]));
-            let is_released = match path.first() {
-                Some(first) if first == "released" => !is_reexport(file, mention.line),
-                _ => mention.path != ["super", "*"] && (0..path.len()).any(is_lacking),
+            // A glob counts, because it imports the old names too.
+            let is_among = |old: &Vec<String>| match path.split_last() {
+                Some((last, module)) if last == "*" => old[..old.len() - 1] == *module,
+                _ => path.starts_with(old),
             };
-            if is_released {
+            let is_old = !file.path.starts_with("src/") && old_paths.iter().any(is_among);
+            if is_old || path.first().is_some_and(|first| first == "released") {
                 let what = format!("names {}, a released item; use today's", path.join("::"));
                 violations.push(Violation::new(file, mention.line, what));
             }

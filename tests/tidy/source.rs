@@ -5,6 +5,7 @@
 //! types or macros. It misses paths that macros assemble and re-exports under another name, both of
 //! which are easy to spot in review. In return, it needs no dependency and works with any edition.
 
+use super::{CRATES, TABLE};
 use std::fs;
 use std::path::Path;
 
@@ -39,18 +40,25 @@ pub struct Mention {
     pub path: Vec<String>,
     pub line: usize,
     pub test: bool,
-    /// The path of the enclosing module, from the crate root.
+    /// The path of the enclosing module, as [`Source::module`] returns it.
     pub module: Vec<String>,
+    /// See [`Source::crate_folder`].
+    pub crate_folder: String,
 }
 
 impl Mention {
-    /// Resolves the path from the crate root. A path that starts with an imported name is treated
-    /// as local, because its `use` statement is a separate mention.
+    /// Resolves the path to the form that [`Source::module`] returns. A path that starts with an
+    /// imported name is treated as local, because its `use` statement is a separate mention.
     pub fn resolved(&self) -> Vec<String> {
+        let (first, rest) = self.path.split_first().expect("a path has a segment");
+        match first.strip_prefix("paxos_ssh") {
+            Some(suffix) => return module_in(suffix.trim_start_matches('_'), rest),
+            None if first == "crate" => return module_in(&self.crate_folder, rest),
+            None => {}
+        }
         let mut path = self.module.clone();
         for part in &self.path {
             match part.as_str() {
-                "crate" => path.clear(),
                 "super" => _ = path.pop(),
                 "self" => {}
                 _ => path.push(part.clone()),
@@ -58,6 +66,15 @@ impl Mention {
         }
         path
     }
+}
+
+/// Returns a path within a crate in a form that is unique across crates: it starts with a row of
+/// the import table. The crates `client` and `controller` are rows themselves, and hold every
+/// module of theirs that has no row of its own.
+fn module_in(crate_folder: &str, path: &[String]) -> Vec<String> {
+    let is_row = |name: &str| TABLE.iter().any(|(row, _)| *row == name);
+    let is_held = is_row(crate_folder) && !path.first().is_some_and(|first| is_row(first));
+    is_held.then(|| crate_folder.to_owned()).into_iter().chain(path.to_vec()).collect()
 }
 
 /// One text file of the project.
@@ -82,20 +99,28 @@ impl Source {
         self.path.ends_with(".rs")
     }
 
-    /// The folder under `src/`, if the file is in one.
-    pub fn folder(&self) -> Option<&str> {
-        self.path.strip_prefix("src/")?.split_once('/').map(|(folder, _)| folder)
+    /// Returns the folder under `src/` of the file's crate, or "" for the package `paxos-ssh`.
+    pub fn crate_folder(&self) -> &str {
+        let folder = self.path.strip_prefix("src/").and_then(|path| path.split('/').next());
+        folder.filter(|folder| CRATES.contains(folder)).unwrap_or("")
     }
 
-    /// Returns the file's module path: `src/paxos/ballot.rs` is `[paxos, ballot]`.
+    /// Returns the file's row in the import table: the first segment of [`Source::module`].
+    pub fn folder(&self) -> Option<&str> {
+        let first = self.module().into_iter().next()?;
+        self.path.split(['/', '.']).find(|part| *part == first)
+    }
+
+    /// Returns the file's module path. For example, `src/protocol/paxos/ballot.rs` is
+    /// `[paxos, ballot]`, and `src/client/kv.rs` is `[client, kv]`. The path is empty for the root
+    /// of a crate.
     pub fn module(&self) -> Vec<String> {
-        let Some(inner) = self.path.strip_prefix("src/").and_then(|p| p.strip_suffix(".rs")) else {
-            return Vec::new();
-        };
-        if inner.starts_with("bin/") || inner == "lib" {
-            return Vec::new();
-        }
-        inner.split('/').filter(|part| *part != "mod").map(str::to_string).collect()
+        let inner = self.path.strip_prefix("src/").and_then(|path| path.strip_suffix(".rs"));
+        let parts = inner.into_iter().flat_map(|inner| inner.split('/'));
+        let parts = parts.skip(usize::from(!self.crate_folder().is_empty()));
+        let parts: Vec<String> =
+            parts.filter(|part| !["mod", "lib"].contains(part)).map(str::to_owned).collect();
+        if parts.is_empty() { parts } else { module_in(self.crate_folder(), &parts) }
     }
 
     /// Returns every path with at least two segments, and every single name that is imported.
@@ -193,7 +218,8 @@ impl Source {
             i += 2;
         }
         if !path.is_empty() {
-            found.push(Mention { path, line, test, module: module.to_vec() });
+            let crate_folder = self.crate_folder().to_owned();
+            found.push(Mention { path, line, test, module: module.to_vec(), crate_folder });
         }
         i
     }

@@ -51,7 +51,8 @@ pub fn prints(files: &[Source]) -> Vec<Violation> {
     calls(files, |file, i| {
         let prints = (file.is(i, "println") || file.is(i, "print")) && file.is(i + 1, "!");
         (prints && !may_print(file)).then(|| {
-            "prints; only src/cli writes to standard output, others return or log".to_string()
+            "prints; only src/controller/cli writes to standard output, others return or log"
+                .to_string()
         })
     })
 }

@@ -4,7 +4,7 @@
 use crate::desired::PlainKey;
 use crate::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::transport::pki::identity::PEOPLE;
-use paxos_ssh_server::released::v0_4::bundle::Bundle;
+use paxos_ssh_protocol::released::v0_4::bundle::Bundle;
 
 impl ClusterKeys {
     /// Returns the current trust bundle of the keys directory. Name revocations are omitted, so a

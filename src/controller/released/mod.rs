@@ -15,4 +15,4 @@ mod membership;
 pub mod operations;
 pub mod plan;
 
-use paxos_ssh_server::released::{wire_answer, wire_failure};
+use paxos_ssh_protocol::released::{wire_answer, wire_failure};

@@ -99,8 +99,9 @@ impl<B: Backend> Listing<'_, B> {
                 // Later pages are read at the revision of the first page.
                 let at = if self.revision > 0 { At::Revision(self.revision) } else { *at };
                 let (prefix, after, limit) = (self.prefix.clone(), self.after.clone(), self.left);
-                let (detail, consistency) = (Detail::of(self.keys_only), *consistency);
-                let request = Request::List(Scan { prefix, after, limit, detail, consistency, at });
+                let mut scan = Scan::new(prefix, after, limit, Detail::of(self.keys_only));
+                (scan.consistency, scan.at) = (*consistency, at);
+                let request = Request::List(scan);
                 let response =
                     executor.wait_for(self.access, request.into(), Instant::now() + *timeout);
                 let Response::Listed(page) = response.await? else { return Err(mismatch()) };
@@ -262,7 +263,7 @@ fn shorten(page: &mut Found, keys_only: bool) {
 pub(super) async fn open<'a, B: Backend>(
     executor: &'a Executor<B>,
     access: &'a Access,
-    Scan { prefix, after, limit, detail, consistency, at }: Scan,
+    Scan { prefix, after, limit, detail, consistency, at, .. }: Scan,
     deadline: Instant,
 ) -> Result<Listing<'a, B>, Failure> {
     let source = if at == At::Newest {

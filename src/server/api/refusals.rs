@@ -58,6 +58,7 @@ impl RequestSummary {
         self.kind != Kind::Lease && !self.is_about_tenants
     }
 
+    #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
     fn refused(&self, refusal: Refusal) -> Failure {
         match refusal {
             Refusal::Compacted { oldest } => {
@@ -72,12 +73,12 @@ impl RequestSummary {
                     Kind::Compact => "nothing is left to do",
                     _ => "read at a newer revision, or without one",
                 };
-                Failure { revision: Some(oldest), ..Failure::new(Code::Compacted, why, hint) }
+                Failure::new(Code::Compacted, why, hint).with_revision(Some(oldest))
             }
             Refusal::Future { newest } => {
                 let why = format!("the revision is in the future: the cluster is at {newest}");
                 let hint = "use an earlier revision";
-                Failure { revision: Some(newest), ..Failure::new(Code::FutureRevision, why, hint) }
+                Failure::new(Code::FutureRevision, why, hint).with_revision(Some(newest))
             }
             Refusal::NoLease => {
                 let which = self.lease.map_or("with the given id".to_owned(), |id| id.to_string());
@@ -107,6 +108,7 @@ impl RequestSummary {
                  write permissions of the lease's holder",
             ),
             Refusal::Version(version) => self.too_new(version),
+            _ => unknown_result(),
         }
     }
 
@@ -157,6 +159,7 @@ impl RequestSummary {
 
 const RAISE: &str = "raise the version: paxos-ctl upgrade INVENTORY --raise";
 
+#[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
 fn over_budget(budget: Budget) -> Failure {
     let (what, hint) = match budget {
         Budget::ComparedRows => (
@@ -177,8 +180,15 @@ fn over_budget(budget: Budget) -> Failure {
             format!("rewrites more than {KEPT_BYTES_MAX} bytes of existing values"),
             "split it into several transactions",
         ),
+        _ => return unknown_result(),
     };
     Failure::new(Code::TooLarge, format!("the transaction {what}; nothing was written"), hint)
+}
+
+/// The error for a variant that a match in this file does not list. Rust requires a wildcard arm
+/// for the non-exhaustive enums of another crate, and clippy checks that the arm is never reached.
+fn unknown_result() -> Failure {
+    Failure::new(Code::Internal, "the request has an unknown result", "report this as a defect")
 }
 
 fn no_client_session() -> Failure {
@@ -196,6 +206,7 @@ fn session_expired() -> Failure {
 }
 
 /// Converts an unsuccessful outcome into an error for the client.
+#[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
 pub(super) fn refused(outcome: Outcome, summary: &RequestSummary) -> Failure {
     match outcome {
         Outcome::Refused(refusal) => summary.refused(refusal),
@@ -230,6 +241,7 @@ pub(super) fn refused(outcome: Outcome, summary: &RequestSummary) -> Failure {
             format!("unexpected outcome of the write: {outcome:?}"),
             format!("retry with the same --request-id, and {REPORT_DEFECT}"),
         ),
+        _ => unknown_result(),
     }
 }
 
@@ -241,5 +253,5 @@ pub(crate) fn condition_failed(key: &[u8], revision: Option<u64>) -> Failure {
     };
     let message = format!("the condition on \"{key}\" does not hold: {now}; nothing was written");
     let hint = "read the key again, and retry based on its current state";
-    Failure { revision, ..Failure::new(Code::ConditionFailed, message, hint) }
+    Failure::new(Code::ConditionFailed, message, hint).with_revision(revision)
 }

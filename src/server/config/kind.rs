@@ -5,7 +5,7 @@ use super::tenants;
 use super::{PeerHint, Settings};
 use crate::files::quantity;
 use crate::files::yaml::{self, Node, Value};
-use crate::telemetry::logging;
+use crate::logging;
 use crate::wire::words::grammar::nearest;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -4,6 +4,8 @@ use crate::api::connections::Connections;
 use crate::config::live::LiveSettings;
 use crate::config::{Environment, Settings, SettingsError};
 use crate::disk::log::DiskLog;
+use crate::logging::LogFilter;
+use crate::logging::lines;
 use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::departures::Departures;
 use crate::node::runtime::event_loop::Runner;
@@ -11,8 +13,7 @@ use crate::node::runtime::handle::NodeHandle;
 use crate::node::state::events::Event;
 use crate::node::state::settings::transport;
 use crate::telemetry::log::warn;
-use crate::telemetry::logging::LogFilter;
-use crate::telemetry::{log_file, log_lines};
+use crate::telemetry::log_file;
 use crate::transport::peers::Peers;
 use crate::transport::server::Server;
 use std::path::Path;
@@ -33,7 +34,7 @@ impl SettingsReloader {
         let settings = &current.loaded.settings;
         set_log_level(&log, settings);
         let path = settings.data_dir.join(log_file::NODE_LOG);
-        log_lines::rotate(&path, settings.log_file_bytes_max as u64);
+        lines::rotate(&path, settings.log_file_bytes_max as u64);
         Ok(SettingsReloader { file, log })
     }
 
@@ -58,7 +59,7 @@ impl SettingsReloader {
         let links = Arc::downgrade(links);
         self.file.connect(runner.metrics.config.clone(), move |settings| {
             set_log_level(&log, settings);
-            log_lines::set_file_bytes_max(settings.log_file_bytes_max as u64);
+            lines::set_file_bytes_max(settings.log_file_bytes_max as u64);
             let new = Arc::new(transport(settings));
             transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
             links.upgrade().inspect(|links| links.set_dials_out(settings.dials_out));

@@ -41,11 +41,11 @@ use crate::config::{Settings, SettingsError};
 use crate::disk::files::Storage;
 use crate::files::pod::is_in_pod;
 use crate::files::waiting;
+use crate::logging::lines;
+use crate::logging::{self, LogFormat};
 use crate::node::observe::status::RUNTIME_LOOP;
 use crate::node::start::genesis::may_pass;
 use crate::telemetry::log::{error, info};
-use crate::telemetry::log_lines;
-use crate::telemetry::logging::{self, LogFormat};
 use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
 use crate::transport::pki::keyring::Keyring;
 use crate::transport::server::Server;
@@ -82,7 +82,7 @@ pub fn run(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Resul
     if let Err(failure) = &outcome {
         error!("{}", failure.message);
     }
-    log_lines::flush(LOG_FLUSH_TIMEOUT);
+    lines::flush(LOG_FLUSH_TIMEOUT);
     outcome
 }
 

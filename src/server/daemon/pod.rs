@@ -100,7 +100,7 @@ pub(super) fn with_hint_for_pods(failure: Failure, is_of_settings: bool) -> Fail
         }
         _ => format!("Kubernetes will restart it; see: kubectl describe -n NAMESPACE pod/{pod}"),
     };
-    Failure { hint, ..failure }
+    failure.with_hint(hint)
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 //! reload.
 
 use super::stop::LOG_FLUSH_TIMEOUT;
+use crate::logging::lines;
+use crate::logging::{self, LogFormat};
 use crate::sidecar::settings::SidecarSettings;
 use crate::telemetry::log::info;
-use crate::telemetry::logging::{self, LogFormat};
-use crate::telemetry::{log_file, log_lines};
+use crate::telemetry::log_file;
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -17,14 +18,14 @@ const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 pub fn run(settings: SidecarSettings) -> Result<(), Failure> {
     let ended = serve(settings);
     // Flush pending log messages, because the logging thread dies with the process.
-    log_lines::flush(LOG_FLUSH_TIMEOUT);
+    lines::flush(LOG_FLUSH_TIMEOUT);
     ended
 }
 
 fn serve(settings: SidecarSettings) -> Result<(), Failure> {
     logging::init(LogFormat::Text, "info")
         .map_err(|error| Failure::of(Code::BadSettings, &error))?;
-    log_lines::rotate(log_file::SIDECAR_LOG.as_ref(), log_file::SIDECAR_BYTES_MAX);
+    lines::rotate(log_file::SIDECAR_LOG.as_ref(), log_file::SIDECAR_BYTES_MAX);
     super::disable_huge_pages();
     let internal = |error: std::io::Error| {
         let hint = "check the limits of threads and open files (ulimit -a)";

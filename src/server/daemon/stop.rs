@@ -1,10 +1,10 @@
 //! Stops a node: transfers leadership first, and gives every step a timeout.
 
 use super::{internal, listen_for};
+use crate::logging::lines;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
 use crate::telemetry::log::{error, info, warn};
-use crate::telemetry::log_lines;
 use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -129,7 +129,7 @@ impl StopSignals {
     reason = "the node's thread, which would return from main, is blocked"
 )]
 fn exit_process(exit: u8) {
-    log_lines::flush(LOG_FLUSH_TIMEOUT);
+    lines::flush(LOG_FLUSH_TIMEOUT);
     std::process::exit(exit.into());
 }
 

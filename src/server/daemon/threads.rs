@@ -9,8 +9,8 @@
 //! and pass client connections to [`ClientThreads`].
 
 use super::stop::{LOG_FLUSH_TIMEOUT, STOP_GRACE};
+use crate::logging::lines;
 use crate::telemetry::log::error;
-use crate::telemetry::log_lines;
 use crate::transport::client_threads::ClientThreads;
 use std::io;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ pub(super) fn spawn_vital<T: Send + 'static>(
         default(info);
         if VITAL.try_with(|()| ()).is_ok() {
             error!("the node's thread panicked; exiting");
-            log_lines::flush(LOG_FLUSH_TIMEOUT);
+            lines::flush(LOG_FLUSH_TIMEOUT);
             std::process::abort();
         }
     }));

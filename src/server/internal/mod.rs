@@ -3,10 +3,5 @@
 #![allow(clippy::missing_errors_doc, reason = "the wrapped functions document their errors")]
 
 pub mod api;
-pub mod client;
 pub mod fuzzing;
 pub mod node;
-pub mod status;
-pub mod store;
-pub mod transport;
-pub mod wire;

@@ -5,23 +5,14 @@
 #![allow(clippy::missing_errors_doc, reason = "the wrapped functions document their errors")]
 
 pub mod api;
-pub mod client_rpc;
 pub mod node_event;
 pub mod node_links;
-pub mod renamed;
 pub mod settings;
 pub mod sidecar_ask;
 pub mod sidecar_calls;
 pub mod sidecar_types;
-pub mod store_call;
-pub mod store_command;
 pub mod v0_4;
-pub mod wire_answer;
-pub mod wire_command;
-pub mod wire_failure;
-pub mod wire_member_call;
-pub mod wire_peer;
-pub mod wire_request;
-pub mod wire_rpc;
-pub mod wire_verb;
-pub mod wire_words;
+
+use paxos_ssh_protocol::released::{
+    store_call, store_command, wire_failure, wire_member_call, wire_peer, wire_request, wire_verb,
+};

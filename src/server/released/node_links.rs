@@ -1,7 +1,6 @@
 //! The backward-compatible interface for sending messages to peers. It uses the `PeerMessage` type
 //! of earlier releases.
 
-use super::v0_4::body;
 use super::v0_4::peers as v0_4;
 use super::wire_peer::PeerMessage;
 use crate::node::runtime::links;
@@ -9,6 +8,7 @@ use crate::paxos::ballot::NodeId;
 use crate::transport::Lane;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
+use paxos_ssh_protocol::released::v0_4::body;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

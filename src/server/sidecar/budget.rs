@@ -251,9 +251,10 @@ mod tests {
     fn only_a_transaction_that_can_return_values_needs_memory_first() {
         let one = RangeRead::new(KeyRange::Key("k".into()));
         let most = |read: RangeRead| results_bytes_max(&Txn::of(vec![Op::Get(read)]));
-        assert!(most(RangeRead { detail: Detail::Keys, ..one.clone() }) <= SMALL_BYTES);
+        assert!(most(one.clone().with_detail(Detail::Keys)) <= SMALL_BYTES);
         assert!((LARGE_VALUE_BYTES_MAX..RESPONSE_BYTES_MAX).contains(&most(one)));
-        let all = RangeRead { limit: Some(u64::MAX), ..RangeRead::new(KeyRange::prefix("")) };
+        let mut all = RangeRead::new(KeyRange::prefix(""));
+        all.limit = Some(u64::MAX);
         assert!((RESPONSE_BYTES_MAX..2 * RESPONSE_BYTES_MAX).contains(&most(all)));
     }
 }

@@ -135,7 +135,7 @@ impl Revisions {
         };
         let compares = listed.iter().map(differs).collect();
         // If the condition fails, read the key so that the error can report its current revision.
-        let read = Op::Get(RangeRead { detail: Detail::Keys, ..RangeRead::new(keys) });
+        let read = Op::Get(RangeRead::new(keys).with_detail(Detail::Keys));
         let (then, otherwise) = if is_only { (read, write) } else { (write, read) };
         Ok(Request::txn(Txn { compares, then: vec![then], otherwise: vec![otherwise] }))
     }
@@ -166,7 +166,7 @@ pub(super) fn is_cached(headers: Headers<'_>, key: &[u8], revision: u64) -> Resu
         let key = printable(key);
         let message = format!("If-Match does not hold: \"{key}\" is at revision {revision}");
         let failure = Failure::new(Code::ConditionFailed, message, "read it without If-Match");
-        return Err(Failure { revision: Some(revision), ..failure });
+        return Err(failure.with_revision(Some(revision)));
     }
     // Ignore a malformed header. At worst, the value is sent to a client that already has it.
     let known = headers.if_none_match.and_then(|text| parse_etags(text, true));

@@ -40,6 +40,7 @@ impl Floor {
     }
 
     pub(super) fn raise(&self, response: &Response) {
+        #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
         let revision = match response {
             Response::Written { revision }
             | Response::Counted { revision, .. }
@@ -57,6 +58,7 @@ impl Floor {
             | Response::LeaseCounts(_)
             | Response::Leases { .. }
             | Response::ImportRoom { .. } => 0,
+            _ => return,
         };
         self.raise_to(revision);
     }

@@ -365,6 +365,7 @@ impl ErrorResponse {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
 fn status(code: Code) -> StatusCode {
     match code {
         Code::NotFound | Code::NoLease => StatusCode::NOT_FOUND,
@@ -384,6 +385,7 @@ fn status(code: Code) -> StatusCode {
         // The request may have been applied.
         Code::UnknownOutcome => StatusCode::GATEWAY_TIMEOUT,
         Code::Internal | Code::Corrupt | Code::BadSettings => StatusCode::INTERNAL_SERVER_ERROR,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 

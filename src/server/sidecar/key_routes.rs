@@ -119,18 +119,12 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     let query = Query::read(parts.query, &known)?;
     let bytes = |name| query.get(name).map(Bytes::copy_from_slice).filter(|text| !text.is_empty());
     let limit_of_keys = query.get("limit").map(|text| number(text, "limit", 1, LIST_LIMIT_MAX));
-    let scan = Scan {
-        prefix: bytes("prefix").unwrap_or_default(),
-        after: bytes("after"),
-        limit: limit_of_keys.transpose()?,
-        detail: if query.switch("count")? {
-            Detail::Count
-        } else {
-            Detail::of(query.switch("keys_only")?)
-        },
-        consistency: consistency(&query)?,
-        at: at(&query)?,
-    };
+    let limit_of_keys = limit_of_keys.transpose()?;
+    let detail =
+        if query.switch("count")? { Detail::Count } else { Detail::of(query.switch("keys_only")?) };
+    let mut scan =
+        Scan::new(bytes("prefix").unwrap_or_default(), bytes("after"), limit_of_keys, detail);
+    (scan.consistency, scan.at) = (consistency(&query)?, at(&query)?);
     let request = Request::List(scan).into();
     Ok(HttpCall::new(request, limit(&query, parts.timeout)?))
 }

@@ -73,8 +73,9 @@ impl Listing<'_> {
         limits: RequestLimits,
         is_first: bool,
     ) -> Result<(Vec<Bytes>, bool), Failure> {
-        let limit = Some(self.scan.limit.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS)));
-        let request = &mut Request::List(Scan { limit, ..self.scan.clone() }).into();
+        let mut scan = self.scan.clone();
+        scan.limit = Some(self.scan.limit.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS)));
+        let request = &mut Request::List(scan).into();
         let (response, _reserved) = self.budget.send(self.cluster, request, limits).await?;
         let Response::Listed(Page { revision, items, more }) = response else {
             return Err(mismatch());

@@ -131,7 +131,7 @@ async fn event_loop<S: Screen>(
                     Err(failure) if failure.code == Code::Denied => {
                         let what = "your key is no longer accepted and may have been revoked";
                         let message = format!("{what}: {}", failure.message);
-                        return Err(Failure { message, ..failure });
+                        return Err(failure.with_message(message));
                     }
                     report => view.update(report),
                 }

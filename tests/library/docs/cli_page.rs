@@ -304,10 +304,10 @@ fn json(page: &mut String) {
     let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&refused));
     page.push_str(LEASE_FIELD);
     for (title, file, name) in [
-        ("paxos status", "src/wire/show/report.rs", "StatusReport"),
-        ("paxos health", "src/wire/show/report.rs", "HealthReport"),
-        ("paxos config show", "src/wire/show/settings_report.rs", "SettingsReport"),
-        ("paxos config diff", "src/wire/show/settings_report.rs", "ChangesReport"),
+        ("paxos status", "src/protocol/wire/show/report.rs", "StatusReport"),
+        ("paxos health", "src/protocol/wire/show/report.rs", "HealthReport"),
+        ("paxos config show", "src/protocol/wire/show/settings_report.rs", "SettingsReport"),
+        ("paxos config diff", "src/protocol/wire/show/settings_report.rs", "ChangesReport"),
         ("paxos-ctl status", "src/controller/tools/status/overview.rs", "Overview"),
         ("paxos-ctl bench", "src/controller/tools/bench/report.rs", "BenchReport"),
     ] {

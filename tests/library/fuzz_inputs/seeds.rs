@@ -1,6 +1,6 @@
 //! Handwritten fuzzer seeds, one for each kind of input, so that the fuzzer need not discover the
 //! format of a certificate or a configuration. The seeds for messages, requests and records are
-//! generated in `src/wire/properties`.
+//! generated in `src/protocol/wire/properties`.
 
 use super::checks::memory_files::MemoryFiles;
 use super::checks::{certificate, snapshot};

@@ -407,7 +407,7 @@ impl NodeManager<'_> {
 mod tests {
     use super::*;
     use crate::facts::observe::membership::MemberRoles;
-    use paxos_ssh_server::internal::status::sample;
+    use paxos_ssh_protocol::internal::status::sample;
 
     #[test]
     fn answers_of_nodes_are_understood() {

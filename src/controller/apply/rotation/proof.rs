@@ -162,7 +162,7 @@ fn missing_link(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_ssh_server::internal::status::sample;
+    use paxos_ssh_protocol::internal::status::sample;
 
     /// Returns the status of three nodes that last heard from each other `seconds` ago. n1 is the
     /// leader.

@@ -21,7 +21,7 @@ use crate::wire::error::Failure;
 use crate::wire::show::report::{
     BundleReport, CertificateReport, CertificatesReport, JsonId, StatusReport,
 };
-use paxos_ssh_server::internal::status::sample;
+use paxos_ssh_protocol::internal::status::sample;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

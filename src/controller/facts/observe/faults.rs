@@ -154,7 +154,7 @@ fn faults_of_older_version(status: &StatusReport, names: &[&str]) -> Vec<MemberF
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_ssh_server::internal::status::sample;
+    use paxos_ssh_protocol::internal::status::sample;
 
     const NAMES: [&str; 3] = ["node1", "node2", "node3"];
 

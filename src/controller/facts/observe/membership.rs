@@ -173,7 +173,7 @@ mod tests {
     use super::*;
     use crate::plan::planner::tests::{state, three_nodes};
     use crate::wire::show::report::JsonId;
-    use paxos_ssh_server::internal::status::sample;
+    use paxos_ssh_protocol::internal::status::sample;
 
     #[test]
     fn the_leader_says_which_acceptors_have_no_vote() {

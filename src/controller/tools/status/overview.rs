@@ -375,7 +375,7 @@ mod tests {
     use crate::host::found::{OtherNode, PortHolder};
     use crate::plan::blocker::Attribute;
     use crate::plan::planner::tests::three_nodes;
-    use paxos_ssh_server::internal::status::sample;
+    use paxos_ssh_protocol::internal::status::sample;
 
     /// Returns observations of three deployed nodes. Only the nodes in `running` have a process.
     fn seen(

@@ -47,6 +47,7 @@ impl Job {
 ///
 /// A store responds with `Passed` or `NoSpace` only when it is asked whether a write would be
 /// allowed. A client's query never asks that, so these two responses become an internal error.
+#[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
 pub(super) fn client_result(result: Answer) -> Result<CallResult, RequestError> {
     match result {
         Answer::Response(response) => Ok(Ok(response)),
@@ -54,5 +55,6 @@ pub(super) fn client_result(result: Answer) -> Result<CallResult, RequestError> 
         Answer::Passed { .. } | Answer::NoSpace(_) => {
             Err(RequestError::Internal("a peer's response does not match the request".to_owned()))
         }
+        _ => Err(RequestError::Internal("a peer's response is of an unknown kind".to_owned())),
     }
 }

@@ -172,6 +172,9 @@ impl Check {
                 let leases = self.subject.request().map(holders::used_by).unwrap_or_default();
                 self.query_lease_keys(leases);
             }
+            (Stage::Check, Ok(_)) => {
+                self.fail(RequestError::Internal("a check has an unknown result".to_owned()));
+            }
             (Stage::LeaseKeys { id, .. }, Ok(Answer::Response(Response::Lease(lease))))
                 if !self.subject.may_use(&lease) =>
             {

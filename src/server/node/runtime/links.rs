@@ -87,10 +87,12 @@ impl Arrivals {
     }
 
     /// Fills in the receive counters of a peer's `BulkLane`.
-    pub(super) fn with_received(&self, peer: NodeId, lane: BulkLane) -> BulkLane {
+    pub(super) fn with_received(&self, peer: NodeId, mut lane: BulkLane) -> BulkLane {
         let bytes = self.bulk_bytes().get(&peer).copied().unwrap_or_default();
-        let (received_bytes, is_in_message) = (bytes.received, bytes.unfinished > 0);
-        BulkLane { received_bytes, is_in_message, snapshot_bytes: bytes.of_snapshots, ..lane }
+        lane.received_bytes = bytes.received;
+        lane.is_in_message = bytes.unfinished > 0;
+        lane.snapshot_bytes = bytes.of_snapshots;
+        lane
     }
 
     /// Returns the peer's name, or its id if the name is unknown.

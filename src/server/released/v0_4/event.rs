@@ -268,11 +268,13 @@ impl Event {
 
     /// Converts a peer's report to an event. Returns `None` for `Padding`, which only tests the
     /// connection.
+    #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
     pub fn report(from: NodeId, report: Report) -> Option<Event> {
         match report {
             Report::Condition(condition) => Some(Event::Condition(from, condition)),
             Report::Sites(message) => Some(Event::Sites(from, message)),
             Report::Padding(_) => None,
+            _ => None,
         }
     }
 }

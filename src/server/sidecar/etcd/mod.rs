@@ -347,11 +347,12 @@ impl Etcd {
 
 /// Converts a failure into the corresponding etcd error.
 impl From<Failure> for Status {
+    #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
     fn from(failure: Failure) -> Status {
         let Failure { code, message, hint, .. } = &failure;
         debug!("{message}; {hint}");
         let own = |code| Status::new(code, format!("paxos: {message}; {hint}"));
-        match code {
+        match *code {
             Code::Compacted => Status::COMPACTED,
             Code::FutureRevision => Status::FUTURE_REVISION,
             Code::NoLease => Status::NO_LEASE,
@@ -365,6 +366,7 @@ impl From<Failure> for Status {
             Code::Usage => own(INVALID_ARGUMENT),
             Code::ConditionFailed | Code::NotAcquired => own(FAILED_PRECONDITION),
             Code::Internal | Code::Corrupt | Code::BadSettings => own(INTERNAL),
+            _ => own(INTERNAL),
         }
     }
 }

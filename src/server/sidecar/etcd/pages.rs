@@ -107,8 +107,8 @@ impl Etcd {
                     OpResult::Delete { count, previous },
                 ) => {
                     if *is_wanted && (previous.len() as u64) < *count {
-                        let after = previous.last().map(|item| item.key.clone());
-                        let rest = RangeRead { after, ..RangeRead::new(keys.clone()) };
+                        let mut rest = RangeRead::new(keys.clone());
+                        rest.after = previous.last().map(|item| item.key.clone());
                         previous.extend(self.read_at(rest, &mut point).await?);
                     }
                     point.written.push(keys.clone());
@@ -136,7 +136,8 @@ impl Etcd {
         if !found.more || found.items.len() >= limit {
             return Ok(());
         }
-        let mut rest = RangeRead { sort_by: SortBy::Key, descending: false, ..read.clone() };
+        let mut rest = read.clone();
+        (rest.sort_by, rest.descending) = (SortBy::Key, false);
         if rest == *read {
             // Read one item beyond the limit to find out whether more items exist.
             rest.limit = read.limit.map(|limit| limit - found.items.len() as u64 + 1);
@@ -160,15 +161,19 @@ impl Etcd {
     /// `read.limit`.
     async fn read_at(
         &self,
-        read: RangeRead,
+        mut read: RangeRead,
         point: &mut TxnPosition,
     ) -> Result<Vec<Item>, Failure> {
         let (before, after) = point.revisions;
         if read.revision.is_some() || point.written.is_empty() {
-            let revision = read.revision.or(Some(before));
-            return self.all(RangeRead { revision, ..read }, &mut point.bytes).await;
+            read.revision = read.revision.or(Some(before));
+            return self.all(read, &mut point.bytes).await;
         }
-        let at = |revision| RangeRead { revision: Some(revision), limit: None, ..read.clone() };
+        let at = |revision| {
+            let mut whole = read.clone();
+            (whole.revision, whole.limit) = (Some(revision), None);
+            whole
+        };
         let mut items = self.all(at(before), &mut point.bytes).await?;
         point.retain(&mut items, false);
         let mut newer = self.all(at(after), &mut point.bytes).await?;

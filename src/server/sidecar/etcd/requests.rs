@@ -64,17 +64,16 @@ pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
         let most = if most == 0 { u64::MAX } else { positive(most).unwrap_or(0) };
         (positive(least).unwrap_or(0), most)
     };
-    Ok(RangeRead {
-        keys,
-        after,
-        revision: positive(request.revision),
-        limit: positive(request.limit),
-        detail: if request.count_only { Detail::Count } else { Detail::of(request.keys_only) },
-        sort_by,
-        descending,
-        created: within(request.min_create_revision, request.max_create_revision),
-        changed: within(request.min_mod_revision, request.max_mod_revision),
-    })
+    let mut read = RangeRead::new(keys);
+    read.after = after;
+    read.revision = positive(request.revision);
+    read.limit = positive(request.limit);
+    read.detail = if request.count_only { Detail::Count } else { Detail::of(request.keys_only) };
+    read.sort_by = sort_by;
+    read.descending = descending;
+    read.created = within(request.min_create_revision, request.max_create_revision);
+    read.changed = within(request.min_mod_revision, request.max_mod_revision);
+    Ok(read)
 }
 
 pub(super) fn put(request: PutRequest) -> Result<Op, Status> {

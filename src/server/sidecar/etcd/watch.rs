@@ -374,7 +374,7 @@ impl Stream<'_> {
 /// That branch never runs, so no keys are read. But the node checks the permissions for both
 /// branches.
 async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
-    let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys) };
+    let read = RangeRead::new(keys).with_detail(Detail::Count);
     let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
     Ok(etcd.run(Arc::new(check), Consistency::Local).await?.revision)
 }

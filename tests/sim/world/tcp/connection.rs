@@ -1,5 +1,5 @@
 //! The life cycle of one connection: keepalives, disconnects and redials. It mirrors `link.rs` and
-//! `dial.rs` in `src/transport/peers`.
+//! `dial.rs` in `src/protocol/transport/peers`.
 
 use super::lane::{Packet, Receiver, Sender};
 use super::paths::Paths;

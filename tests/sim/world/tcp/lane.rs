@@ -1,7 +1,7 @@
 //! What the transport does on an open connection. This is the only file that knows about receipts.
 //!
-//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/transport/peers`.
-//! [`Receiver`] mirrors the counters in `src/node/runtime/links.rs`. Keep them in step.
+//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/protocol/transport/peers`.
+//! [`Receiver`] mirrors the counters in `src/server/node/runtime/links.rs`. Keep them in step.
 
 use super::socket::Socket;
 use paxos_ssh::internal::wire::PeerMessage;

@@ -1,0 +1,63 @@
+//! The Rust client library, for keys, transactions, watches, leases and locks.
+//!
+//! Applications use the async [`Client`] or the synchronous [`blocking::Client`]. See
+//! `docs/use/programs.md` for a guide. Both are built on these modules:
+//!
+//! * [`ssh_config`] reads the list of nodes from the same file that OpenSSH uses.
+//! * [`endpoint`] runs one command on a node, like `ssh node paxos …`, over SSH or a local socket.
+//! * [`rpc`] multiplexes concurrent requests on one connection, and [`command`] runs text commands
+//!   on that connection.
+//! * [`cluster`] retries requests and fails over between nodes, with delays from [`backoff`].
+//! * [`first`](mod@first) connects to the first reachable node, and `members` discovers additional
+//!   nodes.
+//!
+//! A write is retried only if it was definitely not applied, or if it has a request id that lets
+//! the cluster deduplicate it. All retries are bounded by a deadline.
+
+#[macro_use]
+extern crate paxos_ssh_protocol;
+
+pub mod backoff;
+pub mod blocking;
+pub mod cluster;
+#[doc(hidden)] // Internal.
+pub mod command;
+#[doc(hidden)] // Internal.
+pub mod dialling;
+pub mod endpoint;
+mod error;
+pub mod first;
+#[doc(hidden)] // Internal.
+pub mod group;
+mod guards;
+mod history;
+#[doc(hidden)] // Internal.
+pub mod internal;
+mod kv;
+mod login;
+#[doc(hidden)] // Internal.
+pub mod members;
+#[doc(hidden)] // Internal.
+pub mod node_errors;
+mod proxy_jump;
+mod released;
+pub mod rpc;
+pub(crate) mod rpc_error;
+mod session;
+mod slow_renewals;
+pub mod ssh_config;
+mod view;
+mod watch;
+
+use paxos_ssh_protocol::{advice, files, recipes, store, telemetry, transport, wire};
+
+pub use crate::wire::client_request::{
+    Attach, Change, Compare, Detail, Event, Item, Items, KeyRange, LeaseHolder, LeaseId, LeaseInfo,
+    Op, OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
+};
+pub use error::Error;
+pub use guards::{Lease, Lock, LockOptions, Registration};
+pub use history::{History, HistoryOptions};
+pub use kv::{Client, Entry, TIMEOUT_MAX};
+pub use view::View;
+pub use watch::{Watch, WatchOptions};

@@ -1,0 +1,349 @@
+//! Runs a recipe (an operation that takes several requests, such as a watch, lock or import) as a
+//! command with standard input and output.
+
+use super::lease::HeldLease;
+use super::lock::{HeldLock, Observer, QueueEntry};
+use super::prune::prune;
+use super::queue::{Queue, blocker_warning, explained};
+use super::transfer::{Import, export_lines};
+use super::watch::{Batch, Pages, Watching};
+use super::{KvClient, deletion, history, undo};
+use crate::wire::client_request::{KeyRange, LeaseId};
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::answer::CommandResult;
+use crate::wire::show::coordination::{event_fields, event_row, event_type};
+use crate::wire::show::escape::visible_value;
+use crate::wire::show::fields::Fields;
+use crate::wire::words::recipe::{HoldPlan, LockPlan, Recipe, WatchPlan};
+use crate::wire::words::verb::Format;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use std::path::Path;
+
+/// The output format of a streaming command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Style {
+    Lines(Format),
+    /// Server-sent events, with JSON as their data.
+    Events,
+}
+
+/// The input, output and interrupt handling of a command.
+pub trait Console: Sync {
+    /// Returns the maximum size of an import, which is held entirely in memory during validation.
+    fn import_bytes_max(&self) -> usize;
+
+    /// Writes output, and returns false if the reader has disconnected. `bytes` may be empty: a
+    /// streaming command uses an empty write to signal that the stream has started.
+    fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool>;
+
+    /// Returns the next chunk of standard input, or `None` at the end of the input.
+    fn read(&self) -> BoxFuture<'_, Option<Bytes>>;
+
+    /// Resolves when the command is interrupted.
+    fn stopped(&self) -> BoxFuture<'_, ()>;
+
+    /// Reserves memory in which the `undo` command buffers the changes to revert. Waits until the
+    /// memory is available.
+    fn reserve_memory(&self, _bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Writes a file durably. If the file already exists, it is left unchanged, and the call fails
+    /// unless the contents are identical.
+    fn save<'a>(&'a self, _to: &'a Path, _text: Vec<u8>) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(std::future::ready(Err(local_only("cannot write files"))))
+    }
+
+    /// Returns the text that describes this client to other users while it holds a lock. It is used
+    /// if the command does not specify a note.
+    fn note(&self) -> String {
+        String::new()
+    }
+
+    /// Returns whether the connection to the client is lost. The client may not have noticed yet.
+    fn is_disconnected(&self) -> bool {
+        false
+    }
+}
+
+impl Style {
+    fn format(self) -> Format {
+        if let Style::Lines(format) = self { format } else { Format::Json }
+    }
+
+    /// Appends one event to `out`. If this is the last event of its revision, `id` holds that
+    /// revision. A client that has received the event can then resume the stream at revision
+    /// `id + 1`.
+    pub(crate) fn write(
+        self,
+        out: &mut Vec<u8>,
+        name: &str,
+        id: Option<u64>,
+        fields: impl FnOnce() -> Fields,
+        row: impl FnOnce() -> String,
+    ) {
+        match self {
+            Style::Lines(Format::Table) => out.extend_from_slice(row().as_bytes()),
+            Style::Lines(Format::Json) => fields().write_line(out),
+            Style::Events => {
+                let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+                out.extend_from_slice(format!("{id}event: {name}\ndata: ").as_bytes());
+                fields().write_line(out);
+                out.push(b'\n');
+            }
+        }
+    }
+}
+
+/// Runs a recipe to completion and returns the exit status. Recipes that start processes or read
+/// files are rejected, so the caller must handle them itself.
+///
+/// An `async fn` would be compiled again in each crate that calls it, so this function returns a
+/// boxed future.
+pub fn run<'a>(
+    cluster: &'a dyn KvClient,
+    recipe: &'a Recipe,
+    style: Style,
+    console: &'a dyn Console,
+) -> BoxFuture<'a, Result<u8, Failure>> {
+    Box::pin(dispatch(cluster, recipe, style, console))
+}
+
+async fn dispatch(
+    cluster: &dyn KvClient,
+    recipe: &Recipe,
+    style: Style,
+    console: &dyn Console,
+) -> Result<u8, Failure> {
+    let (interrupted, mut exit) = (Ok(Code::Interrupted.exit()), 0);
+    let running = async {
+        let shown = match recipe {
+            Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
+            Recipe::History(plan) => return history::print(cluster, plan, style, console).await,
+            Recipe::Undo(plan) => Box::pin(undo::run(cluster, plan, console)).await?,
+            Recipe::Delete { keys, is_dry: true } => deletion::dry_run(cluster, keys).await?,
+            Recipe::Delete { keys, is_dry: false } => deletion::delete(cluster, keys).await?,
+            Recipe::Keep(id) => return keep(cluster, *id).await,
+            Recipe::Prune { filter, is_confirmed } => prune(cluster, filter, *is_confirmed).await?,
+            Recipe::Observe { name, limit, vacancies } => {
+                return observe(cluster, name, *limit, *vacancies, style, console).await;
+            }
+            Recipe::Export { prefix, revision, file: None } => {
+                return export(cluster, prefix, *revision, console).await;
+            }
+            Recipe::Import { with_leased } => {
+                let input = read_all(console).await?;
+                let with_leased = *with_leased;
+                // Parse on another thread. If this command runs in a node's process, parsing a
+                // large input here could block the thread that runs the consensus protocol.
+                let parsed =
+                    tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
+                parsed.await.expect("the parser does not panic")?.write(cluster).await?
+            }
+            Recipe::Follow(_) | Recipe::Register(_) => {
+                return Err(local_only("cannot run commands"));
+            }
+            Recipe::FromEtcd(_) | Recipe::ToEtcd(_) => {
+                return Err(local_only("cannot connect to etcd"));
+            }
+            Recipe::Export { .. } => return Err(local_only("cannot read files")),
+            Recipe::Show { name, is_election } => {
+                let queue = Queue::read(cluster, name, *is_election).await?;
+                exit = if queue.is_free() { Code::NotFound.exit() } else { 0 };
+                queue.shown()
+            }
+            Recipe::Hold(_) | Recipe::Take(..) => unreachable!("they clean up when interrupted"),
+        };
+        console.print(shown.render(style.format())).await;
+        Ok(())
+    };
+    match recipe {
+        Recipe::Hold(plan) if plan.command.is_empty() => hold(cluster, plan, style, console).await,
+        Recipe::Hold(_) => Err(local_only("cannot run commands")),
+        Recipe::Take(plan, lease) => match take(cluster, plan, *lease, console.stopped()).await? {
+            Some(shown) => {
+                console.print(shown.render(style.format())).await;
+                Ok(0)
+            }
+            None => interrupted,
+        },
+        _ => tokio::select! {
+            biased;
+            () = console.stopped() => interrupted,
+            ended = running => ended.map(|()| exit),
+        },
+    }
+}
+
+fn local_only(what: &str) -> Failure {
+    let hint = "run the command on your own machine: paxos -F SSH_CONFIG COMMAND ...";
+    Failure::usage(format!("a node {what} for its clients"), hint)
+}
+
+/// Acquires a lock with a lease supplied by the client. Returns `None` if `stop` completes first.
+pub async fn take(
+    cluster: &dyn KvClient,
+    plan: &LockPlan,
+    lease: LeaseId,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<CommandResult>, Failure> {
+    let mut entry = QueueEntry::new(plan, lease);
+    let taken = tokio::select! {
+        biased;
+        () = stop => None,
+        taken = entry.take(cluster, plan) => Some(taken),
+    };
+    match taken {
+        Some(Ok(())) => Ok(Some(entry.shown())),
+        Some(Err(failure)) => Err(explained(cluster, plan, failure).await),
+        None => entry.leave(cluster).await.map(|_acquired| None),
+    }
+}
+
+async fn hold(
+    cluster: &dyn KvClient,
+    plan: &HoldPlan,
+    style: Style,
+    console: &dyn Console,
+) -> Result<u8, Failure> {
+    let note = plan.note.clone().unwrap_or_else(|| console.note());
+    let acquired =
+        HeldLock::acquire(cluster, &plan.lock, plan.ttl_seconds, &note, console.stopped());
+    let Some(mut holder) = acquired.await? else { return Ok(Code::Interrupted.exit()) };
+    let token = holder.entry.shown().render(style.format());
+    let used = async {
+        if console.print(token).await {
+            while console.read().await.is_some() {}
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        lost = holder.keep(cluster) => Err(lost),
+        () = console.stopped() => Ok(Code::Interrupted.exit()),
+        () = used => Ok(0),
+    };
+    // If the connection was lost, the client may not have noticed, and may still act as the lock's
+    // holder. In that case, do not release the lock. It is freed when its lease expires.
+    if ended.is_ok() && !console.is_disconnected() {
+        holder.release(cluster, plan.at_least).await?;
+    }
+    ended
+}
+
+async fn keep(cluster: &dyn KvClient, id: LeaseId) -> Result<(), Failure> {
+    Err(HeldLease::adopt(cluster, id).await?.renew(cluster).await)
+}
+
+async fn watch(
+    cluster: &dyn KvClient,
+    plan: &WatchPlan,
+    style: Style,
+    console: &dyn Console,
+) -> Result<(), Failure> {
+    let mut watching = Watching::open(cluster, plan).await?;
+    let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
+    // Include the cluster ID in the first line. A client that later resumes the watch can compare
+    // IDs to detect that the cluster was replaced, for example by a restore.
+    let mut cluster_id = cluster.cluster_id().filter(|_| plan.progress).map(|id| id.to_string());
+    while left > 0 {
+        let Batch { events, reached } = watching.next(cluster).await?;
+        let mut out = Vec::new();
+        for (at, event) in (0..left).zip(&events) {
+            let next = events.get(at as usize + 1).map(|next| next.revision);
+            let is_whole =
+                next.map_or(reached >= Some(event.revision), |next| next > event.revision);
+            let id = (is_whole && !is_initial).then_some(event.revision);
+            style.write(
+                &mut out,
+                event_type(event),
+                id,
+                || {
+                    event_fields(event)
+                        .with_some("whole", (plan.progress && id.is_some()).then_some(true))
+                        .with_some("cluster_id", cluster_id.take())
+                },
+                || event_row(event),
+            );
+        }
+        left = left.saturating_sub(events.len() as u64);
+        let is_news = events.is_empty() || is_initial;
+        if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
+            let fields = || {
+                Fields::default()
+                    .with("type", "progress")
+                    .with("revision", revision)
+                    .with_some("cluster_id", cluster_id.take())
+            };
+            style
+                .write(&mut out, "progress", reached, fields, || format!("progress\t{revision}\n"));
+        }
+        is_initial &= reached.is_none();
+        if !console.print(out.into()).await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn observe(
+    cluster: &dyn KvClient,
+    name: &Bytes,
+    limit: Option<u64>,
+    vacancies: bool,
+    style: Style,
+    console: &dyn Console,
+) -> Result<(), Failure> {
+    let (mut observer, mut left) = (Observer::new(name.clone()), limit.unwrap_or(u64::MAX));
+    while left > 0 {
+        let mut out = Vec::new();
+        let change = observer.next_or_vacancy(cluster).await?;
+        if vacancies && change == Some(None) {
+            let fields = || Fields::default().with("vacant", true);
+            style.write(&mut out, "vacant", None, fields, || "\n".to_owned());
+            left -= 1;
+        } else if let Some(leader) = change.flatten() {
+            if let Some(text) = blocker_warning(name, &leader) {
+                cluster.warn(&text).await;
+            }
+            let fields = || {
+                let named = Fields::default().with("key", leader.key.clone());
+                named.with("value", leader.value.clone()).with("token", leader.create_revision)
+            };
+            style.write(&mut out, "leader", None, fields, || visible_value(&leader.value) + "\n");
+            left -= 1;
+        }
+        if !console.print(out.into()).await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn export(
+    cluster: &dyn KvClient,
+    prefix: &Bytes,
+    revision: Option<u64>,
+    console: &dyn Console,
+) -> Result<(), Failure> {
+    let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
+    while let Some(items) = pages.next(cluster).await? {
+        if !console.print(export_lines(&items).into()).await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn read_all(console: &dyn Console) -> Result<Vec<u8>, Failure> {
+    let mut input = Vec::new();
+    while let Some(chunk) = console.read().await {
+        input.extend_from_slice(&chunk);
+        if input.len() > console.import_bytes_max() {
+            let most = console.import_bytes_max() >> 20;
+            let message = format!("nothing was written: an import is limited to {most} MiB here");
+            return Err(Failure::new(Code::TooLarge, message, "split it: split -C 16m FILE"));
+        }
+    }
+    Ok(input)
+}

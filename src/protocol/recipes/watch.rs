@@ -1,0 +1,214 @@
+//! Watches keys for changes, and reads keys page by page at one revision.
+//!
+//! A watch is a series of long polls. Its only state is a position in the change history, which is
+//! the same on every node, so the watch can continue on any node.
+
+use super::deployment::{Origin, replaced};
+use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
+use crate::wire::client_request::{
+    ClientRequest, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
+    Response, Txn,
+};
+use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::mismatch;
+use crate::wire::words::recipe::WatchPlan;
+use bytes::Bytes;
+use std::time::{Duration, Instant};
+
+/// How long a node holds a poll open if there are no events. During this time, the client cannot
+/// tell an idle node from a hung node. Failover from a hung node therefore takes about this long.
+const POLL_WAIT: Duration = Duration::from_secs(10);
+
+/// A poll's timeout, as a multiple of its wait time. The client tries another node once a third of
+/// a request's timeout has passed without a response. With a factor of 3, that happens only after
+/// the poll's full wait time.
+const POLL_TIMEOUT_IN_WAITS: u32 = 3;
+
+/// How often an idle watch checks whether it now talks to a different cluster, such as one restored
+/// from a backup. The check is needed only with older nodes, whose responses do not include the
+/// cluster ID.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(8);
+
+/// The number of keys per page. A node can read this many without offloading the work to another
+/// thread.
+const PAGE_KEYS: u64 = 1024;
+
+/// A cursor over the changes to a key range.
+#[derive(Debug, Clone)]
+pub(crate) struct WatchCursor {
+    poll: Poll,
+    origin: Origin,
+    /// When the cursor's position was last set or checked against the cluster's revision.
+    verified: Instant,
+}
+
+impl WatchCursor {
+    /// Creates a cursor without a position. Call [`WatchCursor::skip_to`] before polling it.
+    pub(crate) fn new(keys: KeyRange, previous: bool) -> WatchCursor {
+        let (watcher, from) = (rand::random(), Position::at(0));
+        let poll = Poll { watcher, keys, from, previous, wait_millis: 0 };
+        WatchCursor { poll, origin: Origin::default(), verified: Instant::now() }
+    }
+
+    /// Switches to another key range. The watcher ID stays the same, so the node reuses the state
+    /// that it keeps for this watch.
+    pub(crate) fn set_keys(&mut self, keys: KeyRange) {
+        self.poll.keys = keys;
+    }
+
+    /// Moves the cursor to `revision`. `origin` identifies the cluster that the revision came from.
+    pub(crate) fn skip_to(&mut self, revision: u64, origin: Origin) {
+        self.poll.from = Position::at(revision);
+        (self.origin, self.verified) = (origin, Instant::now());
+    }
+
+    /// Returns the revision up to which all events have been delivered.
+    pub(crate) fn reached(&self) -> u64 {
+        self.poll.from.revision.saturating_sub(1)
+    }
+
+    /// Returns the next events, or an empty list if none occur within `wait`. Fails with
+    /// `compacted` if the cluster was replaced. Cancel safe.
+    pub(crate) async fn next(
+        &mut self,
+        cluster: &dyn KvClient,
+        wait: Duration,
+    ) -> Result<Vec<Event>, Failure> {
+        let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
+        let timeout = cluster.timeout().max(wait * POLL_TIMEOUT_IN_WAITS);
+        let response = retry_request(cluster, Request::Watch(poll), timeout).await;
+        let Response::Events(page) = self.origin.check(cluster, response)? else {
+            return Err(mismatch());
+        };
+        if page.events.is_empty()
+            && self.origin.is_replaced(cluster).is_none()
+            && self.verified.elapsed() >= VERIFY_INTERVAL
+        {
+            Box::pin(self.verify_position(cluster)).await?;
+        }
+        self.poll.from = page.next;
+        Ok(page.events)
+    }
+
+    /// Checks whether the cluster was replaced, for nodes that report no cluster ID. A cluster's
+    /// revision never decreases, so a current revision below the cursor's position must come from a
+    /// different cluster. A failure to read the revision is ignored, because the check is repeated
+    /// periodically.
+    async fn verify_position(&mut self, cluster: &dyn KvClient) -> Result<(), Failure> {
+        self.verified = Instant::now();
+        let result = txn(cluster, Txn::default()).await;
+        if let Some(result) = self.origin.check(cluster, Ok(result.ok()))? {
+            if result.revision < self.reached() {
+                return Err(replaced(None));
+            }
+            self.origin = Origin::of(cluster);
+        }
+        Ok(())
+    }
+}
+
+/// A paginated read of a key range at a fixed revision.
+#[derive(Debug)]
+pub struct Pages {
+    /// The request for the next page, or `None` after the last page.
+    read: Option<RangeRead>,
+    /// The revision at which all pages are read. It is known once the first page has arrived.
+    pub(crate) revision: u64,
+    /// The cluster that `revision` belongs to.
+    pub(super) origin: Origin,
+}
+
+impl Pages {
+    /// Starts a read at `revision`, or at the latest revision if `revision` is `None`.
+    pub fn new(keys: KeyRange, revision: Option<u64>) -> Pages {
+        let mut read = RangeRead::new(keys);
+        (read.revision, read.limit) = (revision, Some(PAGE_KEYS));
+        Pages {
+            read: Some(read),
+            revision: revision.unwrap_or_default(),
+            origin: Origin::default(),
+        }
+    }
+
+    /// Returns the next page, or `None` after the last page. Cancel safe.
+    pub async fn next(&mut self, cluster: &dyn KvClient) -> Result<Option<Vec<Item>>, Failure> {
+        let Some(read) = &mut self.read else { return Ok(None) };
+        let result = txn(cluster, Txn::of(vec![Op::Get(read.clone())])).await;
+        let result = self.origin.check(cluster, result)?;
+        self.origin = Origin::of(cluster);
+        let Some(OpResult::Get(found)) = result.results.and_then(|mut all| all.pop()) else {
+            return Err(mismatch());
+        };
+        self.revision = *read.revision.get_or_insert(result.revision);
+        read.after = found.items.last().map(|item| Bytes::copy_from_slice(&item.key));
+        self.read.take_if(|read| !found.more || read.after.is_none());
+        Ok(Some(found.items))
+    }
+}
+
+/// The events from one response.
+#[derive(Debug)]
+pub struct Batch {
+    pub events: Vec<Event>,
+    /// The revision up to which all events have been delivered, including this batch. `None` until
+    /// the initial listing of keys is complete.
+    pub(crate) reached: Option<u64>,
+}
+
+/// A client's watch: an optional initial listing of the keys, followed by their changes.
+#[derive(Debug)]
+pub struct Watching {
+    initial: Option<Pages>,
+    cursor: WatchCursor,
+    /// The wait time of the next poll. It is zero for the first poll, so that errors are reported
+    /// immediately.
+    wait: Duration,
+}
+
+impl Watching {
+    /// Opens a watch and determines its start revision.
+    pub async fn open(cluster: &dyn KvClient, plan: &WatchPlan) -> Result<Watching, Failure> {
+        let mut cursor = WatchCursor::new(plan.keys.clone(), plan.previous);
+        ClientRequest::from(Request::Watch(cursor.poll.clone())).check()?;
+        let next = first_txn(cluster, Txn::default()).await?.revision + 1;
+        let from = plan.from.unwrap_or(next);
+        if from > next {
+            let why = format!(
+                "the revision is in the future: the cluster is at revision {}, but {from} was \
+                 requested",
+                next - 1
+            );
+            return Err(Failure::new(
+                Code::FutureRevision,
+                why,
+                format!("start at revision {next} or earlier"),
+            ));
+        }
+        let (before, origin) = (Some(from.saturating_sub(1)), Origin::of(cluster));
+        let initial =
+            plan.initial.then(|| Pages { origin, ..Pages::new(plan.keys.clone(), before) });
+        cursor.skip_to(from, origin);
+        Ok(Watching { initial, cursor, wait: Duration::ZERO })
+    }
+
+    /// Returns the next events. The batch may be empty, and then only reports `reached`. Cancel
+    /// safe.
+    pub async fn next(&mut self, cluster: &dyn KvClient) -> Result<Batch, Failure> {
+        while let Some(pages) = &mut self.initial {
+            let items = match pages.next(cluster).await {
+                Ok(Some(items)) => items,
+                Ok(None) => break,
+                Err(failure) if is_transient(&failure) && !cluster.is_one_node() => {
+                    pause().await;
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            };
+            let reached = pages.read.is_none().then_some(pages.revision);
+            return Ok(Batch { events: items.into_iter().map(Event::put).collect(), reached });
+        }
+        let events = self.cursor.next(cluster, self.wait).await?;
+        self.wait = POLL_WAIT;
+        Ok(Batch { events, reached: Some(self.cursor.reached()) })
+    }
+}

@@ -1,0 +1,25 @@
+//! Types for finding and counting leases by *tenant*, which is the client identity that holds a
+//! lease.
+//!
+//! A tenant is usually identified by the name in its certificate. A *sidecar* is a proxy that
+//! serves several users under one certificate, and each of those users is a separate tenant.
+
+/// The criteria for selecting leases.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LeaseFilter {
+    /// Selects the leases of this tenant. If this is the name in a sidecar's certificate, it
+    /// selects the leases of all users of that sidecar.
+    pub(crate) user: Option<String>,
+    pub(crate) ttl_seconds: Option<u64>,
+    /// Whether to include leases that have keys attached.
+    pub(crate) with_keys: bool,
+}
+
+/// The number of leases that one tenant holds. The fields are the name in the certificate, the user
+/// name if the tenant is a user of a sidecar, and the count.
+pub type LeaseCount = (String, Option<String>, u64);
+
+/// Returns the approximate size of a `LeaseCount` in a response.
+pub(in crate::store) fn bytes_of((certificate, user, _): &LeaseCount) -> usize {
+    size_of::<LeaseCount>() + certificate.len() + user.as_ref().map_or(0, String::len)
+}

@@ -1,0 +1,187 @@
+//! Holds a node's current `Trust` (its trusted CAs, keys and revocations), and verifies open
+//! connections again when it changes.
+//!
+//! A key or certificate is first verified at login. Each connection's task then waits in
+//! [`LiveTrust::until_untrusted`], and closes the connection if the remote end stops being trusted.
+//! [`LiveTrust::replace`] is the only way to change the `Trust`, and it always wakes these tasks.
+//!
+//! A connection stays open if the same login would succeed under the new `Trust`, with the same
+//! principal and permissions. The certificate must be valid at one of two times:
+//!
+//! * The time of the login. An open connection therefore survives the expiry of its certificate.
+//! * The current time. This matters for a member that logged in with its plain key because its
+//!   certificate had expired. Such a login is checked against this node's copy of the member's
+//!   certificate. After a renewal, that copy is valid now, but was not yet valid at the time of the
+//!   login.
+//!
+//! Certificates from an external CA are an exception. Their connections are closed on expiry,
+//! because companies rely on expiry to remove access.
+//!
+//! Each connection keeps a copy of its key or certificate for these checks. The checks cost little,
+//! because the `Trust` rarely changes.
+
+use super::identity::{Principal, Refusal, Trust, is_person_name};
+use arc_swap::ArcSwap;
+use russh::keys::{Certificate, PublicKey};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::watch;
+
+/// A node's current `Trust`, which can be replaced at run time.
+pub struct LiveTrust {
+    current: ArcSwap<Trust>,
+    changes: watch::Sender<()>,
+}
+
+impl fmt::Debug for LiveTrust {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LiveTrust").field("epoch", &self.load().epoch()).finish_non_exhaustive()
+    }
+}
+
+impl LiveTrust {
+    /// Creates an instance with `trust` as its initial value.
+    pub fn new(trust: Trust) -> LiveTrust {
+        LiveTrust { current: ArcSwap::from_pointee(trust), changes: watch::Sender::new(()) }
+    }
+
+    /// Returns the current `Trust`.
+    pub fn load(&self) -> Arc<Trust> {
+        self.current.load_full()
+    }
+
+    /// Replaces the `Trust`, and causes every open connection to be verified again.
+    pub fn replace(&self, trust: Trust) {
+        self.current.store(Arc::new(trust));
+        self.changes.send_replace(());
+    }
+
+    /// Subscribes to changes. Call this before verifying a login, so that no later change is
+    /// missed.
+    #[doc(hidden)] // Internal.
+    pub fn changes(&self) -> Changes {
+        Changes(self.changes.subscribe())
+    }
+
+    /// Waits until a change to the `Trust` invalidates `login`, and returns the reason.
+    #[doc(hidden)] // Internal.
+    pub async fn until_untrusted(&self, mut changes: Changes, login: &impl Login) -> String {
+        loop {
+            // This cannot fail, because `self` holds the sender.
+            if changes.0.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+            if let Err(why) = reverify(login, &self.load(), SystemTime::now()) {
+                return why;
+            }
+        }
+    }
+}
+
+/// Signals that the trust was replaced.
+pub struct Changes(watch::Receiver<()>);
+
+/// A remote end that was accepted earlier.
+pub trait Login {
+    /// Returns when the login was accepted.
+    fn at(&self) -> SystemTime;
+
+    /// Checks whether `trust` would accept the same login at `time`. The error gives the reason.
+    fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String>;
+}
+
+fn reverify(login: &impl Login, trust: &Trust, now: SystemTime) -> Result<(), String> {
+    login.verify(trust, now).or_else(|_| login.verify(trust, login.at()))
+}
+
+/// The certificate or key that a client logged in with.
+#[derive(Debug, Clone)]
+pub(crate) enum Credential {
+    Certificate(Box<Certificate>),
+    Key(PublicKey),
+}
+
+impl Credential {
+    pub(crate) fn verify(
+        &self,
+        trust: &Trust,
+        source: IpAddr,
+        time: SystemTime,
+    ) -> Result<Principal, Refusal> {
+        match self {
+            Credential::Certificate(certificate) => {
+                trust.accept_certificate(certificate, source, time)
+            }
+            Credential::Key(key) => trust.accept_key(key, source, time),
+        }
+    }
+}
+
+/// A client or peer that connected and logged in.
+#[derive(Debug, Clone)]
+pub(crate) struct ClientLogin {
+    pub(crate) credential: Credential,
+    pub(crate) source: IpAddr,
+    pub(crate) at: SystemTime,
+    pub(crate) principal: Principal,
+}
+
+/// How often to check the wall clock while waiting for an expiry. A single sleep would be wrong if
+/// the clock were adjusted or the machine suspended.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+impl ClientLogin {
+    /// Waits until the client's certificate from an external CA expires, and returns a message. For
+    /// any other kind of login, this waits forever.
+    pub(crate) async fn until_expired(&self) -> String {
+        let end = match (&self.credential, &self.principal) {
+            (Credential::Certificate(certificate), Principal::Person { name, .. })
+                if !is_person_name(name) =>
+            {
+                UNIX_EPOCH.checked_add(Duration::from_secs(certificate.valid_before()))
+            }
+            _ => None,
+        };
+        let Some(end) = end else { return std::future::pending().await };
+        while let Ok(left) = end.duration_since(SystemTime::now()) {
+            tokio::time::sleep(left.min(CLOCK_POLL_INTERVAL)).await;
+        }
+        "its certificate has expired".to_owned()
+    }
+}
+
+impl Login for ClientLogin {
+    fn at(&self) -> SystemTime {
+        self.at
+    }
+
+    fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
+        match self.credential.verify(trust, self.source, time) {
+            Ok(principal) if principal == self.principal => Ok(()),
+            Ok(_) => Err("its certificate now maps to a different name or permissions".to_owned()),
+            Err(refusal) => Err(refusal.to_string()),
+        }
+    }
+}
+
+/// The host certificate of a dialled node, with the expected principal and the time of
+/// verification.
+#[derive(Debug, Clone)]
+pub(crate) struct DialledHost {
+    pub(crate) certificate: Certificate,
+    pub(crate) expected: String,
+    pub(crate) at: SystemTime,
+}
+
+impl Login for DialledHost {
+    fn at(&self) -> SystemTime {
+        self.at
+    }
+
+    fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
+        let result = trust.accept_host(&self.certificate, &self.expected, time);
+        result.map_err(|refusal| refusal.to_string())
+    }
+}

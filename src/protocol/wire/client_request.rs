@@ -1,0 +1,138 @@
+//! Defines `ClientRequest`, and checks requests against the size limits. Every client interface,
+//! such as the command line or RPC, converts its requests to this type. This module also re-exports
+//! the store's request and response types.
+
+use super::error::{Code, Failure};
+use super::show::escape::printable;
+use super::words::operands::{check_key_length, check_note_length, empty_key, large_value};
+pub use crate::store::command::Condition;
+pub(crate) use crate::store::command::PRINCIPAL_BYTES_MAX;
+use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
+pub use crate::store::events::Event;
+pub use crate::store::events::{Events, Poll, Position};
+pub(crate) use crate::store::history::CHANGE_OVERHEAD;
+pub use crate::store::history::lookback::Change;
+pub use crate::store::history::lookback::{Changes, Lookback};
+pub(crate) use crate::store::history::undo::{Goal, Part as UndoPart, Step, Undo, Verdict};
+pub use crate::store::import::{ImportSize, ImportStep, Imported};
+pub use crate::store::leases::LeaseInfo;
+use crate::store::leases::TTL_SECONDS_MAX;
+pub(crate) use crate::store::leases::filter::LeaseFilter;
+pub use crate::store::leases::holders::LeaseHolder;
+pub(crate) use crate::store::leases::holders::NOTE_BYTES_MAX;
+pub use crate::store::leases::scope::{LoginName, Scope};
+pub use crate::store::locks::{
+    Contender, Standing, first_of, holder_count, lock_of, lock_prefix, trusted_millis,
+};
+pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
+pub use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};
+use crate::store::request::{Part, TXN_BYTES_MAX};
+pub use crate::store::sessions::ClientSequence;
+pub use crate::store::tenant::{LOCAL, Tenant, person_name};
+pub use crate::store::txn::TXN_OPERATIONS_MAX;
+pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
+use crate::store::txn::{TXN_DEPTH_MAX, TxnError};
+pub use crate::store::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
+
+/// A client's request, with an optional id that makes a write safe to retry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientRequest {
+    /// The operation to perform.
+    pub request: Request,
+    /// An idempotency key. A retry with the same id returns the result of the first attempt.
+    pub request_id: Option<String>,
+}
+
+impl From<Request> for ClientRequest {
+    fn from(request: Request) -> ClientRequest {
+        ClientRequest { request, request_id: None }
+    }
+}
+
+impl ClientRequest {
+    pub fn writes(&self) -> bool {
+        self.request.properties().writes()
+    }
+
+    /// Returns whether the request can be retried, even on another node, without being applied
+    /// twice.
+    pub fn is_retryable(&self) -> bool {
+        self.request_id.is_some() || !self.writes()
+    }
+
+    /// Validates the request against the limits. Fails with the error code `usage` or `too_large`.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
+        if self.request.properties().cluster_version > 1 {
+            check_txn_and_leases(&self.request)?;
+        }
+        let id = self.request_id.as_deref();
+        if id.is_some_and(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX) {
+            return Err(Failure::usage(
+                "the request id is empty or too long",
+                format!("use 1 to {REQUEST_ID_BYTES_MAX} bytes"),
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn too_long(error: LimitError) -> Failure {
+    let LimitError::TooLong { what, bytes, bytes_max } = error else { return empty_key() };
+    let known = match what {
+        "key" => check_key_length(bytes),
+        "note" => check_note_length(bytes),
+        "request" => Ok(()),
+        _ => Err(large_value(&bytes.to_string())),
+    };
+    known.err().unwrap_or_else(|| {
+        let message = format!("the {what} has {bytes} bytes, more than {bytes_max}");
+        let hint = format!("split it: a transaction is limited to {TXN_BYTES_MAX} bytes in total");
+        Failure::new(Code::TooLarge, message, hint)
+    })
+}
+
+/// Validates the transactions and leases in a request.
+fn check_txn_and_leases(request: &Request) -> Result<(), Failure> {
+    if let Request::Txn { txn, .. } = request {
+        txn.check().map_err(refused_txn)?;
+    }
+    if matches!(request, Request::GrantLease { id: Some(LeaseId(0)), .. })
+        || matches!(request, Request::Contend { contender, .. } if contender.lease().0 == 0)
+    {
+        return Err(Failure::usage(
+            "invalid lease id 0",
+            "choose another id, or let the cluster assign one",
+        ));
+    }
+    let mut longest = 0;
+    request.parts(&mut |part| {
+        if let Part::Grants(seconds) = part {
+            longest = longest.max(seconds);
+        }
+    });
+    if longest > TTL_SECONDS_MAX {
+        let message =
+            format!("a lease TTL of {longest} s exceeds the maximum of {TTL_SECONDS_MAX} s");
+        return Err(Failure::usage(message, "use a shorter TTL, or no lease"));
+    }
+    Ok(())
+}
+
+pub(crate) fn refused_txn(error: TxnError) -> Failure {
+    let too_large =
+        |message| Failure::new(Code::TooLarge, message, "split it into several requests");
+    match error {
+        TxnError::TooManyOperations => too_large(format!(
+            "the transaction has more than {TXN_OPERATIONS_MAX} comparisons, or operations in one \
+             branch; a nested transaction shares this limit with its parent"
+        )),
+        TxnError::TooDeep => {
+            too_large(format!("the transaction is nested more than {TXN_DEPTH_MAX} levels deep"))
+        }
+        TxnError::ChangedTwice(key) => Failure::usage(
+            format!("a branch of the transaction may change \"{}\" twice", printable(&key)),
+            "put a key once, and do not delete it in the same branch",
+        ),
+    }
+}

@@ -580,7 +580,7 @@ fn send(pid: u32, signal: Signal) {
 fn clean(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if ["PAXOS_", "SSH_", "MIMALLOC_PURGE"].iter().any(|start| text.starts_with(start)) {
+        if ["PAXOS_", "SSH_"].iter().any(|start| text.starts_with(start)) {
             command.env_remove(&name);
         }
     }

@@ -99,8 +99,6 @@ impl Sidecar {
         command.arg("--socket").arg(folder.join("paxos.sock")).args(flags);
         // Pass one setting through the environment, as a pod would.
         command.env("PAXOS_CFG__SSH_CONFIG", folder.join("secret/ssh_config"));
-        // Cargo sets this variable for tests, and it makes the allocator retain freed memory.
-        command.env_remove("MIMALLOC_PURGE_DELAY");
         command.env_remove("SSH_AUTH_SOCK").stdin(Stdio::null()).stderr(log);
         let process = Guarded(command.spawn().unwrap());
         let sidecar = Sidecar { process, folder, serial };

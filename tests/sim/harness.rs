@@ -29,6 +29,8 @@ pub fn run() -> ExitCode {
 
 fn run_child(flags: [&str; 2], shows_output: bool) -> Result<(), Failed> {
     let mut command = Command::new(std::env::current_exe()?);
+    // Keep freed memory, because the next history would fault it in again.
+    command.env("MIMALLOC_PURGE_DELAY", "-1");
     if shows_output {
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
     }

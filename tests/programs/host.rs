@@ -106,6 +106,18 @@ fn the_log_file_is_rotated_at_its_limit() {
     assert!((128 << 10..=256 << 10).contains(&lines.len()), "{} bytes", lines.len());
 }
 
+/// Users' log filters and alerts name these targets, whichever crate holds the code.
+#[test]
+fn log_lines_keep_the_targets_of_earlier_releases() {
+    let mut node = Node::with("log_level: info,paxos_ssh::transport=debug");
+    fail_logins(node.start(&[]), 1);
+    let log = poll_until("the filter enables a debug line", || {
+        fs::read_to_string(node.log()).ok().filter(|it| it.contains("DEBUG paxos_ssh::transport::"))
+    });
+    assert!(log.contains("INFO paxos_ssh::cli::daemon: "), "{log}");
+    assert!(!log.contains("paxos_ssh_"), "a target has the name of a crate:\n{log}");
+}
+
 #[test]
 fn a_flood_of_failed_logins_writes_few_lines() {
     let mut node = Node::with("");

@@ -88,3 +88,22 @@ macro_rules! log_debug {
 }
 
 pub use {log_debug as debug, log_error as error, log_info as info, log_warn as warn};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_module_has_the_target_that_it_had_in_the_single_crate() {
+        for (module, target) in [
+            ("paxos_ssh_protocol::transport::server", "paxos_ssh::transport::server"),
+            ("paxos_ssh_client::kv", "paxos_ssh::client::kv"),
+            ("paxos_ssh_server::sidecar::etcd", "paxos_ssh::sidecar::etcd"),
+            ("paxos_ssh_server::daemon", "paxos_ssh::cli::daemon"),
+            ("paxos_ssh_server::daemon::sidecar", "paxos_ssh::cli::sidecar"),
+            ("paxos_ssh_server::daemon::sidecars", "paxos_ssh::cli::daemon::sidecars"),
+        ] {
+            assert_eq!(target_parts(module).concat(), target.as_bytes(), "{module}");
+        }
+    }
+}

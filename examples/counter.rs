@@ -2,8 +2,8 @@
 //!
 //! Start a cluster as in the README, then run: `cargo run --release --example counter`
 
-use paxos_ssh::client::Error;
-use paxos_ssh::client::blocking::Client;
+use paxos_ssh_client::Error;
+use paxos_ssh_client::blocking::Client;
 
 /// Reads the counter and writes the next number, unless another process did so in between.
 pub fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -2,7 +2,7 @@
 //!
 //! Start a cluster as in the README, then run: `cargo run --release --example list`
 
-use paxos_ssh::client::Client;
+use paxos_ssh_client::Client;
 
 /// Writes three keys at the same time, over one connection, and lists them.
 #[tokio::main]

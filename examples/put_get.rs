@@ -2,7 +2,7 @@
 //!
 //! Start a cluster as in the README, then run: `cargo run --release --example put_get`
 
-use paxos_ssh::client::blocking::Client;
+use paxos_ssh_client::blocking::Client;
 
 /// Runs in a clone of the repository, where `paxos-ctl deploy` wrote the ssh_config.
 pub fn main() -> Result<(), Box<dyn std::error::Error>> {

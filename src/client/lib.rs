@@ -59,5 +59,6 @@ pub use error::Error;
 pub use guards::{Lease, Lock, LockOptions, Registration};
 pub use history::{History, HistoryOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
+pub use paxos_ssh_protocol::released::wire_failure::{Code, Failure};
 pub use view::View;
 pub use watch::{Watch, WatchOptions};

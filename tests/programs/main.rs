@@ -2,6 +2,7 @@
 //! in `tests/clusters/`.
 
 mod ansible;
+mod application;
 #[allow(dead_code, reason = "tests/library uses more of it")]
 #[path = "../library/backend.rs"]
 mod backend;

@@ -1,5 +1,6 @@
 //! Counts the instructions and allocations for each kind of request, summed over three nodes.
-//! Requests through the etcd API also include the sidecar.
+//! Requests through the etcd API also include the sidecar. Two more rows count local commands: see
+//! [`commands`].
 //!
 //! `cargo bench --bench instructions [WORD]` runs the rows whose name contains `WORD`, or all rows.
 //! With `-- --exact`, `WORD` is the whole name of a row.
@@ -15,6 +16,8 @@
 
 #[path = "measure/batch.rs"]
 mod batch;
+#[path = "measure/commands.rs"]
+mod commands;
 #[allow(dead_code, reason = "other benchmarks use more of it")]
 #[path = "measure/grpc.rs"]
 mod grpc;
@@ -70,10 +73,13 @@ const LOG_LINES: usize = 30;
 /// scrubbing. The names are complete, because callgrind missed one of two patterns that began with
 /// the same wildcard.
 const TICKS: [&str; 3] = [
-    "paxos_ssh::node::runtime::event_loop::Runner<L,P,W>::tick",
-    "paxos_ssh::node::runtime::event_loop::Runner<L,P,W>::publish",
-    "paxos_ssh::disk::log::reader::Reader::scrub",
+    "node::runtime::event_loop::Runner<L,P,W>::tick",
+    "node::runtime::event_loop::Runner<L,P,W>::publish",
+    "disk::log::reader::Reader::scrub",
 ];
+
+/// The crate that holds `TICKS`: today, and up to version 0.5.0.
+const SERVER_CRATES: [&str; 2] = ["paxos_ssh_server", "paxos_ssh"];
 
 /// The work of one process during a measurement.
 struct Work {
@@ -110,18 +116,10 @@ impl Counted {
     }
 
     fn start(cluster: &Cluster, name: &'static str, add: impl FnOnce(&mut Command)) -> Counted {
-        // The deployed program has no symbols.
-        let program = std::env::var_os("PAXOS_TEST_CTL");
-        let program = program.map_or_else(|| env!("CARGO_BIN_EXE_paxos").into(), PathBuf::from);
-        let (link, profile) = (cluster.path("paxos"), cluster.path(&format!("{name}.profile")));
-        let _made_for_the_first_node = std::os::unix::fs::symlink(program, &link);
         let log = cluster.path(&format!("{name}.log"));
-        let mut command = Command::new("valgrind");
-        command.args(["--quiet", "--tool=callgrind"]);
-        command.args(TICKS.map(|function| format!("--toggle-collect={function}")));
-        command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
-        command.arg(format!("--callgrind-out-file={}", profile.display()));
-        add(command.arg(link));
+        let profile = cluster.path(&format!("{name}.profile"));
+        let mut command = under_callgrind(cluster, "paxos", &profile);
+        add(&mut command);
         command.stdin(Stdio::null()).stderr(fs::File::create(&log).expect("the directory is ours"));
         let process = Guarded(command.spawn().expect("valgrind is installed"));
         Counted { name, process, log, profile, dumps: 0, zeroed: Instant::now() }
@@ -143,16 +141,52 @@ impl Counted {
         self.tell("dump");
         self.dumps += 1;
         let path = format!("{}.{}", self.profile.display(), self.dumps);
-        let counts = poll_until("callgrind has written its profile", || {
-            let text = fs::read_to_string(&path).ok()?;
-            let total = text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok());
-            Some([total?, allocations(&text)])
-        });
+        let counts = read_counts(Path::new(&path));
         if let Some(folder) = std::env::var_os("PAXOS_BENCH_PROFILES") {
             let name = format!("{}.{}", row.replace(' ', "-"), self.name);
             fs::copy(&path, Path::new(&folder).join(name)).expect("the folder exists");
         }
         Work { counts, millis }
+    }
+}
+
+/// Returns the command that runs the measured build under callgrind, with the name `name`.
+fn under_callgrind(cluster: &Cluster, name: &str, profile: &Path) -> Command {
+    // The deployed program has no symbols.
+    let program = std::env::var_os("PAXOS_TEST_CTL");
+    let program = program.map_or_else(|| env!("CARGO_BIN_EXE_paxos").into(), PathBuf::from);
+    let link = cluster.path(name);
+    let _made_by_the_first_call = std::os::unix::fs::symlink(program, &link);
+    let mut command = Command::new("valgrind");
+    command.args(["--quiet", "--tool=callgrind"]);
+    for prefix in SERVER_CRATES {
+        command.args(TICKS.map(|function| format!("--toggle-collect={prefix}::{function}")));
+    }
+    command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
+    command.arg(format!("--callgrind-out-file={}", profile.display())).arg(link);
+    command
+}
+
+/// Waits for a profile, and returns its instructions and allocations.
+fn read_counts(profile: &Path) -> [u64; 2] {
+    poll_until("callgrind has written its profile", || {
+        let text = fs::read_to_string(profile).ok()?;
+        let total = text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok());
+        Some([total?, allocations(&text)])
+    })
+}
+
+/// Measures the local commands, against nodes that run at full speed.
+fn count_commands(cluster: &Cluster) {
+    for (row, program, load) in commands::ROWS.into_iter().filter(|it| is_wanted(it.0)) {
+        let profile = cluster.path("command.profile");
+        let [(few, small), (many, large)] = [false, true].map(|is_large| {
+            let requests = load(cluster, under_callgrind(cluster, program, &profile), is_large);
+            (requests, read_counts(&profile))
+        });
+        let [instructions, allocations] =
+            [0, 1].map(|nth| large[nth].saturating_sub(small[nth]) / (many - few));
+        println!("{row}: {instructions} instructions, {allocations} allocations, {instructions} net");
     }
 }
 
@@ -290,6 +324,8 @@ fn found() -> Cluster {
 }
 
 fn main() {
+    // They have their own cluster, so that their writes do not fill the log segment.
+    count_commands(&Cluster::found());
     let cluster = found();
     let runtime = Runtime::new().expect("threads can be started");
     let open = |consistency| runtime.block_on(connect(&cluster, CLIENTS, To::All, consistency));

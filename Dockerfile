@@ -19,13 +19,13 @@ COPY . .
 # "cargo rustc" links only this program statically; procedural macros cannot be.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo rustc --profile dist --locked --bin paxos -- -C target-feature=+crt-static && \
+    cargo rustc -p paxos-ssh --profile dist --locked --bin paxos -- -C target-feature=+crt-static && \
     strip -o /paxos target/dist/paxos
 
 FROM build AS build-controller
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo rustc --profile dist --locked --bin paxos-ctl -- -C target-feature=+crt-static && \
+    cargo rustc -p paxos-ssh --profile dist --locked --bin paxos-ctl -- -C target-feature=+crt-static && \
     strip -o /paxos-ctl target/dist/paxos-ctl
 
 # It compiles nothing, so it also serves a program that was built elsewhere from these sources.

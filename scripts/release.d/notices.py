@@ -82,14 +82,16 @@ def crates() -> Iterator[Component]:
         "cargo", "tree", "--locked", "--quiet", "--prefix=none", "--color=never",
         "--edges=normal,no-proc-macro", *(f"--target={target}" for target in TARGETS),
     )
-    own, *others = re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE)
+    linked = re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE)
     metadata = run(
         "cargo", "metadata", "--locked", "--quiet", "--format-version=1",
         *(f"--filter-platform={target}" for target in TARGETS),
     )
     packages = {(each["name"], each["version"]): each for each in json.loads(metadata)["packages"]}
-    for name, version in sorted(set(others) - {own}):
+    for name, version in sorted(set(linked)):
         package = packages[name, version]
+        if package["source"] is None:  # One of this project's own crates.
+            continue
         folder = Path(package["manifest_path"]).parent
         texts = licence_files(folder)
         if package["license_file"]:

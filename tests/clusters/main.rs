@@ -84,9 +84,9 @@ impl Drop for Share {
     }
 }
 
-/// For a test that keeps all CPUs busy: no other runs meanwhile.
+/// For a test that keeps all CPUs busy: if [`time_limits`] are checked, no other runs meanwhile.
 fn alone() -> Share {
-    Share::take(PLACES)
+    Share::take(if time_limits::are_checked() { PLACES } else { 1 })
 }
 
 /// For a test with [`time_limits`]: if they are checked, only one other such test runs meanwhile.

@@ -73,6 +73,7 @@ fn wait_for_probes(ssh: &Guarded, wanted: usize) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of slow readers"]
 fn ssh_ends_when_its_pager_quits_and_goes_on_when_it_only_pauses() {
     if !std::fs::exists("/proc/self/io").unwrap() {
         return skip("the kernel does not count what a process reads");

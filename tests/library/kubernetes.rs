@@ -87,7 +87,7 @@ fn the_base_and_the_examples_hold_what_schemas_miss() {
 }
 
 #[test]
-#[ignore = "scripts/manifests runs it on what Kustomize and helm render"]
+#[ignore = "run by scripts/manifests on what Kustomize and helm render"]
 fn what_kustomize_and_helm_make_holds_it_too() {
     let Some(folder) = std::env::var_os("PAXOS_MANIFESTS").map(PathBuf::from) else {
         return skip("PAXOS_MANIFESTS is not set; run scripts/manifests");

@@ -243,7 +243,8 @@ fn followers_that_learn_first() {
     check(LONG_LINES, Some(TRANSITIONS_MAX));
 }
 
-#[cfg_attr(not(feature = "planted"), test, ignore = "it takes minutes, and gigabytes of memory")]
+#[cfg_attr(not(feature = "planted"), test)]
+#[ignore = "not in CI: it takes minutes, and gigabytes of memory; scripts/evidence runs it"]
 fn deep() {
     check(DEEP, None);
     check(LONG_LINES, Some(DEEP_TRANSITIONS_MAX));

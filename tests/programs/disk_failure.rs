@@ -46,7 +46,7 @@ impl Faults for Broken {
 const CHILD: &str = "PAXOS_TEST_BROKEN_DISK";
 
 #[test]
-#[ignore = "the child process of the next test"]
+#[ignore = "run by the next test, as its child process"]
 fn broken_disk_child() {
     let Ok(what) = std::env::var(CHILD) else { return skip("only its parent test runs it") };
     let (what, directory) = what.split_once(':').unwrap();

@@ -27,7 +27,7 @@ const FRUIT: &str = "fruit/apple is red\nfruit/banana is yellow\nfruit/lime is g
 
 /// The entry point of the child processes that [`rust`] starts.
 #[test]
-#[ignore = "the child process of other tests"]
+#[ignore = "run by other tests, as their child process"]
 fn as_a_process() {
     let example = std::env::var(EXAMPLE).unwrap_or_default();
     let ended = match example.as_str() {

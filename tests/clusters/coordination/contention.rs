@@ -60,6 +60,7 @@ impl Drop for Ends<'_> {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of locks"]
 fn no_two_commands_overlap_and_no_token_falls() {
     let _machine = beside_others();
     let length = Duration::from_secs(times_from_environment("PAXOS_LOCK_SECONDS", 20).into());
@@ -106,7 +107,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
 
 /// The simulator has a similar test, which kills the leader to cause each change.
 #[test]
-#[ignore = "it measures time for half a minute; scripts/locks runs it"]
+#[ignore = "not in CI: it only measures time, for half a minute; scripts/locks runs it"]
 fn a_lease_of_twenty_seconds_ends_in_time_through_ten_changes_of_leader() {
     let cluster = Cluster::found();
     let watch = Running::sh(&cluster, "paxos watch k --progress");

@@ -371,6 +371,7 @@ fn a_restore() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see a_restore"]
 fn a_new_cluster_with_a_higher_revision() {
     let _machine = beside_others();
     let table = Table::deploy(inventory_at).attach();
@@ -385,6 +386,7 @@ fn a_new_cluster_with_a_higher_revision() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see a_restore"]
 fn a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
     let _machine = beside_others();
     let table = Table::deploy(inventory_at);

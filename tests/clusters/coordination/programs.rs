@@ -84,6 +84,7 @@ fn the_python_client_has_every_verb() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the_python_client_has_every_verb"]
 fn the_tests_of_the_python_client_pass() {
     let ways: [&[&str]; 2] = [&["pytest"], &["python3", "-m", "pytest"]];
     let command = |way: &[&str]| {

@@ -134,7 +134,7 @@ fn path(variable: &str) -> PathBuf {
 }
 
 #[test]
-#[ignore = "scripts/testbed runs it beside a cluster"]
+#[ignore = "run by scripts/testbed beside a cluster"]
 fn clients_note_what_they_are_told() {
     let config = path("PAXOS_TEST_SSH_CONFIG");
     Clients::new(config, path("PAXOS_TEST_ENOUGH"), &path("PAXOS_TEST_RECORD")).run();
@@ -143,7 +143,7 @@ fn clients_note_what_they_are_told() {
 /// Checks that the history is linearizable, that every write was acknowledged, and that the checker
 /// detects a deliberately falsified response.
 #[test]
-#[ignore = "scripts/testbed runs it on what clients noted"]
+#[ignore = "run by scripts/testbed on what clients noted"]
 fn what_clients_noted_is_true() {
     let text = std::fs::read_to_string(path("PAXOS_TEST_RECORD")).expect("there is a record");
     let lines = record::parse(&text);

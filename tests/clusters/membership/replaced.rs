@@ -69,7 +69,7 @@ impl Run {
 }
 
 #[test]
-#[ignore = "nine deployments, and it measures pauses"]
+#[ignore = "long, so .ci/run runs it; see the other tests of members"]
 fn five_nodes_are_replaced_shrunk_to_three_grown_to_seven_and_lose_a_disk() {
     let _alone = alone();
     let (cluster, ports) = (Cluster::planned(NAMES[..5].to_vec()), NAMES.map(|_| free_port()));

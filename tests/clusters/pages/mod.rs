@@ -54,6 +54,7 @@ fn follow(page: &str, pause: Duration) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the pasted README"]
 fn the_readme_works_when_typed() {
     follow("README.md", TYPING_TIME);
 }
@@ -64,6 +65,7 @@ fn the_portuguese_readme_works_when_pasted() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the pasted tutorial"]
 fn the_tutorial_works_when_typed() {
     follow("docs/start/tutorial.md", TYPING_TIME);
 }

@@ -179,7 +179,7 @@ fn told(cluster: &Cluster, at: &str) -> Option<serde_json::Value> {
 }
 
 #[test]
-#[ignore = "it compares what writes take, on a machine that does nothing else"]
+#[ignore = "long, so .ci/run runs it; see the other tests of gossip"]
 fn a_leader_flooded_with_gossip_serves_as_before() {
     let _alone = alone();
     let nodes = [NODES.map(|node| (node, ALL_ROLES)).as_slice(), &[("edge", "")]].concat();

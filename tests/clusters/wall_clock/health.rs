@@ -177,7 +177,7 @@ impl Faults for Disk {
 }
 
 #[test]
-#[ignore = "the child process of the next test"]
+#[ignore = "run by the next test, as its child process"]
 fn node_on_a_faulty_disk() {
     let Some(config) = std::env::var_os(CHILD).map(PathBuf::from) else {
         return skip("only its parent test runs it");

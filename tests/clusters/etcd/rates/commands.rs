@@ -131,6 +131,7 @@ impl Cell {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rate limits"]
 fn commands_with_several_requests_finish_and_single_writes_are_refused() {
     let _others = beside_others();
     let mut cells = cells();

@@ -297,6 +297,10 @@ const QUOTES_COMMANDS: &[&str] = &[
 const WITHOUT_HINTS: &[&str] =
     &["api/health.rs", "daemon/mod.rs", "host/agent/trial_login.rs", "top/", "wire/words/help.rs"];
 
+/// The beginnings of the reasons for an ignored test that `.ci/run` does not select: another test
+/// or a script runs it, or it says why it is left out.
+const EXPLAINS_IGNORING: &[&str] = &["run by ", "not in CI: "];
+
 /// The most source files in one folder, so that it stays easy to survey.
 const FOLDER_FILES_MAX: usize = 25;
 
@@ -731,6 +735,32 @@ mod suite_rules {
     #[test]
     fn every_file_is_compiled() {
         demand_none(&suites::strays(tree()));
+    }
+
+    #[test]
+    fn ci_runs_every_ignored_test() {
+        demand_none(&suites::never_run(tree()));
+    }
+
+    #[test]
+    fn an_ignored_test_that_nothing_runs_is_seen() {
+        let offences = |path: &str, attribute: &str| {
+            let script = Source::new(".ci/run", "run_ignored long clusters 16");
+            let test = Source::new(path, &format!("#[test]\n{attribute}\nfn f() {{}}"));
+            suites::never_run(&[script, test]).len()
+        };
+        for (path, attribute, expected) in [
+            ("tests/clusters/x.rs", r#"#[ignore = "long, so CI runs it"]"#, 0),
+            ("tests/clusters/x.rs", r#"#[ignore = "not in CI: it takes a day"]"#, 0),
+            ("tests/clusters/x.rs", "#[ignore]", 1),
+            ("tests/clusters/x.rs", r#"#[ignore = "it takes a day"]"#, 1),
+            ("tests/clusters/x.rs", r#"#[cfg_attr(unix, ignore = "it takes a day")]"#, 1),
+            ("tests/clusters/x.rs", "#[ignore = \"long\"]\n#[should_panic]", 1),
+            ("tests/library/x.rs", r#"#[ignore = "long, so CI runs it"]"#, 1),
+            ("src/client/x.rs", r#"#[ignore = "long, so CI runs it"]"#, 1),
+        ] {
+            assert_eq!(offences(path, attribute), expected, "{path}: {attribute}");
+        }
     }
 
     #[test]

@@ -186,7 +186,9 @@ fn count_commands(cluster: &Cluster) {
         });
         let [instructions, allocations] =
             [0, 1].map(|nth| large[nth].saturating_sub(small[nth]) / (many - few));
-        println!("{row}: {instructions} instructions, {allocations} allocations, {instructions} net");
+        println!(
+            "{row}: {instructions} instructions, {allocations} allocations, {instructions} net"
+        );
     }
 }
 

@@ -17,38 +17,44 @@ concurrency:
 
 jobs:
   ci:
+    name: ${{ matrix.steps }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - fmt shell python workflow deny rules
+          - clippy doc planted
+          - test
+          - slow
+          - seeds models
+          - nemesis operations
+          - manifests http packages kubernetes
+          - instructions cost
+
+    # The checks fetch etcd from a Debian mirror, and create network namespaces and mounts as root.
+    # The test clusters keep their data in /dev/shm. scripts/instructions has records for exactly
+    # this compiler: the first release of the version that Cargo.toml names.
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init --shm-size=6g
+
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
 
-      # The first release of that version: scripts/instructions has records for one compiler.
-      - name: Install the Rust that Cargo.toml names
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          [[ $version == *.*.* ]] || version+=.0
-          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
-          rustup default "$version"
-
       # .ci/run fetches tools with it.
       - uses: mamba-org/setup-micromamba@v3
         with:
-          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
 
-      # As root it installs what the tests need, and fails if a test is skipped. Some tests run the
-      # programs under other accounts, which must be able to reach the checkout.
+      # As root it installs what the tests need, and fails if a test is skipped. The checkout belongs
+      # to the runner's account, so git must be told to trust it.
       - name: Run .ci/run
+        shell: bash
         run: |
-          chmod o+x "$HOME"
-          sudo env "PATH=$RUNNER_TEMP/bin:$PATH" "RUSTUP_HOME=$(rustup show home)" .ci/run
-
-      - name: Keep the logs of a failed run
-        if: failure()
-        uses: actions/upload-artifact@v7
-        with:
-          name: logs
-          path: target/ci
-          if-no-files-found: ignore
+          git config --system --add safe.directory '*'
+          .ci/run ${{ matrix.steps }}

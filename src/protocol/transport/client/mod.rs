@@ -29,6 +29,7 @@ use crate::wire::show::escape::printable;
 use callbacks::{Callbacks, Shared};
 use channel::{RawChannel, STREAMED_BYTES_MAX, UNREAD_BYTES_MAX};
 use connect::open_stream;
+use futures::future::BoxFuture;
 use proxy::Stream;
 use revoked_hosts::RevokedHosts;
 use russh::Disconnect;
@@ -218,7 +219,19 @@ impl<'a> From<&'a ClientIdentity> for DialKeys<'a> {
 }
 
 /// Dials `endpoint`, trying the identities in order. `stderr` captures a proxy command's stderr.
-pub async fn dial_with(
+///
+/// The future is boxed, so that russh's client is compiled only in this crate, which is optimised.
+pub fn dial_with<'a>(
+    dialler: Dialler,
+    endpoint: &'a Endpoint,
+    keys: DialKeys<'a>,
+    settings: &'a Settings,
+    stderr: &'a mut StderrTail,
+) -> BoxFuture<'a, Result<Connection, DialError>> {
+    Box::pin(connect_and_log_in(dialler, endpoint, keys, settings, stderr))
+}
+
+async fn connect_and_log_in(
     dialler: Dialler,
     endpoint: &Endpoint,
     keys: DialKeys<'_>,

@@ -54,8 +54,8 @@ pub fn never_run(files: &[Source]) -> Vec<Violation> {
                 program.is_some_and(|it| script.contains(&format!("run_ignored {mark} {it} ")));
             if !(is_found && is_run || EXPLAINS_IGNORING.iter().any(|it| reason.starts_with(it))) {
                 let what = format!(
-                    "CI does not run this ignored test; give it a mark that .ci/run selects, or begin \
-                     its reason with one of {EXPLAINS_IGNORING:?}"
+                    "CI does not run this ignored test; give it a mark that .ci/run selects, or \
+                     begin its reason with one of {EXPLAINS_IGNORING:?}"
                 );
                 violations.push(Violation::new(file, token.line, what));
             }

@@ -59,7 +59,8 @@ mod workload;
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// The number of permits that tests share. It equals `RUST_TEST_THREADS` in `.cargo/config.toml`.
+/// The number of permits that tests share if [`time_limits`] are checked. Otherwise no test waits
+/// for another, and only `RUST_TEST_THREADS` in `.cargo/config.toml` limits how many run at once.
 const PLACES: usize = 6;
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
@@ -70,6 +71,7 @@ struct Share(usize);
 
 impl Share {
     fn take(places: usize) -> Share {
+        let places = if time_limits::are_checked() { places } else { 0 };
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         let taken = FREED.wait_while(taken, |taken| *taken + places > PLACES);
         *taken.unwrap_or_else(PoisonError::into_inner) += places;
@@ -86,12 +88,12 @@ impl Drop for Share {
 
 /// For a test that keeps all CPUs busy: if [`time_limits`] are checked, no other runs meanwhile.
 fn alone() -> Share {
-    Share::take(if time_limits::are_checked() { PLACES } else { 1 })
+    Share::take(PLACES)
 }
 
 /// For a test with [`time_limits`]: if they are checked, only one other such test runs meanwhile.
 fn beside_one() -> Share {
-    Share::take(if time_limits::are_checked() { PLACES / 2 } else { 1 })
+    Share::take(PLACES / 2)
 }
 
 /// For a test that mostly waits.

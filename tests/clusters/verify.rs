@@ -182,6 +182,7 @@ fn a_cluster_passes_again_when_its_lost_proposer_is_back() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
 fn a_key_that_may_not_read_logs_verifies_nothing() {
     let _beside_others = beside_others();
     let cluster = Cluster::found();

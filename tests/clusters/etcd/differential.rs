@@ -366,6 +366,7 @@ fn answers_are_those_of_etcd() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see answers_are_those_of_etcd"]
 fn users_get_the_refusals_of_etcd() {
     compare_with_etcd(&USERS);
 }

@@ -92,13 +92,16 @@ fn testbed(words: &[&str]) -> String {
     printed
 }
 
-/// Runs [`alone`](crate::alone), from [`wall_clock`](crate::wall_clock). Its eight sshd, seven
-/// nodes and six clients keep two CPUs busy, and each login has a deadline of 5 s.
-pub fn a_cluster_lives_on_hosts_over_their_own_sshd() {
+/// Runs [`alone`](crate::alone), because its eight sshd, seven nodes and six clients keep two CPUs
+/// busy, and each login has a deadline of 5 s.
+#[test]
+#[ignore = "long, so .ci/run runs it; see the test of shared connections"]
+fn a_cluster_lives_on_hosts_over_their_own_sshd() {
     if let Some(why) = missing() {
         skip(&why);
         return;
     }
+    let _alone = crate::alone();
     let stdout = testbed(&["slice"]);
     assert!(stdout.contains("first deploy of 7 hosts: "), "it printed no figures:\n{stdout}");
 }

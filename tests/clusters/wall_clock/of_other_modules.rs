@@ -2,7 +2,7 @@
 
 use crate::keys::revocation;
 use crate::membership::{autopilot, members};
-use crate::{hosts, interrupted, sidecar};
+use crate::{interrupted, sidecar};
 
 macro_rules! measuring {
     ($($module:ident::$test:ident,)*) => {$(
@@ -20,10 +20,4 @@ measuring! {
     members::a_client_takes_the_place_of_the_leader_under_load,
     revocation::revoking_an_operator_affects_every_node_and_no_other_client,
     sidecar::without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers,
-}
-
-#[test]
-fn a_cluster_lives_on_hosts_over_their_own_sshd() {
-    let _alone = crate::alone();
-    hosts::a_cluster_lives_on_hosts_over_their_own_sshd();
 }

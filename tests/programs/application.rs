@@ -1,4 +1,5 @@
-//! Builds the manual's Rust program as a user does: in a package of its own, outside this workspace.
+//! Builds the manual's Rust program as a user does: in a package of its own, outside this
+//! workspace.
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use std::fs;

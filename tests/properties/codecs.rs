@@ -1,5 +1,5 @@
-//! Property tests of the codecs that the unit tests in `src/protocol/wire` do not cover: values survive a
-//! round trip, and truncated input is rejected.
+//! Property tests of the codecs that the unit tests in `src/protocol/wire` do not cover: values
+//! survive a round trip, and truncated input is rejected.
 
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::*;

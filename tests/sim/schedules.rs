@@ -1,6 +1,6 @@
-//! Maps planted bugs (the deliberate bugs in `src/protocol/planted`) to the scripted scenarios that target
-//! them. `--hunt` runs these scenarios first. They set up situations that could stall a cluster
-//! permanently or execute a request twice, and they also run as normal tests.
+//! Maps planted bugs (the deliberate bugs in `src/protocol/planted`) to the scripted scenarios that
+//! target them. `--hunt` runs these scenarios first. They set up situations that could stall a
+//! cluster permanently or execute a request twice, and they also run as normal tests.
 
 use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
 use crate::scenarios::health::loads;

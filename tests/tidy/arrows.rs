@@ -16,7 +16,9 @@ pub fn imports(files: &[Source]) -> Vec<Violation> {
         for mention in file.mentions() {
             let path = mention.resolved();
             let Some(target) = path.first().map(String::as_str) else { continue };
-            if mention.test && target == "internal" {
+            // An exported macro is at the root of its crate, and not in a module.
+            let is_macro = file.text.contains(&format!("$crate::{target}!"));
+            if is_macro || (mention.test && target == "internal") {
                 continue;
             }
             if target == folder || allowed.contains(&target) || OPEN_TO_ALL.contains(&target) {

@@ -5,7 +5,8 @@
 //! that would take too long to simulate. These checks catch the first violation instead. Where they
 //! cannot observe enough, they are more lenient than the rules.
 //!
-//! The rules are specific to this project, and are documented in `src/protocol/paxos` and `src/server/node`.
+//! The rules are specific to this project, and are documented in `src/protocol/paxos` and
+//! `src/server/node`.
 
 mod campaigns;
 mod proposals;

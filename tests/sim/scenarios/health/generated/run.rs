@@ -160,8 +160,8 @@ fn apply_faults(world: &mut World, plan: &Plan, now: u64) {
     }
 }
 
-/// Returns whether `/readyz` would succeed. It mirrors the checks in `src/server/api/health.rs` that can
-/// fail in these runs.
+/// Returns whether `/readyz` would succeed. It mirrors the checks in `src/server/api/health.rs`
+/// that can fail in these runs.
 fn is_ready(status: &NodeStatus) -> bool {
     status.unready.is_none()
         && status.leader.is_some()

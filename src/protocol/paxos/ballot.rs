@@ -169,6 +169,7 @@ impl Slot {
     ///
     /// # Panics
     /// Panics after 2⁶⁴ entries, which takes half a million years at a million writes per second.
+    #[inline]
     pub fn next(self) -> Slot {
         Slot(self.0.checked_add(1).expect("slots are 64 bits wide"))
     }

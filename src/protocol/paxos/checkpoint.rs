@@ -143,6 +143,7 @@ impl Summary {
 
     /// Tracks `entry` as the value of a slot above the chosen prefix. A vote never replaces a value
     /// that was learned as chosen.
+    #[inline]
     fn track<V>(&mut self, slot: Slot, entry: &Entry<V>, is_learned: bool) {
         if !is_learned && self.open.get(&slot).is_some_and(|open| open.is_learned) {
             return;

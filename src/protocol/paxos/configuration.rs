@@ -316,6 +316,7 @@ impl Configurations {
 
     /// Returns the configuration that governs `slot`. For a slot that precedes all known
     /// configurations, as can happen after a snapshot, returns the oldest one.
+    #[inline]
     pub fn governing(&self, slot: Slot) -> &Configuration {
         let newest = self.by_first_slot.last_key_value().filter(|(first, _)| **first <= slot);
         let found = newest.or_else(|| self.by_first_slot.range(..=slot).next_back());
@@ -324,6 +325,7 @@ impl Configurations {
     }
 
     /// Returns the newest known configuration, even if it is not in effect yet.
+    #[inline]
     pub fn newest(&self) -> &Configuration {
         self.by_first_slot.values().next_back().expect("there is at least one configuration")
     }

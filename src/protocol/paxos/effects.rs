@@ -285,6 +285,7 @@ impl<V> Effects<V> {
         take(&mut self.notes)
     }
 
+    #[inline]
     pub(super) fn append(&mut self, record: Record<V>) {
         self.records.push(record);
         self.end = LogPosition(self.end.0 + 1);
@@ -313,6 +314,7 @@ impl<V> Effects<V> {
         self.end
     }
 
+    #[inline]
     pub(super) fn choose(&mut self, slot: Slot, entry: Arc<Entry<V>>) {
         self.chosen.push((slot, entry));
     }
@@ -338,6 +340,7 @@ impl<V> Effects<V> {
 const USUAL_BATCH: usize = 32;
 
 /// Takes the items and leaves a preallocated vector, to avoid repeated reallocation in every batch.
+#[inline]
 fn take_and_reserve<T>(items: &mut Vec<T>) -> Vec<T> {
     if items.is_empty() {
         return Vec::new();

@@ -154,6 +154,7 @@ impl Election {
     }
 
     /// Returns the leader and its ballot, unless the leader has timed out.
+    #[inline]
     pub(super) fn leader(&self) -> Option<(NodeId, Ballot)> {
         self.leader
             .filter(|leader| leader.silent < self.silence_max() || planted!(StickyForEver))

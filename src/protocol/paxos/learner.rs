@@ -52,10 +52,12 @@ struct Tally {
 }
 
 impl Tally {
+    #[inline]
     fn new(ballot: Ballot, governing: &Configuration) -> Tally {
         Tally { ballot, voters: Vec::with_capacity(governing.quorums().phase2()) }
     }
 
+    #[inline]
     fn add(&mut self, voter: (NodeId, VoterGeneration)) {
         if let Err(at) = self.voters.binary_search(&voter) {
             self.voters.insert(at, voter);
@@ -85,6 +87,7 @@ impl Tally {
 }
 
 /// Returns the configuration whose acceptors vote on `slot`.
+#[inline]
 fn deciding(configurations: &Configurations, slot: Slot) -> &Configuration {
     let late = if planted!(OldQuorumAfterChange) { configurations.window() } else { 0 };
     configurations.governing(Slot(slot.0.saturating_sub(late)))
@@ -302,6 +305,7 @@ impl<V: Value> Learner<V> {
     }
 
     /// Delivers the next chosen entry, if it is known. Each entry is returned only once.
+    #[inline]
     pub(super) fn next(&mut self) -> Option<(Slot, Arc<Entry<V>>)> {
         let slot = self.chosen.next();
         let entry = self.ahead.remove(slot)?;
@@ -348,6 +352,7 @@ impl<V: Value> Learner<V> {
     }
 
     /// Panics if an invariant of the learner is violated.
+    #[inline]
     pub(super) fn invariants(&self) {
         let firsts =
             [self.proposals.first_slot(), self.tallies.first_slot(), self.ahead.first_slot()];

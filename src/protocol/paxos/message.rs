@@ -336,6 +336,7 @@ impl<V> Entry<V> {
 
 impl<V: Value> Entry<V> {
     /// Returns the entry's approximate size in bytes.
+    #[inline]
     pub fn weight(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match &self.payload {

@@ -164,6 +164,7 @@ impl Request {
     /// Returns the number of comparisons, operations, keys or leases in a compound request, or 0
     /// for a simple request.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn part_count(&self) -> u64 {
         match self {
             Request::Txn { txn, .. } => txn.part_count(),
@@ -177,6 +178,7 @@ impl Request {
     /// cheap: it takes fewer than [`LARGE_WORK`] steps. On a node that stores no data, `rows` is
     /// `None` and the result is a guess.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn work<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {
         let parts = self.part_count();
         parts

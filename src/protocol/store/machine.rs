@@ -219,6 +219,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the memory used by all rows, in bytes.
+    #[inline]
     pub fn memory(&self) -> u64 {
         self.engine.bytes() + self.engine.count() * E::ROW_OVERHEAD
     }

@@ -71,6 +71,7 @@ pub enum Operation {
 impl Operation {
     /// Returns the properties of a client request, such as whether it writes. Returns `None` for
     /// all other operations, because load and space limits do not apply to them.
+    #[inline]
     pub fn properties(&self) -> Option<Properties<'_>> {
         self.request().map(Request::properties)
     }
@@ -107,6 +108,7 @@ impl Command {
 
     /// Checks the length of each field against its limit. The decoder calls this, so the store can
     /// assume that every command is within the limits.
+    #[inline]
     pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
         limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;
         limit(

@@ -18,6 +18,7 @@ pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Resul
     Ok(())
 }
 
+#[inline]
 pub(super) fn put_parts<'a>(
     key: &'a [u8],
     value: &'a [u8],
@@ -92,6 +93,7 @@ pub enum Part<'a> {
 }
 
 impl Part<'_> {
+    #[inline]
     pub(super) fn bytes(self) -> usize {
         let of_range = |keys: KeyRange<&[u8]>| match keys {
             KeyRange::Between(start, end) => start.len() + end.len(),

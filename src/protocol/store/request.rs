@@ -227,6 +227,7 @@ pub fn bytes_of_results(results: &[OpResult]) -> usize {
 impl Response {
     /// Returns the approximate size of the response's keys and values.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn bytes(&self) -> usize {
         let of_record = |record: &Record| {
             PART_BYTES + record.key.len() + record.value.as_ref().map_or(0, Bytes::len)
@@ -322,6 +323,7 @@ impl Request {
 
     /// Returns the command that the request belongs to, and how the request is executed.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn properties(&self) -> Properties<'_> {
         const NEW: u16 = HISTORY_VERSION;
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
@@ -382,6 +384,7 @@ impl Request {
     /// Calls `visit` with everything that the request may access, in both branches of a
     /// transaction. Permission checks, size limits and admission control are based on these parts.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {
         let mut write = |key: &'a Bytes, condition: &'a Condition| {
             visit(Part::Writes(KeyRange::Key(key)));

@@ -98,6 +98,7 @@ impl Default for Meta {
 }
 
 impl Meta {
+    #[inline]
     pub(super) fn encode(&self) -> [u8; META_BYTES] {
         let Meta { applied, time, revision, digest, keys, sessions, requests, .. } = *self;
         let mut whole = [ROWS_VERSION; META_BYTES];
@@ -246,6 +247,7 @@ pub(super) struct Revisions {
 }
 
 /// Splits a key's row into its metadata and its value.
+#[inline]
 pub(super) fn split_key_value(row: &[u8]) -> (Revisions, &[u8]) {
     let mut row = Row(row);
     let (create_revision, mod_revision, version) = (row.u64(), row.u64(), row.u64());
@@ -302,6 +304,7 @@ impl Session {
     }
 
     /// Decodes the session if it belongs to `principal`.
+    #[inline]
     pub(super) fn of(principal: &str, row: &[u8]) -> Option<Session> {
         let (session, owner) = Session::decode(row);
         (owner == principal.as_bytes()).then_some(session)
@@ -316,6 +319,7 @@ pub(super) fn number_key(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
+#[inline]
 pub(super) fn decode_number(row: &[u8]) -> u64 {
     Row(row).u64()
 }
@@ -326,11 +330,13 @@ pub(super) fn pair(first: u64, second: u64) -> [u8; 16] {
     (u128::from(first) << 64 | u128::from(second)).to_be_bytes()
 }
 
+#[inline]
 pub(super) fn decode_pair(key: &[u8]) -> (u64, u64) {
     let mut key = Row(key);
     (key.u64(), key.u64())
 }
 
+#[inline]
 pub(super) fn nonce_key(nonce: u128, principal: impl AsRef<[u8]>) -> NameBuffer {
     let mut key = NameBuffer::from_slice(&nonce.to_be_bytes());
     key.extend_from_slice(principal.as_ref());
@@ -354,6 +360,7 @@ pub(super) fn decode_request_time(age: &[u8]) -> Option<ClusterTime> {
 }
 
 /// Encodes an outcome as its kind and one number.
+#[inline]
 pub(super) fn encode_outcome(OutcomeCode { kind, number }: OutcomeCode) -> [u8; OUTCOME_BYTES] {
     let mut row = [kind; OUTCOME_BYTES];
     put_numbers([number], &mut row[1..]);
@@ -373,6 +380,7 @@ pub(super) struct StoredRequest {
 }
 
 impl StoredRequest {
+    #[inline]
     pub(super) fn encode(&self) -> [u8; OUTCOME_BYTES + 8] {
         let mut whole = [0; OUTCOME_BYTES + 8];
         let mut row = &mut whole[..];

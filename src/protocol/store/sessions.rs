@@ -132,6 +132,7 @@ impl ClientSequence {
 
     /// Parses a request ID that is prefixed with the user's name, as it is in a command. Returns
     /// `None` if `cluster_version` does not support client sessions.
+    #[inline]
     pub fn of(scoped_id: &str, cluster_version: u16) -> Option<ClientSequence> {
         let (_, id) = scoped_id.split_once('\n').filter(|_| cluster_version >= HISTORY_VERSION)?;
         ClientSequence::parse(id)
@@ -169,6 +170,7 @@ pub(super) fn may_open_session(counts: &SessionCounts, meta: &Meta, scoped_id: &
 
 /// Returns the *principal* (the owner's name) of a client session: the user's name followed by a
 /// newline. The newline keeps it distinct from every node name.
+#[inline]
 fn client_of(scoped_id: &str) -> &str {
     &scoped_id[..=scoped_id.find('\n').unwrap_or_default()]
 }

@@ -220,6 +220,7 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.commit();
     }
 
+    #[inline]
     fn write_lease_totals(&mut self) {
         if self.leases != self.leases_before {
             self.put(Space::Meta, &TOTALS_KEY, &self.leases.encode());

@@ -80,6 +80,7 @@ impl ApiMetrics {
 
 impl VerbMetrics {
     /// Records the latency and result code of a completed request.
+    #[inline]
     pub fn answered(&self, code: Result<(), &'static str>, took: Duration) {
         self.seconds.observe(took);
         match code {

@@ -444,6 +444,7 @@ impl Beat {
 
     /// Changes the activity within the current iteration. This is cheaper than [`Beat::busy`]
     /// because it does not read the clock. Only the loop itself may call this method.
+    #[inline]
     pub fn goes_on(&self, work: Work) {
         let (since, _) = self.looped.iteration();
         self.looped.set(since, work);

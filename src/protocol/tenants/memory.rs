@@ -264,6 +264,7 @@ impl Charge {
 }
 
 impl Drop for Charge {
+    #[inline]
     fn drop(&mut self) {
         self.lower_by(self.bytes);
     }

@@ -95,6 +95,7 @@ impl Pool {
 
     /// Like `try_take`, but if the permits are not available, also counts a rejected request in the
     /// tenant's statistics.
+    #[inline]
     pub fn take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Permit> {
         self.try_take(tenant, amount).or_else(|| self.refuse(tenant))
     }
@@ -133,6 +134,7 @@ impl Pool {
         tokio::time::timeout(timeout, self.wait(tenant)).await.ok().or_else(|| self.refuse(tenant))
     }
 
+    #[inline]
     fn serve_waiters(self: &Arc<Pool>) {
         while self.has_waiters.load(SeqCst)
             && let Some((sender, permit)) = self.next_waiter()
@@ -172,6 +174,7 @@ impl Drop for Waiter<'_> {
 }
 
 impl Drop for Permit {
+    #[inline]
     fn drop(&mut self) {
         match &self.tenant {
             None => _ = self.pool.common.fetch_sub(self.amount, SeqCst),

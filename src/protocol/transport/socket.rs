@@ -76,6 +76,7 @@ pub(crate) struct SocketControl {
 
 impl SocketControl {
     /// Sets the pause after each read. Zero turns throttling off.
+    #[inline]
     pub(super) fn throttle(&self, pause: Duration) {
         let millis = u32::try_from(pause.as_millis()).unwrap_or(u32::MAX);
         self.throttle.store(millis, Ordering::Relaxed);
@@ -326,6 +327,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     }
 
     /// Treats buffered data as flushed, so that russh keeps reading while the network is congested.
+    #[inline]
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.poll_drain(context) {
             Poll::Ready(Ok(())) => Pin::new(&mut self.stream).poll_flush(context),

@@ -38,6 +38,7 @@ impl Wake for Wakeup {
 impl<F: Future> Future for WhenWoken<F> {
     type Output = F::Output;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         if let Some(wakeup) = &self.wakeup
             && !wakeup.is_woken.load(Ordering::Acquire)

@@ -205,6 +205,7 @@ static OWN: LazyLock<Build> = LazyLock::new(|| {
 
 impl Build {
     /// Returns the build marker of this binary.
+    #[inline]
     pub fn own() -> &'static Build {
         &OWN
     }

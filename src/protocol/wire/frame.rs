@@ -146,6 +146,7 @@ pub enum FrameError {
 /// Returns the header of a frame whose body has `body_bytes` bytes.
 ///
 /// Panics if the body exceeds [`BODY_BYTES_MAX`]. Callers must split larger messages first.
+#[inline]
 pub fn frame_header(kind: FrameKind, body_bytes: usize) -> [u8; HEADER_BYTES] {
     assert!(body_bytes <= BODY_BYTES_MAX, "a body of {body_bytes} bytes exceeds the frame limit");
     let length = u32::try_from(body_bytes + VERSION_AND_KIND_BYTES).expect("the limit fits in u32");

@@ -150,6 +150,7 @@ fn decode<'a, T: Deserialize<'a>>(what: &'static str, input: &'a [u8]) -> Result
 
 /// Converts `part`, a subslice of `input`, to `Bytes` without copying. A non-empty result keeps the
 /// whole buffer of `input` alive.
+#[inline]
 fn share(input: &Bytes, part: &[u8]) -> Bytes {
     input.slice_ref(part)
 }

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
     /// Rejects a request that exceeds a limit or the client's permissions.
+    #[inline]
     pub(super) fn admit(&self, access: &Access, request: &ClientRequest) -> Result<(), Failure> {
         request.check()?;
         access.allow(&request.request)
@@ -165,11 +166,13 @@ impl<B: Backend> Executor<B> {
 /// * a list, which is read page by page;
 /// * a request for the keys of a lease, if the response must be filtered by the client's read
 ///   permissions.
+#[inline]
 pub(super) fn needs_task(access: &Access, request: &ClientRequest) -> bool {
     request.request.properties().scan().is_some() || access.filters_response(&request.request)
 }
 
 /// Returns the command name that labels the request in the metrics.
+#[inline]
 pub(super) fn name(request: &ClientRequest) -> &'static str {
     data::verb(request.request.properties().kind).spec.name
 }

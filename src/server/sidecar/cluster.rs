@@ -368,6 +368,7 @@ impl Cluster {
         *self.id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    #[inline]
     pub(super) fn floor(&self) -> Arc<Floor> {
         self.floor.load_full()
     }

@@ -18,6 +18,7 @@ pub(super) struct Floor {
 }
 
 impl Floor {
+    #[inline]
     pub(super) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Relaxed)
     }

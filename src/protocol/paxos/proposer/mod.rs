@@ -188,6 +188,7 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Returns the number of slots that are proposed but not yet known to be chosen.
+    #[inline]
     pub fn in_flight(&self) -> usize {
         match &self.phase {
             Phase::Leading(leading) => leading.batches.iter().map(|b| b.entries.len()).sum(),
@@ -368,6 +369,7 @@ impl<V: Value> Proposer<V> {
     /// that slot. If so, another node leads with a higher ballot, and this leader must step down
     /// immediately. Otherwise this leader would announce the slot as chosen, and its followers
     /// would apply the proposal that they received from it instead of `entry`.
+    #[inline]
     pub(super) fn is_overruled(&self, slot: Slot, entry: &Entry<V>) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         let proposed = match slot.0.checked_sub(leading.next.0) {
@@ -410,6 +412,7 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Panics if an invariant of the proposer is violated.
+    #[inline]
     pub(super) fn invariants(&self, chosen: Slot, window: u64) {
         if let Phase::Leading(leading) = &self.phase {
             assert!(

@@ -161,12 +161,14 @@ impl History {
     }
 
     /// Returns the total size of the keys and replaced rows from `index` onwards.
+    #[inline]
     pub fn bytes_from(&self, index: usize) -> u64 {
         self.counted(index).map_or(0, |(before, _)| self.bytes_appended - before)
     }
 
     /// Returns the memory used by the changes from `index` onwards. All nodes compute the same
     /// value at the same slot.
+    #[inline]
     pub fn memory_from(&self, index: usize) -> u64 {
         self.bytes_from(index) + self.len().saturating_sub(index) as u64 * CHANGE_OVERHEAD
     }
@@ -207,6 +209,7 @@ impl History {
 
     /// If the history uses more than `bytes_max`, returns the first revision that compaction should
     /// keep.
+    #[inline]
     pub fn first_within(&self, bytes_max: u64) -> Option<u64> {
         if self.memory_from(0) <= bytes_max {
             return None;

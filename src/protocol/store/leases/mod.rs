@@ -161,14 +161,17 @@ pub(super) fn has_layout(key: &[u8], value: &[u8]) -> Option<bool> {
     }
 }
 
+#[inline]
 fn row_key(kind: u8, id: LeaseId, rest: &[u8]) -> Bytes {
     [&[kind][..], &id.0.to_be_bytes(), rest].concat().into()
 }
 
+#[inline]
 fn due_key(due: u64, id: LeaseId) -> Bytes {
     [&[DUE][..], &due.to_be_bytes(), &id.0.to_be_bytes()].concat().into()
 }
 
+#[inline]
 fn decode_due(key: &[u8]) -> Option<(u64, LeaseId)> {
     let (due, id) = decode_pair(key.strip_prefix(&[DUE])?);
     Some((due, LeaseId(id.cast_signed())))
@@ -294,6 +297,7 @@ impl<E: Engine> Writer<'_, E> {
         self.leases.time(self.meta.time)
     }
 
+    #[inline]
     fn lease(&self, id: LeaseId) -> Option<(u64, u64)> {
         self.peek(Space::Meta, &row_key(LEASE, id, &[]), decode_pair)
     }
@@ -317,6 +321,7 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Returns whether the lease exists. If the lease is overdue, this first removes it and deletes
     /// its keys. A lease is therefore never reported as gone while its keys are still readable.
+    #[inline]
     pub(super) fn exists_after_expiry(&mut self, id: LeaseId) -> bool {
         let Some((_, due)) = self.lease(id) else { return false };
         if due > self.lease_time() {
@@ -468,6 +473,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Detaches `key` from lease `from`, and attaches it to lease `to`.
+    #[inline]
     pub(super) fn attach(&mut self, key: &[u8], from: Option<LeaseId>, to: Option<LeaseId>) {
         if from == to {
             return;

@@ -54,6 +54,7 @@ impl OutcomeCode {
 
     /// Encodes `outcome` in a form that every node at `cluster_version` can decode.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn of(outcome: Outcome, cluster_version: u16) -> OutcomeCode {
         let has_own_kinds = cluster_version >= BUDGET_VERSION;
         let own = |kind| if has_own_kinds { kind } else { WRITTEN };

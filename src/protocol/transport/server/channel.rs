@@ -56,6 +56,7 @@ pub(super) enum Purpose {
 impl ServerChannel {
     /// Returns how long to pause after each socket read. This is zero unless the channel needs
     /// backpressure.
+    #[inline]
     pub(super) fn pause(&self) -> Duration {
         match &self.purpose {
             Purpose::Session { stdin, life, .. } if stdin.needs_backpressure() => {

@@ -176,6 +176,7 @@ impl Output {
     /// Writes to standard output directly, bypassing the queue. Returns `false` if that is not
     /// possible, for example because earlier output is still queued.
     #[doc(hidden)] // Internal.
+    #[inline]
     pub fn try_stdout(&self, bytes: Bytes) -> bool {
         self.shortcut.as_ref().is_some_and(|shortcut| shortcut.try_write(bytes))
     }

@@ -104,6 +104,7 @@ impl WireEntry<'_> {
 }
 
 impl<'a> From<&'a Vote<Bytes>> for WireVote<'a> {
+    #[inline]
     fn from(vote: &'a Vote<Bytes>) -> WireVote<'a> {
         WireVote(vote.slot.0, vote.ballot.into(), WireEntry::from(&*vote.entry))
     }

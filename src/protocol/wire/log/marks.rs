@@ -78,6 +78,7 @@ pub fn marked(mark: Mark, command: &[u8]) -> Bytes {
 }
 
 /// Splits a log entry's payload into its mark, if it has one, and the inner command.
+#[inline]
 pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
     let Some((WireMark(configuration, number, incarnation, applied), command)) = unwrap_mark(input)
     else {
@@ -124,6 +125,7 @@ pub(crate) fn is_exclusive(input: &[u8]) -> bool {
 }
 
 /// Returns the command without its wrapper.
+#[inline]
 pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     match input.get(1) {
         Some(&(TIMED | TIMED_EXCLUSIVE)) => split_time_left(input).1,

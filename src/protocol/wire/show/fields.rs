@@ -43,6 +43,7 @@ impl Fields {
     }
 
     /// Adds the field only if `value` is `Some`.
+    #[inline]
     pub fn with_some(mut self, name: &'static str, value: Option<impl Into<Field>>) -> Fields {
         self.0.extend(value.map(|value| (name, value.into())));
         self

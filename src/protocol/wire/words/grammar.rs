@@ -353,12 +353,14 @@ pub struct Sorted {
 
 impl Sorted {
     /// Returns whether the flag was given.
+    #[inline]
     pub fn has(&self, long: &str) -> bool {
         self.value(long).is_some()
     }
 
     /// Returns the flag's value if the flag was given. A flag without a value yields an empty
     /// slice.
+    #[inline]
     pub fn value(&self, long: &str) -> Option<&[u8]> {
         self.flags.iter().find(|(spec, _)| spec.long == long).map(|(_, value)| value.as_slice())
     }

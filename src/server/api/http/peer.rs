@@ -182,6 +182,7 @@ impl State {
 }
 
 impl AsyncRead for Peer {
+    #[inline]
     fn poll_read(
         self: Pin<&mut Peer>,
         context: &mut Context<'_>,
@@ -228,6 +229,7 @@ impl AsyncWrite for Peer {
         true
     }
 
+    #[inline]
     fn poll_flush(self: Pin<&mut Peer>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let state = &mut *self.state();
         state.is_flushed = true;

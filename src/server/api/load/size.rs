@@ -39,6 +39,7 @@ impl Size {
         self.total() > INLINE_RESPONSE_BYTES_MAX
     }
 
+    #[inline]
     pub(in crate::api) fn of(response: &Response) -> Size {
         let items = match response {
             Response::Listed(page) => page.items.len(),
@@ -86,6 +87,7 @@ fn items_of(results: &[OpResult]) -> usize {
 
 /// Returns the memory overhead of a decoded transaction, excluding its keys and values. Returns 0
 /// for other requests.
+#[inline]
 pub(in crate::api) fn of_parts(request: &Request) -> usize {
     let mut parts = 0;
     if matches!(request, Request::Txn { .. }) {

@@ -41,6 +41,7 @@ pub(super) struct Call {
 
 impl Call {
     /// Appends the frame of this request's response to `out`.
+    #[inline]
     pub(super) fn put_response(
         &self,
         result: &Result<Response, Failure>,
@@ -144,6 +145,7 @@ impl State {
         self.running.len() - self.polls + self.unsent.len()
     }
 
+    #[inline]
     pub(super) fn has_space(&self, output: &Output) -> bool {
         self.in_flight() < IN_FLIGHT_MAX && !load::is_full(self.bytes, output.holder())
     }

@@ -92,6 +92,7 @@ impl MemoryEngine {
 
     /// Updates the size counters for one changed row, given the lengths of its key, old value and
     /// new value.
+    #[inline]
     fn count_change(&mut self, space: Space, key: usize, [before, after]: [Option<usize>; 2]) {
         if let Some(after) = after {
             self.rows += 1;
@@ -118,6 +119,7 @@ impl ReadEngine for MemoryEngine {
         }
     }
 
+    #[inline]
     fn peek<T>(&self, space: Space, key: &[u8], inspect: impl FnOnce(&[u8]) -> T) -> Option<T> {
         match space {
             Space::Outcomes => self.outcomes.get(key).map(inspect),
@@ -207,6 +209,7 @@ impl Engine for MemoryEngine {
         self.applied
     }
 
+    #[inline]
     fn bytes(&self) -> u64 {
         self.bytes.iter().sum()
     }
@@ -223,6 +226,7 @@ impl Engine for MemoryEngine {
         self.space(space).prefetch(keys);
     }
 
+    #[inline]
     fn commit(&mut self, batch: Batch) {
         for Change { space, key, value } in batch.changes {
             self.write(space, &key, value.as_deref());

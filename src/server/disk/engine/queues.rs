@@ -27,6 +27,7 @@ pub(super) struct Queues(Arc<BTreeMap<u64, Arc<Ring>>>);
 
 /// Returns the ID of the ring for `key`: the key's first eight bytes as a big-endian number. The
 /// rings are therefore sorted in key order.
+#[inline]
 fn ring_of(key: &[u8]) -> u64 {
     let filled = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
     u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(filled))
@@ -55,6 +56,7 @@ fn search(ring: &Ring, key: &[u8]) -> Result<usize, usize> {
 }
 
 impl Queues {
+    #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let ring = self.0.get(&ring_of(key))?;
         search(ring, key).ok().map(|at| &ring[at].1[..])

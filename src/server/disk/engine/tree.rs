@@ -107,6 +107,7 @@ impl<F: FnOnce(Option<&[u8]>) -> Value> NewValue for ComputedValue<F> {
 
 /// Inserts `item` without reserving extra capacity. `Vec` normally doubles its capacity when it
 /// grows, which would leave about a third of the allocated memory unused.
+#[inline]
 fn insert_exactly<T>(items: &mut Vec<T>, at: usize, item: T) {
     items.reserve_exact(1);
     items.insert(at, item);
@@ -184,6 +185,7 @@ impl TreeNode {
         TreeNode { keys, values, children, rows_below }
     }
 
+    #[inline]
     fn split_if_large(&mut self, at: usize) {
         if self.children[at].len() > NODE_KEYS_MAX {
             let right = Arc::make_mut(&mut self.children[at]).split_off(NODE_KEYS_MAX / 2);
@@ -192,6 +194,7 @@ impl TreeNode {
     }
 
     /// Merges the children `at` and `at + 1` if they are small enough.
+    #[inline]
     fn merge_if_small(&mut self, at: usize) {
         let Some([left, right]) = self.children.get(at..at + 2) else { return };
         if left.len() + right.len() > MERGED_KEYS_MAX {
@@ -264,6 +267,7 @@ impl Tree {
         self.0.rows()
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Value> {
         let mut node = &*self.0;
         while !node.is_leaf() {
@@ -272,6 +276,7 @@ impl Tree {
         node.search(0, key).ok().map(|at| &node.values[at])
     }
 
+    #[inline]
     pub(super) fn first_key(&self) -> Option<TreeKey<'_>> {
         let mut node = &*self.0;
         while let Some(first) = node.children.first() {
@@ -311,12 +316,14 @@ impl Tree {
         count + node.search(0, key).unwrap_or_else(|at| at)
     }
 
+    #[inline]
     pub(crate) fn insert<V: NewValue>(&mut self, key: &[u8], value: V) -> Option<V::Old> {
         let before = Arc::make_mut(&mut self.0).insert(key, value);
         self.split_root_if_large();
         before
     }
 
+    #[inline]
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Value> {
         let before = Arc::make_mut(&mut self.0).remove(key);
         while let [only] = &self.0.children[..] {

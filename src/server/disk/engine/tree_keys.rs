@@ -29,6 +29,7 @@ pub(crate) struct TreeKey<'a>(pub &'a [u8], pub &'a [u8]);
 
 impl<'a> TreeKey<'a> {
     /// Returns the key as one contiguous slice.
+    #[inline]
     pub(crate) fn whole(self) -> Cow<'a, [u8]> {
         match self {
             TreeKey(key, []) | TreeKey([], key) => Cow::Borrowed(key),
@@ -88,6 +89,7 @@ impl<'a> KeysView<'a> {
         &self.text[end_of(&self.marks[at])..end_of(&self.marks[at + 1])]
     }
 
+    #[inline]
     pub(crate) fn key(self, at: usize) -> TreeKey<'a> {
         TreeKey(self.prefix(), self.suffix(at))
     }
@@ -156,6 +158,7 @@ impl TreeKeys {
         &self.0
     }
 
+    #[inline]
     pub(crate) fn view(&self) -> KeysView<'_> {
         let Some((count, rest)) = self.0.split_first() else { return KeysView::default() };
         let (marks, text) = rest.split_at((usize::from(*count) + 1) * size_of::<Mark>());

@@ -113,11 +113,13 @@ pub(crate) struct FrameLocation(u64);
 impl FrameLocation {
     const WAITING: u64 = 1 << 63;
 
+    #[inline]
     pub(super) fn waiting(position: LogPosition) -> FrameLocation {
         assert!(position.0 < FrameLocation::WAITING, "the log position must be below 2⁶³");
         FrameLocation(position.0 | FrameLocation::WAITING)
     }
 
+    #[inline]
     pub(super) fn on_disk(segment: u64, offset: u64) -> FrameLocation {
         assert!(segment < 1 << 31 && offset < 1 << 32, "segment number or offset out of range");
         FrameLocation(segment << 32 | offset)
@@ -440,6 +442,7 @@ pub(super) struct LocationIndex {
 
 impl LocationIndex {
     /// Indexes an appended record.
+    #[inline]
     pub(super) fn index_queued(&mut self, position: LogPosition, record: &Record<Bytes>) {
         let LocationIndex { index, waiting } = self;
         index.apply(record, |entry| {
@@ -450,6 +453,7 @@ impl LocationIndex {
 
     /// Updates the index after a queued record has been written to disk. The record is at the log
     /// position `position`, and holds a value for `slot`.
+    #[inline]
     pub(super) fn mark_durable(
         &mut self,
         slot: Slot,

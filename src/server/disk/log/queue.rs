@@ -73,6 +73,7 @@ pub(crate) struct WrittenRecord {
 }
 
 impl WrittenRecord {
+    #[inline]
     pub(crate) fn new(
         record: &Record<Bytes>,
         position: LogPosition,

@@ -89,6 +89,7 @@ impl Retention {
     }
 
     /// Applies the next record.
+    #[inline]
     pub(crate) fn apply(&mut self, record: &Record<Bytes>) {
         self.summary.note(record);
         self.highest = self.highest.max(slot_of(record).unwrap_or_default());

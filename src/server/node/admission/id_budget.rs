@@ -93,6 +93,7 @@ pub(crate) struct IdBudget<'a> {
 }
 
 impl<'a> IdBudget<'a> {
+    #[inline]
     pub(crate) fn new(store: &'a Store<MemoryEngine>, limit: u64) -> IdBudget<'a> {
         let ids = if planted!(IdsWithoutBudget) { 0 } else { store.request_ids().1 };
         IdBudget { store, limit, data: store.memory() - ids, ids }

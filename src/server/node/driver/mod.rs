@@ -467,6 +467,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// Sends the pledges whose records are durable.
+    #[inline]
     fn send_due_pledges(&mut self) {
         while let Some(held) = self.log.next_due() {
             self.send(&held.to, Message::Pledge(held.pledge));

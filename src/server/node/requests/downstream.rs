@@ -142,6 +142,7 @@ impl Downstreams {
     }
 
     /// Queues the outcome of an applied command for the downstream node that is waiting for it.
+    #[inline]
     pub(crate) fn applied(&mut self, command: &Command, outcome: Outcome, cluster_version: u16) {
         for downstream in self.nodes.values_mut().filter(|c| c.principal == command.principal) {
             if let Operation::OpenSession { nonce } = &command.operation {

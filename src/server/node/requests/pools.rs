@@ -130,6 +130,7 @@ impl Pools {
     }
 
     /// Acquires the permits for reading a single key.
+    #[inline]
     pub(crate) fn take_read(&self, caller: &Caller, key: &[u8]) -> Result<Permits, RequestError> {
         self.take_of(&self.reads, "reads", caller, key.len())
     }

@@ -344,6 +344,7 @@ impl Watches {
 
     /// Passes the changes of a newly applied slot to the matcher. This must be called after every
     /// slot, because the next slot may be a compaction that removes those changes from the history.
+    #[inline]
     pub(crate) fn follow_slot(&mut self, store: &Store<MemoryEngine>) {
         if !self.cursors.is_empty() {
             self.follow(store);

@@ -36,6 +36,7 @@ impl SystemWorld {
 }
 
 impl World for SystemWorld {
+    #[inline]
     fn now(&self) -> Duration {
         self.started.elapsed()
     }

@@ -128,6 +128,7 @@ impl DueSnapshots {
 
     /// Records the replicated time and the cluster version for the slot about to be passed to
     /// `applied`.
+    #[inline]
     pub(crate) fn reached(&mut self, time: ClusterTime, cluster_version: u16) {
         self.time = time;
         self.cluster_version = self.cluster_version.max(cluster_version);

@@ -479,6 +479,7 @@ impl Applied {
 
     /// Returns the highest cluster version that this node knows of, from the log or from a peer.
     /// All nodes support writes in the format of that version.
+    #[inline]
     pub(crate) fn writable_version(&self) -> u16 {
         self.cluster_version.max(self.shown_version)
     }

@@ -62,6 +62,7 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
+    #[inline]
     pub(crate) fn push(&mut self, slot: Slot, entry: Arc<Entry<Bytes>>) {
         self.bytes += entry.weight();
         self.entries.push_back((slot, entry));
@@ -88,6 +89,7 @@ impl Backlog {
     }
 
     /// Returns the next entry, unless the current turn has reached its work limit.
+    #[inline]
     pub(crate) fn next(&self) -> Option<&Arc<Entry<Bytes>>> {
         let has_time =
             (self.work < self.pacing.work_max && !self.has_yielded) || planted!(LargeSlotBlocks);

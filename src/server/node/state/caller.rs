@@ -81,6 +81,7 @@ impl Caller {
         (self.tenant(), self.0.connection)
     }
 
+    #[inline]
     pub(crate) fn activity(&self) -> &Arc<Activity> {
         self.0.activity.get_or_init(|| Activity::of(self.tenant()))
     }

@@ -32,6 +32,7 @@ impl ClusterClock {
     }
 
     /// Returns the replicated time at local time `now`.
+    #[inline]
     pub(crate) fn read(&self, now: Duration) -> ClusterTime {
         let since = u64::try_from(now.saturating_sub(self.at).as_nanos()).unwrap_or(u64::MAX);
         ClusterTime(self.time.0.saturating_add(since))

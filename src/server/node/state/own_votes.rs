@@ -54,6 +54,7 @@ impl OwnVotes {
     /// reason is that this node's record of its own pledges ignores ballots below the highest so
     /// far. If the vote were reported and a peer echoed it, this node would find no record of it.
     /// It would wrongly conclude that its log had been rolled back, and stop voting.
+    #[inline]
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let ballot = HighestPledge::of(self.unreported.as_ref()?).ballot;
         if self.pledged > Some(ballot) {

@@ -19,6 +19,7 @@ pub(super) struct RevisionSlots(VecDeque<(u64, Slot)>);
 
 impl RevisionSlots {
     /// Records that applying `slot`, which holds `request`, advanced the store to `revision`.
+    #[inline]
     pub(super) fn record(&mut self, revision: u64, slot: Slot, request: Option<&Request>) {
         // Keys imported from etcd keep their original revisions, which may collide with those of
         // earlier writes in this cluster. Clear the index, so that it cannot return a wrong slot.

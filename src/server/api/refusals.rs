@@ -65,6 +65,7 @@ impl RequestSummary {
                 let why = format!(
                     "the history is compacted: this request needs revision {oldest} or later"
                 );
+                #[expect(clippy::wildcard_enum_match_arm, reason = "the hint fits any request")]
                 let hint = match self.kind {
                     Kind::Watch => {
                         "read the keys again and resume from there: `paxos watch --initial`"

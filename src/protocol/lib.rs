@@ -4,7 +4,12 @@
 //! **This crate is internal, and may change in any release.** Applications use `paxos-ssh-client`.
 //! The documentation of the package `paxos-ssh` (`src/lib.rs`) describes each module.
 
-#![allow(missing_docs, reason = "items are `pub` here only to share them with the other crates")]
+#![allow(
+    missing_docs,
+    clippy::len_without_is_empty,
+    clippy::new_without_default,
+    reason = "items are `pub` here only to share them with the other crates"
+)]
 
 #[macro_use]
 pub mod planted;

@@ -28,11 +28,13 @@
 //!
 //! Connections:
 //!
-//! * [`connection`] describes how a host is reached, and [`connect_error`] explains failures.
-//! * [`login`] builds the arguments for `ssh`, and [`tunnel`] forwards a connection to a pod's
-//!   port.
-//! * [`run`] runs a shell command on a host, and `node_command` runs a `paxos` command on a node.
-//! * [`child`] starts child processes that survive Ctrl-C, and `pipe` reads their output.
+//! * [`connection`] describes how a host is reached, and [`reach::connect_error`] explains
+//!   failures.
+//! * [`reach::login`] builds the arguments for `ssh`, and [`reach::tunnel`] forwards a connection
+//!   to a pod's port.
+//! * [`reach::run`] runs a shell command on a host, and `node_command` runs a `paxos` command on a
+//!   node.
+//! * [`reach::child`] starts child processes that survive Ctrl-C, and `pipe` reads their output.
 
 pub mod agent;
 mod checksum;

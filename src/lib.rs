@@ -113,8 +113,11 @@
 //! * The only `unsafe` code is one call that gets the Unix groups of a local client. There is only
 //!   one SSH implementation. TLS is used only to serve etcd's API and to copy data from or to etcd.
 
-#[cfg(all(feature = "planted", feature = "programs"))]
-compile_error!("the binaries must not contain planted bugs; build with --no-default-features");
+#[cfg(feature = "programs")]
+const _: () = assert!(
+    !paxos_ssh_protocol::planted::ARE_COMPILED,
+    "the binaries must not contain planted bugs; build with --no-default-features"
+);
 
 #[doc(hidden)]
 pub mod internal;

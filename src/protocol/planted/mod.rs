@@ -13,6 +13,9 @@
 //! This puts a little test code into production code. In return, anyone who edits a line with
 //! `planted!` can see which mistake the tests are known to catch.
 
+/// Whether this build contains the planted bugs.
+pub const ARE_COMPILED: bool = cfg!(feature = "planted");
+
 /// Returns whether the given bug is enabled, which is never the case in this build.
 #[cfg(not(feature = "planted"))]
 #[macro_export]

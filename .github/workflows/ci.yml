@@ -34,11 +34,11 @@ jobs:
           - instructions cost
 
     # The checks fetch etcd from a Debian mirror, and create network namespaces and mounts as root.
-    # The test clusters keep their data in /dev/shm. scripts/instructions has records for exactly
-    # this compiler: the first release of the version that Cargo.toml names.
+    # The test clusters keep their data and programs in /dev/shm. scripts/instructions has records
+    # for exactly this compiler: the first release of the version that Cargo.toml names.
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init --shm-size=6g
+      options: --privileged --init --tmpfs /dev/shm:rw,exec,size=6g
 
     steps:
       - uses: actions/checkout@v6
@@ -51,8 +51,13 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
 
-      # As root it installs what the tests need, and fails if a test is skipped. The checkout belongs
-      # to the runner's account, so git must be told to trust it.
+      # For the checks of the dashboards and of HTTP clients.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+
+      # As root it installs what the tests need, and fails if a test is skipped. The checkout
+      # belongs to the runner's account, so git must be told to trust it.
       - name: Run .ci/run
         shell: bash
         run: |

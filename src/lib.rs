@@ -69,12 +69,13 @@
 //!
 //! This crate is optimised for size, and the others for speed. Rust compiles generic and async code
 //! in the crate that calls it, so this crate must start the request path through functions that are
-//! neither, such as `daemon::run`.
+//! neither, such as `daemon::run`. Only the local loops of `paxos batch` and `paxos-ctl bench` run
+//! here for each request, and `scripts/instructions` counts them.
 //!
 //! ## This package
 //!
 //! * `bin`: the two programs, which only choose the allocator and call `cli`.
-//! * `released`: lists every released path, and the item that it leads to today. Each crate has a
+//! * `released`: re-exports the current items under every released path. Each crate has a
 //!   module of the same name for its frozen copies of released types.
 //! * `internal`: further items for tests, benchmarks and fuzzers, without any stability guarantee.
 //!

@@ -1,5 +1,4 @@
-//! Every released path of this package, and the item that it
-//! leads to today.
+//! Re-exports the current items under every path that `paxos_ssh` has released.
 //!
 //! The items are listed one by one. The other crates also declare items `pub` only to share them
 //! with each other, and those must not become part of this package's API.

@@ -1,4 +1,4 @@
-//! Resolves host names. All name resolution in this crate goes through this module.
+//! Resolves host names. All name resolution in the project goes through this module.
 //!
 //! The packaged binary links glibc statically, which includes the name services `files` and `dns`.
 //! If `nsswitch.conf` lists any other service, such as `myhostname`, `resolve` or `mdns4_minimal`,

@@ -7,7 +7,7 @@
 //! prefixes.
 //!
 //! There is deliberately no `From` conversion from the old types to the current types. So if code
-//! in this crate calls the old API by accident, propagating the error with `?` fails to compile.
+//! in the project calls the old API by accident, propagating the error with `?` fails to compile.
 
 use crate::wire::error::{self, general};
 pub use crate::wire::error::{health_exit, status_exit};

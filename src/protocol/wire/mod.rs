@@ -1,4 +1,5 @@
-//! All serialisation in this crate: peer messages, log records, client requests and command output.
+//! All serialisation in the project: peer messages, log records, client requests and command
+//! output.
 //!
 //! A binary message begins with a version byte and a *kind* byte, which identifies the message's
 //! type. Both are below 128, so each is also a valid MessagePack integer. A MessagePack array

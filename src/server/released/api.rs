@@ -1,5 +1,5 @@
 //! Backward-compatible versions of `api::Api` and `api::backend`. They keep the signatures that
-//! earlier releases of this crate exposed, and call the current implementation.
+//! earlier releases of `paxos-ssh` exposed, and call the current implementation.
 
 use super::node_event::unsupported_request;
 use super::settings::live::LiveSettings;

@@ -1,5 +1,5 @@
 //! Backward-compatible wrappers for the sidecar's functions. They convert errors to the version of
-//! [`Failure`] that earlier releases of this crate exposed.
+//! [`Failure`] that earlier releases of `paxos-ssh` exposed.
 
 use super::sidecar_types::{Settings, Way};
 use super::wire_failure::Failure;

@@ -54,7 +54,7 @@ fn follow(page: &str, pause: Duration) {
 }
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see the pasted README"]
+#[ignore = "long, so .ci/run runs it; see the test of the Portuguese README"]
 fn the_readme_works_when_typed() {
     follow("README.md", TYPING_TIME);
 }
@@ -65,7 +65,7 @@ fn the_portuguese_readme_works_when_pasted() {
 }
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see the pasted tutorial"]
+#[ignore = "long, so .ci/run runs it; see the test of the Portuguese tutorial"]
 fn the_tutorial_works_when_typed() {
     follow("docs/start/tutorial.md", TYPING_TIME);
 }

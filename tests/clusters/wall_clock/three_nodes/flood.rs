@@ -94,8 +94,7 @@ impl Flood {
     }
 }
 
-/// Stops the calling tasks if a test fails. Without a connection they never yield, so the runtime
-/// could not cancel them.
+/// Stops the calling tasks if a test fails.
 impl Drop for Flood {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
@@ -137,7 +136,8 @@ impl Caller {
                     _ => told.other.push(failure.to_text()),
                 },
                 Err(RpcError::Lost(_)) => told.refused += 1,
-                Err(error) => told.other.push(error.to_string()),
+                // The channel is broken, so every further call would fail without yielding.
+                Err(error) => return told.other.push(error.to_string()),
             }
         }
     }

@@ -155,6 +155,7 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of locks and processes"]
 fn an_outer_lock_waits_for_an_inner_command_but_not_for_a_daemon() {
     let _machine = beside_others();
     let cluster = one_node();

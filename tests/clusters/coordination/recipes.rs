@@ -81,6 +81,7 @@ fn discovery_and_configuration(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the tests of each recipe"]
 fn the_recipes_work_as_typed() {
     let _machine = beside_others();
     let cluster = &Cluster::found();

@@ -323,6 +323,7 @@ fn a_slow_kubectl_deploys_and_a_pod_survives_its_fs_group() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of pods"]
 fn a_problem_of_a_pod_is_reported_with_its_remedy() {
     let _running = beside_others();
     let Some(pods) = Pods::started() else { return };

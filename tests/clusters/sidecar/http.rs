@@ -131,6 +131,7 @@ fn a_wait_for_a_lock_outlasts_a_half_close_and_ends_with_its_client() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of the HTTP API"]
 fn watches_of_clients_that_are_gone_make_room_and_a_burst_is_answered() {
     let _others = beside_others();
     let cluster = one_node();

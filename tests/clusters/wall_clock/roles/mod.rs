@@ -79,6 +79,7 @@ fn a_request_outlives_all_proposers() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the simulator, and the other tests of roles"]
 fn client_histories_are_linearizable() {
     let _share = beside_others();
     let cluster = Cluster::found_with(&APART, Quorums::Majority);

@@ -25,6 +25,7 @@ const ON_THE_WAY: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of three nodes"]
 fn an_operator_with_a_stock_ssh_client_is_served() {
     let _share = beside_others();
     let cluster = steady::three_nodes();

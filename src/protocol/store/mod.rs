@@ -24,7 +24,6 @@ pub mod cost;
 mod digest;
 pub mod engine;
 pub mod events;
-mod execute;
 pub mod history;
 pub mod import;
 mod keys;

@@ -10,10 +10,13 @@ use super::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
 use super::leases::scope::Requester;
 use super::leases::shares::LeaseShares;
 use super::leases::{LeaseTotals, TOTALS_KEY};
+use super::operation::{Command, Operation};
+use super::outcome::Outcome;
 use super::range::{KeyRange, LeaseId, is_before};
 use super::rows::SessionCounts;
 use super::rows::{META_KEY, Meta};
 use super::txn::compares::Keys;
+use super::versions::{BUNDLES_VERSION, TIMED_IDS_VERSION};
 use crate::paxos::ballot::Slot;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -322,5 +325,42 @@ impl<E: Engine> ReadEngine for Writer<'_, E> {
             }
             stored.next()
         })
+    }
+}
+
+impl<E: Engine> Writer<'_, E> {
+    /// Executes one command of a log entry, at most once.
+    pub(super) fn run(&mut self, slot: Slot, command: &Command) -> Outcome {
+        if let Operation::OpenSession { nonce } = command.operation {
+            return self.open_session(slot, &command.principal, nonce);
+        }
+        let closes = matches!(command.operation, Operation::CloseSession);
+        let sequences = if closes { self.sequences(command.session) } else { Vec::new() };
+        self.once(slot, command, |writer| match &command.operation {
+            Operation::OpenSession { .. } => unreachable!("OpenSession is handled above"),
+            Operation::CloseSession => {
+                writer.close_session(command.session, &sequences);
+                Outcome::SessionClosed
+            }
+            Operation::Request(request) => writer.write(request),
+            Operation::RefuseId => Outcome::RequestIdsFull,
+            Operation::RaiseVersion { to } => writer.raise_version(*to),
+            Operation::PublishBundle { epoch, signed } => {
+                writer.publish_bundle(slot, *epoch, signed)
+            }
+        })
+    }
+
+    fn raise_version(&mut self, to: u16) -> Outcome {
+        if self.meta.cluster_version.checked_add(1) == Some(to) {
+            self.meta.cluster_version = to;
+            if to == TIMED_IDS_VERSION {
+                self.start_timing_ids();
+            }
+            if to == BUNDLES_VERSION {
+                self.store_early_bundles();
+            }
+        }
+        Outcome::ClusterVersion(self.meta.cluster_version)
     }
 }

@@ -766,7 +766,10 @@ fn an_interrupt_before_a_run_ends_the_program() {
     assert_eq!((runs(&keys), NODES.map(|node| cluster.pid(node))), before);
 }
 
-pub fn a_second_interrupt_ends_it_at_once() {
+#[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
+fn a_second_interrupt_ends_it_at_once() {
+    let _share = crate::beside_one();
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
     // A frozen node takes a long time to stop, so the restart step blocks.

@@ -77,6 +77,7 @@ fn leases(cluster: &Cluster, node: &str) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the tests of each command"]
 fn nodes_with_and_without_a_store_serve_every_verb() {
     let _machine = beside_others();
     let cluster = with_edge();

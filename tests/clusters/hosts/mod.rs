@@ -120,7 +120,7 @@ fn a_node_is_a_unit_of_a_systemd_that_runs() {
 }
 
 #[test]
-#[ignore = "slow, so .ci/run runs it; see the tests of a company's CA for the table of rights"]
+#[ignore = "slow, so .ci/run runs it; see the other tests of permissions"]
 fn accounts_of_hosts_use_their_node_with_systemd_and_without() {
     if let Some(why) = missing().or_else(systemd_missing) {
         skip(&why);

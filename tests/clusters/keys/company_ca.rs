@@ -56,6 +56,7 @@ fn certified(cluster: &Cluster, name: &str, flags: &str) -> String {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of a company's CA"]
 fn its_people_have_the_same_rights_as_ours() {
     let _share = beside_others();
     let cluster = with_company();

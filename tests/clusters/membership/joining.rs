@@ -216,6 +216,7 @@ fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of members"]
 fn a_number_of_voters_is_kept_by_later_deployments() {
     let _share = beside_others();
     let cluster = Cluster::found_with(&NAMES.map(|node| (node, ALL_ROLES)), Quorums::Majority);

@@ -21,6 +21,7 @@ fn a_node_stops_writing_to_a_log_file_that_was_replaced() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of refused plans"]
 fn a_deleted_log_uses_up_the_margin() {
     let _share = beside_others();
     let cluster = Cluster::found();

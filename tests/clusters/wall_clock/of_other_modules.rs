@@ -2,7 +2,7 @@
 
 use crate::keys::revocation;
 use crate::membership::{autopilot, members};
-use crate::{interrupted, sidecar};
+use crate::sidecar;
 
 macro_rules! measuring {
     ($($module:ident::$test:ident,)*) => {$(
@@ -16,7 +16,6 @@ macro_rules! measuring {
 
 measuring! {
     autopilot::a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write,
-    interrupted::a_second_interrupt_ends_it_at_once,
     members::a_client_takes_the_place_of_the_leader_under_load,
     revocation::revoking_an_operator_affects_every_node_and_no_other_client,
     sidecar::without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers,

@@ -68,6 +68,7 @@ fn a_node_serves_old_events_until_it_has_applied_their_compaction() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn a_sidecar_that_moves_to_a_lagging_node_does_not_go_back() {
     with_rig(async |rig, clients| {
         let sidecar = rig.sidecar(&[0, BEHIND], "--etcd-auth=none");

@@ -58,6 +58,7 @@ fn every_node_serves_whatever_its_role() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the flexible quorums of the model checker"]
 fn a_small_quorum_keeps_writing_but_cannot_elect_a_leader() {
     let _share = beside_one();
     let quorums = Quorums::Sizes { phase1: 4, phase2: 2 };

@@ -2,8 +2,8 @@
 //! Requests through the etcd API also include the sidecar. Two more rows count local commands: see
 //! [`commands`].
 //!
-//! `cargo bench --bench instructions [WORD]` runs the rows whose name contains `WORD`, or all rows.
-//! With `-- --exact`, `WORD` is the whole name of a row.
+//! `cargo bench --bench instructions -- [WORD...]` runs the rows whose name contains a `WORD`, or
+//! all rows. With `--exact`, each `WORD` is the whole name of a row.
 //!
 //! The nodes run under Valgrind's callgrind, and 64 clients with one connection each send 256-byte
 //! values. Work done on timer ticks is excluded. Other periodic work, such as sending heartbeats,
@@ -237,8 +237,9 @@ async fn send(clients: &mut [impl Client], kind: Kind, requests: u64) {
 
 fn is_wanted(row: &str) -> bool {
     let is_exact = std::env::args().any(|word| word == "--exact");
-    let mut words = std::env::args().skip(1).filter(|word| !word.starts_with('-'));
-    words.all(|word| if is_exact { row == word } else { row.contains(&word) })
+    let words = Vec::from_iter(std::env::args().skip(1).filter(|word| !word.starts_with('-')));
+    let selects = |word: &String| if is_exact { row == word } else { row.contains(word) };
+    words.is_empty() || words.iter().any(selects)
 }
 
 async fn count(row: &str, all: &mut [Counted], mut clients: Vec<impl Client>, kind: Kind) {

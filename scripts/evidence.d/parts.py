@@ -252,6 +252,24 @@ class Model(Part):
         return "all runs" if len(done) > 1 else "all runs but `deep`"
 
 
+class WholeSteps(Part):
+    """The steps of which `.ci/run` runs only a share."""
+
+    name, title, piece_size = "steps", "[slow tests and counts of instructions](#testing)", 1
+    steps = [".ci/run slow", "scripts/instructions"]
+    patterns: dict[str, str] = {}
+    summary = "passed"
+
+    def command(self, piece: Piece) -> list[str]:
+        return self.steps[piece.offset].split()
+
+    def subject(self, piece: Piece) -> str:
+        return f"`{self.steps[piece.offset]}`"
+
+    def extent(self, done: list[Piece]) -> str:
+        return ", ".join(map(self.subject, done))
+
+
 class Soak(Part):
     name, title = "soak", "[soak](#real-processes)"
     # From ten minutes on, a run must see every kind of fault.
@@ -432,7 +450,8 @@ def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, GeneratedSimulator: options.generated_seeds,
         Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
-        Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
+        Model: 1 if options.without_deep else 2, WholeSteps: len(WholeSteps.steps),
+        Soak: options.minutes, Nemesis: options.minutes,
         Health: 2 if options.with_witness else 1, GeneratedHealth: options.generated_runs,
         Operations: options.sequences, Differential: options.requests, EtcdTests: 1,
         Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),

@@ -16,9 +16,9 @@ from table import BEGIN, END, PAGE
 HERE = Path(__file__).resolve().parent
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
-            "scripts/etcd-tests", "scripts/operations", "target/cargo",
-            "target/sim/planted/paxos-sim"]
-ROWS = 15
+            "scripts/etcd-tests", "scripts/operations", "scripts/instructions", ".ci/run",
+            "target/cargo", "target/sim/planted/paxos-sim"]
+ROWS = 16
 
 
 class EvidenceTest(unittest.TestCase):
@@ -30,7 +30,7 @@ class EvidenceTest(unittest.TestCase):
             shutil.copytree(HERE.with_name(folder), self.root / "scripts" / folder)
         for script in "evidence", "build-old-release":
             shutil.copy(HERE.with_name(script), self.root / "scripts")
-        self.shell("git init -q; mkdir -p src target/sim/planted; echo target >.gitignore")
+        self.shell("git init -q; mkdir -p .ci src target/sim/planted; echo target >.gitignore")
         (self.root / PAGE).parent.mkdir(parents=True)
         for program in PROGRAMS:
             shutil.copy(HERE / "stand-in.sh", self.root / program)

@@ -197,7 +197,27 @@ class BaseLease(HasLeaseId, ProcessBound):
                 await calls.call(Request("lease", ["revoke", self.id]))
         except Error as error:
             return isinstance(error, (NotFound, Denied))
+        except GeneratorExit:
+            raise
+        except BaseException:
+            self._revoke_in_background()
+            raise
         return True
+
+    def _revoke_in_background(self) -> None:
+        """Finishes a revocation that was interrupted, for example because its task was cancelled.
+
+        Until then the lease stays in the client's list, so that `close` revokes it too.
+        """
+        def revoke() -> None:
+            with contextlib.suppress(Error):
+                run_blocking(Calls(client, BLOCKING).call(Request("lease", ["revoke", self.id])))
+            client._leases.discard(self)
+
+        client = self._client
+        client._leases.add(self)
+        with contextlib.suppress(LocalError):
+            start_thread("revocation", revoke)
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
                     ttl: float, deadline: float | None, cancel: Flag | None) -> None:

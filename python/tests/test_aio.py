@@ -106,3 +106,35 @@ def test_a_hung_node_does_not_block_the_loop(cluster: Cluster, key: str) -> None
                 assert not read.done()
             assert (await read).value == b"v"
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_waiter", [False, True])
+def test_a_task_that_is_cancelled_repeatedly_leaves_the_lock(connect: Connect, key: str,
+                                                             is_waiter: bool) -> None:
+    """anyio cancels a task again at every await, until the task has ended."""
+    async def cancel_one(client: aio.Client, name: str) -> None:
+        async def work() -> None:
+            async with client.lock(name, ttl=10 * PATIENCE):
+                await asyncio.sleep(PATIENCE)
+
+        holder = await client.lock(name) if is_waiter else None
+        task = asyncio.ensure_future(work())
+        while (await client.lock_info(name)).total < 1 + is_waiter:
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.05)
+        while not task.done():
+            task.cancel()
+            await asyncio.sleep(0)
+        if holder:
+            await holder.release()
+
+    async def wait_until_empty(client: aio.Client) -> None:
+        while await client.count(key):
+            await asyncio.sleep(0.05)
+
+    async def main() -> None:
+        async with connect() as client:
+            for number in range(15):
+                await cancel_one(client, f"{key}/{number}")
+            await asyncio.wait_for(wait_until_empty(client), PATIENCE)
+    asyncio.run(main())

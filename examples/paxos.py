@@ -1744,6 +1744,12 @@ RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
 # A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
 
+# A stream pauses this long before it tries the next node. After each round through all nodes it
+# pauses twice as long as after the previous round, up to the maximum.
+RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
+# A stream that has worked for this long starts again with short pauses.
+STABLE_SECONDS = 10
+
 
 class Request:
     """A command and its arguments. `data` is a final operand that may be sent on stdin instead."""
@@ -1786,6 +1792,34 @@ class Failover:
         self._client._fail_over(node)
         self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
         return self._ssh_errors < len(self._client.nodes)
+
+
+class StreamFailover(Failover):
+    """Also spaces out the attempts of a stream, which retries for as long as an outage lasts."""
+
+    def __init__(self, client: BaseClient) -> None:
+        super().__init__(client)
+        self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
+
+    def leave(self, node: str, error: Error) -> bool:
+        now, pause = time.monotonic(), RECONNECT_SECONDS
+        if now > self._retry_at + STABLE_SECONDS:
+            self._failures, self._pause = 0, RECONNECT_SECONDS
+        self._failures += 1
+        if self._failures >= len(self._client.nodes):
+            self._failures, self._pause = 0, min(2 * self._pause, RECONNECT_SECONDS_MAX)
+            # The jitter keeps the streams of many clients from returning at the same moment.
+            pause = self._pause * (1 - os.urandom(1)[0] / 512)
+        self._retry_at = now + pause
+        return super().leave(node, error)
+
+    async def pauses(self, waiting: Waiting, deadline: float) -> bool:
+        """Sleeps briefly and returns True, unless the next attempt or `deadline` is due."""
+        left = min(self._retry_at, deadline) - time.monotonic()
+        if left <= 0 or self._client._closed:
+            return False
+        await waiting.sleep(min(left, FLAG_SECONDS))
+        return True
 
 
 class Requests:
@@ -2069,8 +2103,6 @@ class Calls(Requests):
 # ---- _watch.py ----
 # Watches for key changes and election leaders, which resume on another node after a failure.
 
-RECONNECT_SECONDS = 0.2
-
 
 class Cursor(Generic[T]):
     """Tracks the position in a stream, so that the stream can resume on a new connection."""
@@ -2145,7 +2177,7 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
         self._client, self._cursor = client, cursor
-        self._failover = Failover(client)
+        self._failover = StreamFailover(client)
         self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
@@ -2217,6 +2249,8 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:
         client, channel = self._client, self._channel
+        if not channel and await self._failover.pauses(waiting, deadline):
+            return None
         node = channel.node if channel else client._reachable_node()
         if not node:
             await waiting.sleep(PROBE_POLL_SECONDS)
@@ -2240,7 +2274,6 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._cursor.disconnected()
             if not self._failover.leave(node, error):
                 raise
-            await waiting.sleep(RECONNECT_SECONDS)
         except Deploying as error:
             self._hang_up()
             self._cursor.disconnected()
@@ -2858,7 +2891,7 @@ async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flag
 
 async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
                         deadline: float | None, cancel: Flag | None) -> Fields:
-    failover = Failover(calls.client)
+    failover = StreamFailover(calls.client)
     while True:
         check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
@@ -2873,7 +2906,8 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
                 raise
         if left == 0:
             raise NoQuorum("timed out waiting for a node to respond")
-        await calls.waiting.sleep(RETRY_SECONDS)
+        while await failover.pauses(calls.waiting, deadline or math.inf):
+            check_cancel(cancel)
 
 
 async def close_client(calls: Calls) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import socket
 import sys
@@ -15,7 +16,7 @@ from ._cluster import RENEWALS, BaseClient
 from ._errors import (Closed, Denied, Deploying, Error, LocalError, Lost, NoQuorum, NotAcquired,
                       NotFound, SshError, UnknownOutcome)
 from ._process import ProcessBound
-from ._requests import RETRIED, Failover, Request
+from ._requests import RETRIED, Request, StreamFailover
 from ._txn import Compare
 from ._values import Fields, HasLeaseId, Text, as_bytes, field
 from ._waiting import BLOCKING, DeploymentWait, Flag, check_cancel, run_blocking, start_thread
@@ -375,7 +376,7 @@ async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flag
 
 async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
                         deadline: float | None, cancel: Flag | None) -> Fields:
-    failover = Failover(calls.client)
+    failover = StreamFailover(calls.client)
     while True:
         check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
@@ -390,7 +391,8 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
                 raise
         if left == 0:
             raise NoQuorum("timed out waiting for a node to respond")
-        await calls.waiting.sleep(RETRY_SECONDS)
+        while await failover.pauses(calls.waiting, deadline or math.inf):
+            check_cancel(cancel)
 
 
 async def close_client(calls: Calls) -> None:

@@ -8,6 +8,7 @@ have their own.
 from __future__ import annotations
 
 import math
+import os
 import time
 from typing import Sequence
 
@@ -26,6 +27,12 @@ RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
 
 # A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
+
+# A stream pauses this long before it tries the next node. After each round through all nodes it
+# pauses twice as long as after the previous round, up to the maximum.
+RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
+# A stream that has worked for this long starts again with short pauses.
+STABLE_SECONDS = 10
 
 
 class Request:
@@ -69,6 +76,34 @@ class Failover:
         self._client._fail_over(node)
         self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
         return self._ssh_errors < len(self._client.nodes)
+
+
+class StreamFailover(Failover):
+    """Also spaces out the attempts of a stream, which retries for as long as an outage lasts."""
+
+    def __init__(self, client: BaseClient) -> None:
+        super().__init__(client)
+        self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
+
+    def leave(self, node: str, error: Error) -> bool:
+        now, pause = time.monotonic(), RECONNECT_SECONDS
+        if now > self._retry_at + STABLE_SECONDS:
+            self._failures, self._pause = 0, RECONNECT_SECONDS
+        self._failures += 1
+        if self._failures >= len(self._client.nodes):
+            self._failures, self._pause = 0, min(2 * self._pause, RECONNECT_SECONDS_MAX)
+            # The jitter keeps the streams of many clients from returning at the same moment.
+            pause = self._pause * (1 - os.urandom(1)[0] / 512)
+        self._retry_at = now + pause
+        return super().leave(node, error)
+
+    async def pauses(self, waiting: Waiting, deadline: float) -> bool:
+        """Sleeps briefly and returns True, unless the next attempt or `deadline` is due."""
+        left = min(self._retry_at, deadline) - time.monotonic()
+        if left <= 0 or self._client._closed:
+            return False
+        await waiting.sleep(min(left, FLAG_SECONDS))
+        return True
 
 
 class Requests:

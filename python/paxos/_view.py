@@ -15,10 +15,10 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._errors import Error, LocalError
 from ._process import FORK_LOCK, ProcessBound
-from ._requests import RETRIED, Request
+from ._requests import RECONNECT_SECONDS, RETRIED, Request
 from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
-from ._watch import RECONNECT_SECONDS, BaseWatch, Cursor
+from ._watch import BaseWatch, Cursor
 
 # A view counts as disconnected after this much silence. On an idle watch, a node sends a progress
 # message every 10 seconds.

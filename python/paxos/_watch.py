@@ -13,11 +13,9 @@ from ._cluster import BaseClient
 from ._errors import Closed, Compacted, Deploying, Error, NoQuorum, cluster_replaced
 from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
-from ._requests import RETRIED, Failover, Request, Requests
+from ._requests import RETRIED, Request, Requests, StreamFailover
 from ._values import Entry, Event, Fields, Text, field, parse_response
 from ._waiting import DeploymentWait, T, Waiting
-
-RECONNECT_SECONDS = 0.2
 
 
 class Cursor(Generic[T]):
@@ -93,7 +91,7 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
         self._client, self._cursor = client, cursor
-        self._failover = Failover(client)
+        self._failover = StreamFailover(client)
         self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
@@ -165,6 +163,8 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:
         client, channel = self._client, self._channel
+        if not channel and await self._failover.pauses(waiting, deadline):
+            return None
         node = channel.node if channel else client._reachable_node()
         if not node:
             await waiting.sleep(PROBE_POLL_SECONDS)
@@ -188,7 +188,6 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._cursor.disconnected()
             if not self._failover.leave(node, error):
                 raise
-            await waiting.sleep(RECONNECT_SECONDS)
         except Deploying as error:
             self._hang_up()
             self._cursor.disconnected()

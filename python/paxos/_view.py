@@ -16,6 +16,7 @@ from ._cluster import BaseClient
 from ._errors import Error, LocalError
 from ._process import FORK_LOCK, ProcessBound
 from ._requests import RECONNECT_SECONDS, RETRIED, Request
+from ._sorted import SortedEntries
 from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
 from ._watch import BaseWatch, Cursor
@@ -49,8 +50,7 @@ class ViewState:
         self.revision: int | None = None
         self.is_cut_off = False
         self.waiters = Waiters()
-        self._items: dict[bytes, Entry] = {}
-        # The snapshot is built lazily, to avoid copying all keys on every change.
+        self._items = SortedEntries()
         self._snapshot: Snapshot | None = None
 
     def snapshot(self) -> Snapshot | None:
@@ -58,7 +58,7 @@ class ViewState:
             return known
         with FORK_LOCK:
             if not self._snapshot and self.revision is not None:
-                items = types.MappingProxyType(dict(sorted(self._items.items())))
+                items = types.MappingProxyType(self._items)
                 self._snapshot = Snapshot(items, self.revision, self.is_cut_off)
             return self._snapshot
 
@@ -66,13 +66,7 @@ class ViewState:
         with FORK_LOCK:
             if changes or is_all or self.is_cut_off:
                 self._snapshot = None
-            if is_all:
-                self._items = {}
-            for key, item in changes.items():
-                if item:
-                    self._items[key] = item
-                else:
-                    self._items.pop(key, None)
+                self._items = (SortedEntries() if is_all else self._items).changed(changes)
             self.revision, self.is_cut_off = revision, False
         self.waiters.wake()
 

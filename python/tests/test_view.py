@@ -9,6 +9,7 @@ import random
 import signal
 import subprocess
 import sys
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Iterator
@@ -200,3 +201,41 @@ def test_the_work_queue_does_each_job_once(cluster: Cluster, client: Client,
         until(lambda: client.list("queue/open/jobs/") == [first])
     assert sorted(workers[0].result() + workers[1].result()) == list("ABCDEFGH")
     assert b"".join(item.value for item in client.list("queue/")) == b"ABCDEFGH"
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_snapshots_behave_like_sorted_copies(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("paxos._sorted.CHUNK_KEYS_MAX", 4)
+    chance, state, keys = random.Random(seed), ViewState(), [b"%d" % it for it in range(60)]
+    model: dict[bytes, paxos.Entry | None] = {}
+    taken = []
+    for revision in range(1, 80):
+        share_of_puts, is_all = chance.random() ** 2, chance.random() < 0.05
+        changes = {key: paxos.Entry(key, b"", revision) if chance.random() < share_of_puts else None
+                   for key in chance.sample(keys, chance.choice([0, 1, 3, 50]))}
+        state.apply(changes, revision, is_all)
+        model = {**({} if is_all else model), **changes}
+        taken.append((state.snapshot(), {key: it for key, it in sorted(model.items()) if it}))
+    for snapshot, expected in taken:
+        assert snapshot
+        items = snapshot.items
+        assert items == expected == dict(items) and len(items) == len(expected)
+        assert list(items) == list(expected) and list(items.items()) == list(expected.items())
+        assert [items.get(key) for key in keys] == [expected.get(key) for key in keys]
+        assert "text" not in items  # type: ignore[comparison-overlap]
+        assert str(items) == str(expected)
+
+
+def test_a_change_does_not_copy_all_keys() -> None:
+    state, keys = ViewState(), [b"%06d" % number for number in range(50_000)]
+    state.apply({key: paxos.Entry(key, b"", 1) for key in keys}, 1, is_all=True)
+    before = state.snapshot()
+    tracemalloc.start()
+    try:
+        state.apply({b"025000+": paxos.Entry(b"025000+", b"", 2)}, 2, is_all=False)
+        after, allocated = state.snapshot(), tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert before and after and len(after.items) == len(before.items) + 1
+    # A copy needs at least a pointer of 8 bytes for each key.
+    assert allocated < 4 * len(keys)

@@ -255,8 +255,8 @@ class Model(Part):
 class WholeSteps(Part):
     """The steps of which `.ci/run` runs only a share."""
 
-    name, title, piece_size = "steps", "[slow tests and counts of instructions](#testing)", 1
-    steps = [".ci/run slow", "scripts/instructions"]
+    name, title, piece_size = "steps", "[the long steps of CI](#testing)", 1
+    steps = [".ci/run slow", ".ci/run seeds", "scripts/instructions"]
     patterns: dict[str, str] = {}
     summary = "passed"
 

@@ -270,7 +270,8 @@ class BaseLease(HasLeaseId, ProcessBound):
             left = self._seconds_left()
             self._changed.wait(min(due, CHECK_SECONDS, left if left >= 0 else due))
         self._ended = True
-        self._client._leases.discard(self)
+        if not self._released:
+            self._client._leases.discard(self)
         self._report()
 
     def _start_renewal(self) -> None:
@@ -397,12 +398,27 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 async def close_client(calls: Calls) -> None:
     calls.client._closing = True  # Prevents registrations from acquiring new leases.
-    leases = calls.client._leases.copy()
+    await revoke_and_disconnect(calls, calls.client._leases.copy())
+
+
+async def revoke_and_disconnect(calls: Calls, leases: set[BaseLease]) -> None:
+    """If the task is cancelled meanwhile, a thread finishes the work."""
+    client, is_handed_over = calls.client, False
     try:
         for lease in leases:
             await lease._release(None)
         for lease in leases:
             if not await lease._release(calls):
                 break  # The cluster is unavailable, so let the remaining leases expire.
+    except GeneratorExit:
+        raise
+    except BaseException:
+        if calls.waiting is not BLOCKING:
+            with contextlib.suppress(LocalError):
+                start_thread("closing", lambda: run_blocking(
+                    revoke_and_disconnect(Calls(client, BLOCKING), leases)))
+                is_handed_over = True
+        raise
     finally:
-        calls.client._disconnect()
+        if not is_handed_over:
+            client._disconnect()

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Callable
 
 import pytest
-from harness import PATIENCE, ROOT, Cluster
+from harness import PATIENCE, ROOT, Cluster, until
 
 import paxos
 from paxos import aio
@@ -108,10 +108,42 @@ def test_a_hung_node_does_not_block_the_loop(cluster: Cluster, key: str) -> None
     asyncio.run(main())
 
 
+async def cancel_repeatedly(task: asyncio.Future[None]) -> None:
+    """anyio cancels a task again at every await, until the task has ended."""
+    while not task.done():
+        task.cancel()
+        await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("closes_inside", [False, True])
+def test_closing_does_not_abandon_a_cancelled_revocation(connect: Connect, client: paxos.Client,
+                                                         key: str, closes_inside: bool) -> None:
+    async def main(name: str) -> None:
+        async def work() -> None:
+            try:
+                await own.lock(f"{name}/other", ttl=10 * PATIENCE)
+                async with own.lock(f"{name}/inner", ttl=10 * PATIENCE):
+                    is_held.set()
+                    await asyncio.sleep(PATIENCE)
+            finally:
+                if closes_inside:
+                    await own.close()
+
+        own, is_held = connect(), asyncio.Event()
+        task = asyncio.ensure_future(work())
+        await asyncio.wait_for(is_held.wait(), PATIENCE)
+        await cancel_repeatedly(task)
+        if not closes_inside:
+            await own.close()
+
+    for number in range(5):
+        asyncio.run(main(f"{key}/{number}"))
+    until(lambda: client.count(key) == 0)
+
+
 @pytest.mark.parametrize("is_waiter", [False, True])
 def test_a_task_that_is_cancelled_repeatedly_leaves_the_lock(connect: Connect, key: str,
                                                              is_waiter: bool) -> None:
-    """anyio cancels a task again at every await, until the task has ended."""
     async def cancel_one(client: aio.Client, name: str) -> None:
         async def work() -> None:
             async with client.lock(name, ttl=10 * PATIENCE):
@@ -122,9 +154,7 @@ def test_a_task_that_is_cancelled_repeatedly_leaves_the_lock(connect: Connect, k
         while (await client.lock_info(name)).total < 1 + is_waiter:
             await asyncio.sleep(0.01)
         await asyncio.sleep(0.05)
-        while not task.done():
-            task.cancel()
-            await asyncio.sleep(0)
+        await cancel_repeatedly(task)
         if holder:
             await holder.release()
 

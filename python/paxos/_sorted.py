@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import bisect
-import functools
 import itertools
 from typing import ItemsView, Iterator, KeysView, Mapping, ValuesView
 
@@ -22,6 +21,7 @@ class SortedEntries(Mapping[bytes, Entry]):
         # The lowest key that belongs to each chunk.
         self._bounds = [b""]
         self._size = 0
+        self._merged: dict[bytes, Entry] | None = None
 
     def changed(self, changes: Mapping[bytes, Entry | None]) -> SortedEntries:
         """Returns a copy with these entries. None deletes a key."""
@@ -46,9 +46,8 @@ class SortedEntries(Mapping[bytes, Entry]):
         return bisect.bisect(self._bounds, key) - 1
 
     def __getitem__(self, key: bytes) -> Entry:
-        if not isinstance(key, bytes):
-            raise KeyError(key)
-        return self._chunks[self._chunk_index(key)][key]
+        entries = self._chunks[self._chunk_index(key)] if isinstance(key, bytes) else self._whole
+        return entries[key]
 
     def __len__(self) -> int:
         return self._size
@@ -59,13 +58,16 @@ class SortedEntries(Mapping[bytes, Entry]):
     def __reversed__(self) -> Iterator[bytes]:
         return itertools.chain.from_iterable(map(reversed, reversed(self._chunks)))
 
-    @functools.cached_property
+    @property
     def _whole(self) -> dict[bytes, Entry]:
         """All entries in one dict. It is built only for callers that ask for all of them."""
-        whole: dict[bytes, Entry] = {}
-        for chunk in self._chunks:
-            whole.update(chunk)
-        return whole
+        # Before Python 3.12, `cached_property` takes a lock that a forked child may never get.
+        if self._merged is None:
+            merged: dict[bytes, Entry] = {}
+            for chunk in self._chunks:
+                merged.update(chunk)
+            self._merged = merged
+        return self._merged
 
     def copy(self) -> dict[bytes, Entry]:
         return self._whole.copy()

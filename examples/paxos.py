@@ -1749,7 +1749,7 @@ OPERAND_BYTES_MAX = 8192
 # A stream pauses this long before it tries the next node. After each round through all nodes it
 # pauses twice as long as after the previous round, up to the maximum.
 RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
-# A stream that has worked for this long starts again with short pauses.
+# The pauses start short again if the previous attempt was due this long ago.
 STABLE_SECONDS = 10
 
 
@@ -2581,9 +2581,10 @@ class BaseView(ProcessBound):
             raise
 
     def _keep(self, cursor: ViewCursor) -> None:
+        failover = StreamFailover(self._client)
         while not self.closed and cursor is self._cursor:
             try:
-                self._follow(cursor)
+                self._follow(cursor, failover)
             except Exception as error:
                 if self.closed or cursor is not self._cursor:
                     break
@@ -2596,9 +2597,10 @@ class BaseView(ProcessBound):
         if self.closed:
             self._state.cut_off()
 
-    def _follow(self, cursor: ViewCursor) -> None:
+    def _follow(self, cursor: ViewCursor, failover: StreamFailover) -> None:
         client = self._client
         self._watch = watch = BaseWatch(client, cursor)
+        watch._failover = failover  # The backoff continues from one watch to the next.
         with contextlib.closing(watch):
             while not self.closed and not watch.closed:
                 pause = UNMARKED_SECONDS if cursor.is_unsure() else 1
@@ -2900,7 +2902,9 @@ class BaseLease(HasLeaseId, ProcessBound):
             if self._renewal_node == node:
                 if not isinstance(error, RETRIED):
                     self._renewal_node = None
-                self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
+                # A waiter keeps renewing throughout an outage, so hurry only until the TTL is over.
+                if self._age() < self.ttl:
+                    self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
                 self._changed.set()
             return
         with self._mutex:

@@ -304,7 +304,9 @@ class BaseLease(HasLeaseId, ProcessBound):
             if self._renewal_node == node:
                 if not isinstance(error, RETRIED):
                     self._renewal_node = None
-                self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
+                # A waiter keeps renewing throughout an outage, so hurry only until the TTL is over.
+                if self._age() < self.ttl:
+                    self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
                 self._changed.set()
             return
         with self._mutex:

@@ -31,7 +31,7 @@ OPERAND_BYTES_MAX = 8192
 # A stream pauses this long before it tries the next node. After each round through all nodes it
 # pauses twice as long as after the previous round, up to the maximum.
 RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
-# A stream that has worked for this long starts again with short pauses.
+# The pauses start short again if the previous attempt was due this long ago.
 STABLE_SECONDS = 10
 
 

@@ -15,7 +15,7 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._errors import Error, LocalError
 from ._process import FORK_LOCK, ProcessBound
-from ._requests import RECONNECT_SECONDS, RETRIED, Request
+from ._requests import RECONNECT_SECONDS, RETRIED, Request, StreamFailover
 from ._sorted import SortedEntries
 from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
@@ -212,9 +212,10 @@ class BaseView(ProcessBound):
             raise
 
     def _keep(self, cursor: ViewCursor) -> None:
+        failover = StreamFailover(self._client)
         while not self.closed and cursor is self._cursor:
             try:
-                self._follow(cursor)
+                self._follow(cursor, failover)
             except Exception as error:
                 if self.closed or cursor is not self._cursor:
                     break
@@ -227,9 +228,10 @@ class BaseView(ProcessBound):
         if self.closed:
             self._state.cut_off()
 
-    def _follow(self, cursor: ViewCursor) -> None:
+    def _follow(self, cursor: ViewCursor, failover: StreamFailover) -> None:
         client = self._client
         self._watch = watch = BaseWatch(client, cursor)
+        watch._failover = failover  # The backoff continues from one watch to the next.
         with contextlib.closing(watch):
             while not self.closed and not watch.closed:
                 pause = UNMARKED_SECONDS if cursor.is_unsure() else 1

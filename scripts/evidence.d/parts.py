@@ -335,14 +335,15 @@ class GeneratedHealth(Nemesis):
     name, piece_size = "generated-health", 1
     title = "[generated faults in namespaces](#generated-faults-in-namespaces)"
     patterns = {"runs": r"^(\d+) passed, 0 failed",
-                "outages": r"^status of paxos-ctl: (\d+) outages"}
-    summary = "{runs} passed; {outages} outages"
+                "reported": r"^status reported (\d+) of",
+                "outages": r"^status reported \d+ of (\d+) outages"}
+    summary = "{runs} passed; {reported} of {outages} outages reported"
 
     def flags(self, piece: Piece) -> list[str]:
         return ["--generated", "--seed", str(self.first_seed + piece.offset)]
 
     def read(self, status: int, output: str) -> dict[str, int]:
-        longest = max(map(float, re.findall(r"(\d+\.\d) s at most$", output, re.M)), default=0)
+        longest = max(map(float, re.findall(r", longest (\d+\.\d) s", output, re.M)), default=0)
         return {**super().read(status, output), "millis": round(1000 * longest)}
 
     def extent(self, done: list[Piece]) -> str:
@@ -350,7 +351,7 @@ class GeneratedHealth(Nemesis):
 
     def result(self, passed: list[Piece]) -> str:
         longest = max(piece.figures["millis"] for piece in passed) / 1000
-        return super().result(passed) + (f", reported within {longest:.1f} s" if longest else "")
+        return super().result(passed) + (f", within {longest:.1f} s" if longest else "")
 
 
 class Operations(Part):

@@ -78,7 +78,7 @@ class EvidenceTest(unittest.TestCase):
     def test_generated_runs_are_counted_and_a_failure_shows_its_seed(self) -> None:
         page = self.page_after("generated-health --generated-runs 3", 1, "001 --programs",
                                "echo seed 1001 failed; exit 1")
-        self.assertRegex(page, "3 seeds from .*seed 1001.*2 passed; 4 outages, .* within 4.5 s")
+        self.assertRegex(page, "3 seeds from .*seed 1001.*2 passed; 4 of 4 outages .* within 4.5 s")
 
     def test_simulated_faults_are_counted_and_a_failure_shows_its_seed(self) -> None:
         page = self.page_after("generated-sim --generated-seeds 600", 1, "200..",

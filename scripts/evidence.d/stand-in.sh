@@ -32,7 +32,8 @@ nemesis*--health*)
     echo "right seconds=953 nodes=$3"
     ;;
 nemesis*--generated*)
-    echo "status of paxos-ctl: 2 outages, reported after 3.0 s in the median and 4.5 s at most"
+    echo "status reported 2 of 2 outages"
+    echo "time until the report: median 3.0 s, longest 4.5 s (seed 7)"
     echo "1 passed, 0 failed"
     ;;
 nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;

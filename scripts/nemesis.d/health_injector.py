@@ -26,13 +26,15 @@ from functools import partial
 from typing import Callable
 
 from cluster import directory
-from health_plan import SYNC_KINDS, Fault, Kind, Link, Plan
+from health_plan import Link, NodeConditions, Plan, Schedule
 from network import DESTINATION, PACKET_BYTES_MAX, add_tunnel, address, ip, route_through_tunnel
 from processes import Daemon, Failure, in_thread, now
 
 POLL_SECONDS = 0.02
-# The queue in front of a link with low bandwidth holds this much time, and these bytes on top.
-QUEUE_SECONDS, QUEUE_BYTES = 0.1, 16_000
+# The queue in front of a link with low bandwidth holds these bytes on top of its planned length.
+QUEUE_BYTES = 16_000
+# The headers of IP and TCP, with the timestamp option.
+HEADER_BYTES = 52
 # Packets that may wait for the router process, so that a burst is not mistaken for loss.
 TUNNEL_PACKETS_MAX = 10_000
 
@@ -48,40 +50,28 @@ BPF_LOAD, BPF_JUMP_IF_EQUAL, BPF_RETURN = 0x20, 0x15, 0x06
 class Links:
     """Decides whether and when each packet arrives."""
 
-    def __init__(self, plan: Plan) -> None:
-        links = [(one, other) for one, other in itertools.permutations(plan.layout.nodes, 2)]
-        self._delays = {link: plan.layout.delay(*link) for link in links}
-        self._faults = {link: [it for it in plan.faults if it.affects_link(*link)]
-                        for link in links}
-        self._end, self._chance = plan.end, random.Random(0)
-        self._busy_until: dict[tuple[float, str], float] = {}
-        self._last_arrival = dict.fromkeys(links, 0.0)
+    def __init__(self, schedule: Schedule) -> None:
+        self._schedule, self._chance = schedule, random.Random(0)
+        self._busy_until: dict[str, float] = {}
+        self._last_arrival: dict[Link, float] = {}
 
-    def affected(self) -> list[Link]:
+    def affected(self) -> set[Link]:
         """The other links stay on the bridge, which is cheaper."""
-        return [(one, other) for (one, other), delay in self._delays.items()
-                if delay or self._faults[one, other] or self._faults[other, one]]
+        links = {link for conditions in self._schedule.conditions for link in conditions.links}
+        return links | {(receiver, sender) for sender, receiver in links}
 
     def arrival(self, link: Link, size: int, sent: float, plan_time: float) -> float | None:
         """Returns None for a lost packet. No packet overtakes another on its link."""
-        leaves, delay = sent, self._delays[link]
-        for fault in self._faults[link]:
-            if plan_time >= self._end or not fault.is_on(plan_time):
-                continue
-            if fault.kind is Kind.DELAY:
-                delay += fault.severity
-            elif fault.kind is Kind.BANDWIDTH:
-                # All that a target sends shares one queue, and so does all that the others send.
-                queue = fault.start, link[0] if link[0] in fault.nodes else ""
-                wait = max(self._busy_until.get(queue, 0) - leaves, 0)
-                if wait > QUEUE_SECONDS + QUEUE_BYTES / fault.severity:
-                    return None
-                leaves = self._busy_until[queue] = leaves + wait + size / fault.severity
-            elif (fault.kind is Kind.CUT
-                  or fault.kind is Kind.LOSS and self._chance.random() < fault.severity
-                  or fault.kind is Kind.LOSS_BY_SIZE and size > fault.severity):
+        arrival = sent
+        if path := self._schedule.at(plan_time).links.get(link):
+            wait = max(self._busy_until.get(path.bottleneck, 0) - sent, 0)
+            if (max(size - HEADER_BYTES, 1) > path.packet_bytes_max
+                    or self._chance.randrange(1000) < path.loss_per_mille
+                    or wait > path.queue_micros / 1e6 + QUEUE_BYTES / path.bytes_per_second):
                 return None
-        self._last_arrival[link] = max(self._last_arrival[link], leaves + delay)
+            leaves = self._busy_until[path.bottleneck] = sent + wait + size / path.bytes_per_second
+            arrival = leaves + path.delay_micros / 1e6
+        self._last_arrival[link] = max(self._last_arrival.get(link, 0), arrival)
         return self._last_arrival[link]
 
 
@@ -104,22 +94,20 @@ def intercept_syncs() -> int:
 
 class Injector:
     def __init__(self, plan: Plan) -> None:
-        self._plan, self._end = plan, plan.end
+        self._plan = plan
         # Shared with the router process.
         self._origin = multiprocessing.RawValue(ctypes.c_double, math.inf)
 
     def time(self) -> float:
-        """The time of the plan, which is negative until `run` is called."""
-        return now() - float(self._origin.value)
+        """The time of the plan in milliseconds, which is negative until `run` is called."""
+        return 1000 * (now() - float(self._origin.value))
 
-    def _active(self, kind: Kind, node: str) -> list[Fault]:
-        at = self.time()
-        return [it for it in self._plan.faults
-                if it.kind is kind and node in it.nodes and it.is_on(at) and at < self._end]
+    def _conditions(self, node: str) -> NodeConditions:
+        return self._plan.schedule.at(self.time()).nodes[node]
 
     def start_router(self) -> None:
         """This forks, so call it before any thread is started."""
-        links = Links(self._plan)
+        links = Links(self._plan.schedule)
         devices = {host: add_tunnel(host) for host in {sender for sender, _ in links.affected()}}
         for host in devices:
             ip(f"-n {host} link set far txqueuelen {TUNNEL_PACKETS_MAX}")
@@ -151,7 +139,8 @@ class Injector:
             in_thread(partial(self._receive_syncs, node, intercept_syncs()))
             start()
 
-        if any(it.kind in SYNC_KINDS and node in it.nodes for it in self._plan.faults):
+        planned = [conditions.nodes[node] for conditions in self._plan.schedule.conditions]
+        if any(it.sync_millis or it.syncs_hang_until for it in planned):
             in_thread(start_filtered).join()
         else:
             start()
@@ -166,8 +155,8 @@ class Injector:
 
     def _finish_sync(self, node: str, listener: int, sync_id: bytes) -> None:
         """The disks are in memory, so the sync only has to return success."""
-        time.sleep(sum(it.severity for it in self._active(Kind.SLOW_SYNCS, node)))
-        while self._active(Kind.HUNG_SYNCS, node):
+        time.sleep(self._conditions(node).sync_millis / 1000)
+        while self._conditions(node).syncs_hang_until:
             time.sleep(POLL_SECONDS)
         with contextlib.suppress(FileNotFoundError):
             fcntl.ioctl(listener, NOTIF_SEND, sync_id + bytes(16))
@@ -178,13 +167,14 @@ class Injector:
         start_clients()
         paused: set[str] = set()
         deleted: set[str] = set()
-        while self.time() < self._end or paused:
+        while self.time() < self._plan.end or paused:
             time.sleep(POLL_SECONDS)
             for node, process in processes.items():
-                if bool(self._active(Kind.PAUSE, node)) != (node in paused):
+                conditions = self._conditions(node)
+                if conditions.is_paused != (node in paused):
                     process.send_signal(signal.SIGCONT if node in paused else signal.SIGSTOP)
                     paused ^= {node}
-                if self._active(Kind.DELETED_LOG, node) and node not in deleted:
+                if conditions.is_log_deleted and node not in deleted:
                     # Renamed first, because the node may be adding a file.
                     shutil.rmtree((directory(node) / "log").rename(directory(node) / "deleted"))
                     deleted.add(node)

@@ -133,6 +133,9 @@ class Paxos(Cluster):
     def stores(self) -> list[str]:
         return self.members[:4]
 
+    def having(self, role: str) -> list[str]:
+        return self.members if role == "acceptor" else self.stores()
+
     def directory(self, node: str) -> Path:
         return directory(node)
 
@@ -146,14 +149,13 @@ class Paxos(Cluster):
                  for number, node in enumerate(self.members, 1)}
         if self.dials_out:
             hosts[self.dials_out]["paxos_dials_out"] = True
-        stores = {"hosts": dict.fromkeys(self.stores())}
+        groups = {f"paxos_{role}s": {"hosts": dict.fromkeys(self.having(role))}
+                  for role in ("proposer", "learner", "acceptor")}
         INVENTORY.parent.mkdir(exist_ok=True)
         INVENTORY.write_text(json.dumps({"all": {
             "vars": {"paxos_cluster": "nemesis", "ansible_connection": "local",
                      "paxos_binary": os.path.abspath("bin/paxos"), **self.variables},
-            "hosts": hosts,
-            "children": {"paxos_proposers": stores, "paxos_learners": stores,
-                         "paxos_acceptors": {"hosts": dict.fromkeys(self.members)}}}}, indent=1))
+            "hosts": hosts, "children": groups}}, indent=1))
 
     def _client(self, node: str, timeout: float) -> Any:
         if (node, timeout) not in self._clients:

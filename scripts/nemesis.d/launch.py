@@ -8,7 +8,7 @@ That also holds if this program gets SIGKILL, which leaves only the folder.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
+import json
 import os
 import pickle
 import shlex
@@ -22,10 +22,9 @@ import unittest
 from pathlib import Path
 from typing import Iterator
 
-from health_checker import BROKEN_RUN, Result, summary
-from health_plan import draw
 from isolation import BASE_PACKAGES, copy_code, isolated, missing
 from options import CANNOT_RUN, RIGHT, ROOT, WRONG, Options, parse
+from records import Json
 
 PARTS = Path(__file__).resolve().parent
 PACKAGES = {**BASE_PACKAGES, "nft": "nftables"}
@@ -126,25 +125,49 @@ def run_folder(options: Options) -> Iterator[Path]:
             remove(folder)
 
 
-def run_generated(options: Options, seeds: range) -> int:
-    """Each seed gets its own namespaces and folder."""
-    results: dict[int, Result] = {}
-    for seed in seeds:
-        handle_endings()
-        print(f"seed {seed}: {draw(seed).describe()}", flush=True)
-        result = Result([(BROKEN_RUN, "the run left no result")])
-        with run_folder(dataclasses.replace(options, seed=seed)) as folder:
-            run_isolated(folder)
-            with contextlib.suppress(FileNotFoundError):
-                result = pickle.loads((folder / "result.pickle").read_bytes())
-        for kind, text in result.violations:
-            print(f"  {kind}: {text}")
-        if result.violations:
-            print(f"seed {seed} failed; replay it with: scripts/nemesis --generated --seed {seed} "
-                  f"--keep --programs {shlex.quote(str(options.paxos.parent))}")
-        results[seed] = result
-    print(*summary(results), sep="\n")
-    return WRONG if any(result.violations for result in results.values()) else RIGHT
+def simulator() -> str:
+    """Returns the path of the program that draws the plans and checks the histories."""
+    build = [str(ROOT / "scripts/sim"), "--release", "--build"]
+    return os.environ.get("PAXOS_SIM") or subprocess.check_output(build, text=True).strip()
+
+
+def plans(sim: str, options: Options) -> list[Json]:
+    seeds = f"{options.seed}..{options.seed + options.runs}"
+    lines = subprocess.check_output([sim, "--plans", "--seeds", seeds], text=True).splitlines()
+    return [json.loads(line) for line in lines]
+
+
+def record_and_check(sim: str, options: Options, plan: Json, histories: Path) -> bool:
+    """Executes a plan in its own namespaces, and saves its history. Returns whether it passed."""
+    seed = plan["seed"]
+    print(f"seed {seed}: {plan['description']}", flush=True)
+    with run_folder(options) as folder:
+        (folder / "plan.json").write_text(json.dumps(plan))
+        if run_isolated(folder) != RIGHT:
+            print("  the run is incomplete")
+            return False
+        history = shutil.copy(folder / "history.json", histories / f"{seed}.json")
+    checked = subprocess.run([sim, "--check", history], stdout=subprocess.PIPE, text=True)
+    if checked.returncode != 0:
+        print(" ", checked.stdout.partition("\n")[0])
+    return checked.returncode == 0
+
+
+def run_generated(options: Options) -> int:
+    sim, failed = simulator(), 0
+    with tempfile.TemporaryDirectory(prefix="nemesis.", dir="/tmp") as histories:
+        for plan in plans(sim, options):
+            handle_endings()
+            if not record_and_check(sim, options, plan, Path(histories)):
+                failed += 1
+                print(f"seed {plan['seed']} failed; replay it with: scripts/nemesis --generated "
+                      f"--seed {plan['seed']} --keep "
+                      f"--programs {shlex.quote(str(options.paxos.parent))}", flush=True)
+        if recorded := sorted(Path(histories).iterdir()):
+            print("totals of the complete runs:", flush=True)
+            subprocess.run([sim, "--check", *recorded])
+    print(f"{options.runs - failed} passed, {failed} failed")
+    return WRONG if failed else RIGHT
 
 
 def names(of_health: bool) -> list[str]:
@@ -160,11 +183,10 @@ def main() -> int:
     if options.self_test:
         tests = unittest.main(None, argv=["nemesis", *SELF_TESTS], exit=False)
         return RIGHT if tests.result.wasSuccessful() else WRONG
-    seeds = range(options.seed, options.seed + options.runs)
     if options.only_plans:
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-        for seed in seeds:
-            print(f"seed {seed}: {draw(seed).describe()}")
+        for plan in plans(simulator(), options):
+            print(f"seed {plan['seed']}: {plan['description']}")
         return RIGHT
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     handle_endings()
@@ -173,6 +195,6 @@ def main() -> int:
         print(f"nemesis: cannot run here: {reason}", file=sys.stderr)
         return CANNOT_RUN
     if options.generated:
-        return run_generated(options, seeds)
+        return run_generated(options)
     with run_folder(options) as folder:
         return run_isolated(folder)

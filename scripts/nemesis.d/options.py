@@ -17,7 +17,7 @@ RIGHT, WRONG, USAGE, CANNOT_RUN = 0, 1, 64, 69
 DETAILS = """\
 It needs root, Linux 5.3, Python 3.9, ip, nft, ssh, unshare and setpriv. With --health it also
 needs tc, ss and strace, and with --etcd an etcd on the PATH. --generated needs /dev/net/tun and
-seccomp, on x86_64 or aarch64.
+seccomp, on x86_64 or aarch64. It also builds the simulator, unless PAXOS_SIM names that program.
 
 Each holder of the lock appends its token to one file ten times a second. About half of the
 commands under paxos lock ignore SIGTERM. A transfer moves an amount between two of five

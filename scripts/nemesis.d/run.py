@@ -21,7 +21,6 @@ import network
 from clients import Clients, read_ledger
 from cluster import Cluster, paxos
 from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, SLICE, Targets
-from health_checker import BROKEN_RUN
 from options import RIGHT, WRONG, Options
 from processes import STARTED, Failure, crashes, note, now, poll_until
 from records import Observations, Span
@@ -176,19 +175,23 @@ def perform_and_report(run: Run) -> int:
     return WRONG if wrong else RIGHT
 
 
-def perform_generated(options: Options) -> int:
-    """Leaves the result in a file, for launch.py to report."""
-    import health_generated
-    result = health_generated.perform(options.seed)
-    if BROKEN_RUN in dict(result.violations):
+def perform_generated() -> int:
+    """Reads the plan from a file, and leaves the history in another for launch.py to check."""
+    from health_generated import record
+    from health_plan import Plan
+    try:
+        history = record(Plan(json.loads(Path("plan.json").read_text())))
+    except Exception:
+        traceback.print_exc()
         show_logs()
         sys.stdout.flush()
-    Path("result.pickle").write_bytes(pickle.dumps(result))
-    return WRONG if result.violations else RIGHT
+        return WRONG
+    Path("history.json").write_text(json.dumps(history))
+    return RIGHT
 
 
 if __name__ == "__main__":
     # Threads still read from the watchers. The kernel ends all processes after this one.
     signal.signal(signal.SIGTERM, lambda _number, _frame: os._exit(WRONG))
     given = pickle.loads(Path("options.pickle").read_bytes())
-    os._exit(perform_generated(given) if given.generated else perform_and_report(Run(given)))
+    os._exit(perform_generated() if given.generated else perform_and_report(Run(given)))

@@ -157,6 +157,8 @@ pub const TESTS: &[Named<fn()>] = named![
     health::generated::tests::service_is_required_only_where_a_quorum_certainly_works,
     health::generated::tests::each_kind_of_violation_is_detected,
     health::generated::tests::truthful_reports_and_excused_alarms_pass,
+    health::generated::tests::without_an_observation_the_plan_shows_whether_batches_may_be_moving,
+    health::generated::tests::an_incomplete_history_is_refused,
     command_line::tests::seeds_are_a_range_or_a_count,
     command_line::tests::wrong_input_is_refused,
     finished::tests::ranges_count_only_for_their_build_and_scenario,

@@ -3,7 +3,7 @@
 use crate::catalog::{self, Scenario};
 use clap::{CommandFactory as _, Parser, value_parser};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The upper limit for seeds. It prevents overflow when `--hunt` adds offsets to a seed.
 const SEED_MAX: u64 = u64::MAX / 2;
@@ -64,6 +64,15 @@ pub struct Options {
     /// Hunt only in the histories of the default scenario, without special schedules
     #[arg(long, requires = "hunt")]
     pub ordinary: bool,
+    /// Print the plans of the scenario generated_faults as JSON, for scripts/nemesis
+    #[arg(long, requires = "seeds")]
+    pub plans: bool,
+    /// Check these histories, which `scripts/nemesis --generated` has recorded
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "seeds")]
+    pub check: Vec<PathBuf>,
+    /// With --check: also print the timeline of each history
+    #[arg(long, requires = "check")]
+    pub timeline: bool,
 }
 
 #[derive(Clone)]

@@ -28,6 +28,7 @@ use clap::Parser as _;
 use command_line::Options;
 use finished::Finished;
 use runner::{FailedSeeds, Runner};
+use scenarios::health::generated;
 use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
@@ -72,6 +73,13 @@ fn run(options: &Options) -> Result<bool, String> {
             println!("bug {bug}");
         }
         return Ok(true);
+    }
+    if options.plans {
+        generated::files::print_plans(seeds.unwrap_or_default());
+        return Ok(true);
+    }
+    if !options.check.is_empty() {
+        return generated::files::check_files(&options.check, options.timeline);
     }
     if !options.hunt.is_empty() {
         return planted::hunt_named(options, seeds);

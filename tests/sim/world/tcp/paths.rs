@@ -17,7 +17,7 @@ pub enum Bottleneck {
 }
 
 /// The conditions for packets in one direction between two nodes.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Path {
     pub delay_micros: u64,
     pub bottleneck: Bottleneck,

@@ -174,6 +174,12 @@ impl Checker<'_> {
         Some((at, format!("{node} is healthy, but every {} was slow for {age}", operation.name())))
     }
 
+    /// Returns whether reads may be waiting for batches that are still moving to a quorum.
+    fn is_replicating(&self, sample: &Sample) -> bool {
+        let may_be = |leader| self.oracle(sample.at).may_replicate_slowly(leader);
+        sample.is_replicating.unwrap_or_else(|| sample.leader.is_some_and(may_be))
+    }
+
     /// A probe that completes after the clients' timeout makes a node ready for a while. So only a
     /// node that stays ready for `UNREADY_WITHIN` is wrong.
     fn false_readiness(&self, node: NodeId) -> Option<Finding> {
@@ -185,7 +191,7 @@ impl Checker<'_> {
             // Only in the last part of the window is the probe certainly overdue.
             let overdue = self.history.window(sample.at, UNREADY_WITHIN - 5_000);
             window.iter().all(|it| it.is_ready(node))
-                && (!overdue.iter().any(|it| it.is_replicating)
+                && (!overdue.iter().any(|it| self.is_replicating(it))
                     || window.iter().all(has_better_leader))
         };
         let (at, age) =
@@ -239,8 +245,11 @@ impl Checker<'_> {
             recent.any(|it| !it.succeeded_within(CLEARLY_FAST))
                 || self.history.window(at, LAG).iter().any(|it| self.is_catching_up(it))
         };
-        let alarm = samples
-            .find(|it| !((it.is_healthy(node) && it.is_ready(node)) || is_excused(it.at)))?;
+        let lacks_cpu = |it: &Sample| {
+            self.history.is_machine_busy && it.report(node).is_some_and(|it| it.why.contains("CPU"))
+        };
+        let is_fine = |it: &Sample| (it.is_healthy(node) || lacks_cpu(it)) && it.is_ready(node);
+        let alarm = samples.find(|it| !is_fine(it) && !is_excused(it.at))?;
         let why = alarm.report(node).map_or("no response", |report| &report.why);
         Some((alarm.at, format!("{node} is unhealthy or unready without a fault: {why}")))
     }

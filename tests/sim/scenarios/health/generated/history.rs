@@ -1,35 +1,41 @@
 //! What the clients experienced and what the nodes reported during one run.
 
-use super::plan::{Plan, STEP, seconds};
+use super::plan::{END, Plan, STEP, seconds};
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 
 /// A request or a probe is slow if it takes longer than this many milliseconds.
 pub const SLOW: u64 = 1_500;
 
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub struct History {
-    /// The simulation time at which the clients started. All other times are relative to it.
+    /// The age of the nodes when the clients started. All other times are relative to that start.
     pub started: u64,
     /// One sample for each `STEP`, beginning at time 0.
     pub samples: Vec<Sample>,
     /// The finished requests, in the order in which they finished.
     pub requests: Vec<Request>,
+    /// Whether real processes ran on a machine that had hardly any idle CPU time.
+    pub is_machine_busy: bool,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Sample {
     pub at: u64,
+    #[serde(deserialize_with = "optional_node")]
     pub leader: Option<NodeId>,
     /// Whether the leader has a batch in flight, and needs links that are busy but moving for it.
-    pub is_replicating: bool,
+    /// Only the simulator can observe this.
+    pub is_replicating: Option<bool>,
     /// The report of each node, or `None` if its process is paused or has exited.
     pub reports: Vec<Option<Report>>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Report {
+    #[serde(with = "HealthName")]
     pub health: Health,
     pub why: String,
     pub is_ready: bool,
@@ -39,7 +45,8 @@ pub struct Report {
     pub has_lost_lock: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Operation {
     Read,
     Write,
@@ -47,8 +54,9 @@ pub enum Operation {
     Load,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Request {
+    #[serde(deserialize_with = "node")]
     pub node: NodeId,
     pub operation: Operation,
     pub sent: u64,
@@ -56,12 +64,29 @@ pub struct Request {
     pub outcome: Outcome,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Succeeded,
     /// The node did not admit the request.
     Refused(String),
     Failed(String),
+}
+
+#[derive(Deserialize)]
+#[serde(remote = "Health", rename_all = "snake_case")]
+enum HealthName {
+    Healthy,
+    Degraded,
+    NoQuorum,
+}
+
+fn node<'a, D: Deserializer<'a>>(number: D) -> Result<NodeId, D::Error> {
+    u64::deserialize(number).map(NodeId)
+}
+
+fn optional_node<'a, D: Deserializer<'a>>(number: D) -> Result<Option<NodeId>, D::Error> {
+    Ok(Option::deserialize(number)?.map(NodeId))
 }
 
 impl Operation {
@@ -102,6 +127,23 @@ impl Sample {
 }
 
 impl History {
+    /// Checks that a history from a file covers the whole plan. An incomplete one could pass only
+    /// because it lacks the violations.
+    pub fn validate(&self, plan: &Plan) -> Result<(), String> {
+        let size = plan.cluster.size();
+        let fits = |(step, sample): (u64, &Sample)| {
+            sample.at == step * STEP && sample.reports.len() as u64 == size
+        };
+        if self.end() < END || !(0..).zip(&self.samples).all(fits) {
+            return Err(format!("the history lacks a sample of {size} nodes for each {STEP} ms"));
+        }
+        let has_requests = |node: &NodeId| self.requests.iter().any(|it| it.node == *node);
+        match plan.cluster.nodes().find(|node| !has_requests(node)) {
+            Some(node) => Err(format!("the history has no requests at {node}")),
+            None => Ok(()),
+        }
+    }
+
     pub fn end(&self) -> u64 {
         self.samples.last().map_or(0, |sample| sample.at)
     }
@@ -122,7 +164,8 @@ impl History {
         let counted = self.requests.iter().filter(|it| it.node == node && counts(it));
         let mut last = 0;
         let ends = counted.map(|it| it.ended).chain([self.end()]);
-        ends.map(|end| (std::mem::replace(&mut last, end), end)).collect()
+        // With real processes, the last requests may end after the last sample.
+        ends.map(|end| (std::mem::replace(&mut last, end).min(end), end)).collect()
     }
 
     /// Describes every change of a fault, the leader, a status, readiness or request outcomes.

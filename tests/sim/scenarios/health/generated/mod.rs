@@ -1,10 +1,14 @@
 //! Tests health reporting and recovery under generated faults.
 //!
-//! `plan` draws a cluster, faults and a load from the seed. `run` executes the plan over simulated
-//! TCP connections, and records a `history`. `checker` validates that history, with the help of an
-//! `oracle` that knows which quorums work.
+//! `plan` draws a cluster, faults and a load from the seed, and `conditions` derives their effects.
+//! `run` executes the plan over simulated TCP connections, and records a `history`. `checker`
+//! validates that history, with the help of an `oracle` that knows which quorums work.
+//!
+//! `scripts/nemesis --generated` uses the same plans and the same checker, through `files`.
 
 mod checker;
+mod conditions;
+pub mod files;
 mod history;
 mod oracle;
 mod plan;
@@ -76,21 +80,24 @@ fn run_seed(seed: u64, is_replay: bool) -> Findings {
     if is_replay {
         print_timeline(&plan, &history, &findings);
     }
-    let describe = |(failure, (at, what)): &(Failure, (u64, String))| {
-        format!("[{}] at {} {what}", failure.name(), seconds(*at))
-    };
-    let violations: Vec<String> = findings.violations.iter().map(describe).collect();
-    if !violations.is_empty() {
+    if !findings.violations.is_empty() {
         let leader = history.samples.first().and_then(|sample| sample.leader);
         println!(
             "seed {seed}: {} | {plan}; first leader {} | scripts/sim --scenario generated_faults \
              --seeds {seed}..{}",
-            violations.join("; "),
+            describe(&findings),
             leader.map_or("unknown".to_owned(), |leader| leader.to_string()),
             seed + 1
         );
     }
     findings
+}
+
+fn describe(findings: &Findings) -> String {
+    let describe = |(failure, (at, what)): &(Failure, (u64, String))| {
+        format!("[{}] at {} {what}", failure.name(), seconds(*at))
+    };
+    Vec::from_iter(findings.violations.iter().map(describe)).join("; ")
 }
 
 fn print_timeline(plan: &Plan, history: &History, findings: &Findings) {

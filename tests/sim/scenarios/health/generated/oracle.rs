@@ -109,6 +109,18 @@ impl Oracle<'_> {
         voters.count() as u64 >= size
     }
 
+    /// Returns whether the leader's batches may reach a quorum, but only over uncertain links.
+    pub fn may_replicate_slowly(&self, leader: NodeId) -> bool {
+        let has_quorum = |worst| {
+            let votes = |it: &NodeId| {
+                (self.node(*it) != State::Broken || self.plan.deletes_log_of(*it))
+                    && (*it == leader || self.direction((leader, *it)) >= worst)
+            };
+            self.plan.cluster.nodes().filter(votes).count() as u64 >= self.plan.cluster.phase2
+        };
+        has_quorum(State::Uncertain) && !has_quorum(State::Working)
+    }
+
     /// Returns whether a node certainly reaches the leader. It must use a relay only if its own
     /// link delivers nothing.
     fn reaches(&self, node: NodeId, leader: NodeId) -> bool {

@@ -3,7 +3,7 @@
 
 use crate::random::Random;
 use crate::world::network::Link;
-use crate::world::shape::NEWEST;
+use crate::world::shape::{Mix, NEWEST};
 use crate::world::tcp::paths::{Bottleneck, Path};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::VALUE_BYTES_MAX;
@@ -226,8 +226,16 @@ impl Cluster {
         Cluster { acceptors, witnesses, phase1, phase2, sites, version }
     }
 
+    pub fn size(&self) -> u64 {
+        self.acceptors
+    }
+
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
-        (1..=self.acceptors).map(NodeId)
+        (1..=self.size()).map(NodeId)
+    }
+
+    pub fn roles(&self, node: NodeId) -> Mix {
+        if self.is_witness(node) { Mix::ACCEPTOR } else { Mix::ALL }
     }
 
     /// Returns the nodes that have all roles.

@@ -2,12 +2,12 @@
 
 use super::checker::HEALTHY_WITHIN;
 use super::history::{History, Operation, Outcome, Report, Request, Sample};
-use super::plan::{END, Fault, Kind, Plan, STEP};
+use super::plan::{END, Plan, STEP};
 use crate::scenarios::health::clients::{Clients, TTL};
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, COORDINATION, Mix, Shape};
+use crate::world::shape::{BULKY_SEGMENT_BYTES, COORDINATION, Shape};
 use crate::world::tcp::{Backlog, links};
 use bytes::Bytes;
 use paxos_ssh::internal::node::{Event, Lookup, NodeStatus, Read, RequestError};
@@ -103,9 +103,8 @@ fn clients(plan: &Plan) -> Vec<Client> {
 /// Starts the cluster, and waits until it has a leader and the planned cluster version.
 fn form(seed: u64, plan: &Plan) -> World {
     let cluster = &plan.cluster;
-    let roles = |node| if cluster.is_witness(node) { Mix::ACCEPTOR } else { Mix::ALL };
     let shape = Shape {
-        roles: cluster.nodes().map(roles).collect(),
+        roles: cluster.nodes().map(|node| cluster.roles(node)).collect(),
         phase1: cluster.phase1 as u16,
         phase2: cluster.phase2 as u16,
         version: cluster.version,
@@ -136,23 +135,19 @@ fn form(seed: u64, plan: &Plan) -> World {
 
 /// Puts the links, disks and processes into the state that the plan prescribes for `now`.
 fn apply_faults(world: &mut World, plan: &Plan, now: u64) {
-    let is_active = |fault: &Fault| fault.is_active(now);
-    for link in links(plan.cluster.acceptors) {
-        world.tcp.paths.set(link, plan.path(link, is_active));
+    for link in links(plan.cluster.size()) {
+        world.tcp.paths.set(link, plan.link_conditions(link, now));
     }
     for node in plan.cluster.nodes() {
-        let until = |kind| {
-            let faults = plan.faults.iter().filter(|it| it.kind == kind && it.hits_node(node));
-            faults.filter_map(|fault| fault.active_until(now)).max()
-        };
-        world.shape.slow_disks.insert(node.0, plan.sync_millis(node, is_active) * 1_000);
-        if let Some(until) = until(Kind::HangingSyncs) {
+        let conditions = plan.node_conditions(node, now);
+        world.shape.slow_disks.insert(node.0, conditions.sync_millis * 1_000);
+        if let Some(until) = conditions.syncs_hang_until {
             world.stalls.insert(node, world.micros() + (until - now) * 1_000);
         }
-        if until(Kind::DeletedLog).is_some() && !world.atlas.is_lost(node) {
+        if conditions.is_log_deleted && !world.atlas.is_lost(node) {
             world.delete_log(node);
         }
-        if until(Kind::Pause).is_some() {
+        if conditions.is_paused {
             world.freeze(node);
         } else {
             world.resume(node);
@@ -196,7 +191,7 @@ fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
         Some(Report { health: status.health, why: status.why, is_ready, chosen, has_lost_lock })
     };
     let leader = world.newest_leader();
-    let is_replicating = leader.is_some_and(|leader| is_replicating(world, leader));
+    let is_replicating = Some(leader.is_some_and(|leader| is_replicating(world, leader)));
     Sample { at, leader, is_replicating, reports: world.nodes.keys().map(report).collect() }
 }
 

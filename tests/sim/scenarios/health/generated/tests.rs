@@ -128,7 +128,7 @@ fn history(health: Health, is_ready: bool, latency: Option<u64>) -> History {
         let report =
             Report { health, why: String::new(), is_ready, chosen: 0, has_lost_lock: false };
         let reports = vec![Some(report); 3];
-        history.samples.push(Sample { at, leader: Some(N1), is_replicating: false, reports });
+        history.samples.push(Sample { at, leader: Some(N1), is_replicating: Some(false), reports });
         for operation in Operation::SMALL.into_iter().filter(|it| at % it.interval() == 0) {
             history.requests.extend([N1, N2, N3].map(|node| {
                 let outcome =
@@ -176,9 +176,35 @@ pub fn truthful_reports_and_excused_alarms_pass() {
     assert_eq!((cut.violations, cut.report_delays), (vec![], vec![Some(STEP); 3]));
     let mut loaded = history(Health::Degraded, true, None);
     for sample in &mut loaded.samples {
-        sample.is_replicating = true;
+        sample.is_replicating = Some(true);
     }
     assert_eq!(failures(&[(THROTTLED, Target::All)], &loaded), []);
     let with_better_leader = failures(&[(THROTTLED, Target::Node(N1))], &loaded);
     assert_eq!(with_better_leader, [Failure::Readiness, Failure::NoResumption]);
+}
+
+pub fn without_an_observation_the_plan_shows_whether_batches_may_be_moving() {
+    let mut ready = history(Health::Degraded, true, None);
+    for sample in &mut ready.samples {
+        sample.is_replicating = None;
+    }
+    assert_eq!(failures(&[(THROTTLED, Target::All)], &ready), []);
+    let slow_disks = (Kind::SlowSyncs { millis: 5_000 }, Target::All);
+    assert_eq!(failures(&[slow_disks], &ready), [Failure::Readiness]);
+}
+
+pub fn an_incomplete_history_is_refused() {
+    let (plan, whole) = (plan(3, &[]), history(Health::Healthy, true, Some(0)));
+    assert_eq!(whole.validate(&plan), Ok(()));
+    let damages: [fn(&mut History); 4] = [
+        |it| it.samples.truncate(100),
+        |it| drop(it.samples.remove(100)),
+        |it| it.samples[100].reports.truncate(2),
+        |it| it.requests.retain(|request| request.node != N2),
+    ];
+    for damage in damages {
+        let mut history = whole.clone();
+        damage(&mut history);
+        assert!(history.validate(&plan).is_err());
+    }
 }

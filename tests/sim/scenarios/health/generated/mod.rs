@@ -1,13 +1,15 @@
 //! Tests health reporting and recovery under generated faults.
 //!
-//! `plan` draws a cluster, faults and a load from the seed, and `conditions` derives their effects.
-//! `run` executes the plan over simulated TCP connections, and records a `history`. `checker`
-//! validates that history, with the help of an `oracle` that knows which quorums work.
+//! `draw` turns a seed into a `plan`: a cluster, faults and a load. `conditions` derives the
+//! effects of the faults. `run` executes the plan over simulated TCP connections, and records a
+//! `history`. `checker` validates that history, with the help of an `oracle` that knows which
+//! quorums work.
 //!
 //! `scripts/nemesis --generated` uses the same plans and the same checker, through `files`.
 
 mod checker;
 mod conditions;
+mod draw;
 pub mod files;
 mod history;
 mod oracle;

@@ -1,12 +1,10 @@
-//! Draws the cluster, the faults and the load of one run from a seed. Times are in milliseconds
-//! since the clients started.
+//! The cluster, the faults and the load of one run. Times are in milliseconds since the clients
+//! started.
 
-use crate::random::Random;
 use crate::world::network::Link;
-use crate::world::shape::{Mix, NEWEST};
+use crate::world::shape::Mix;
 use crate::world::tcp::paths::{Bottleneck, Path};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::VALUE_BYTES_MAX;
 use std::fmt;
 
 /// Faults are switched, requests are sent and nodes are observed at this interval.
@@ -15,23 +13,10 @@ pub const STEP: u64 = 100;
 /// The time at which the faults and the load end.
 pub const END: u64 = 35_000;
 
-pub const LOAD_BYTES_MAX: u64 = 50_000_000;
-
-/// The limit on the writers' requests, which keeps a run cheap.
-const WRITES_MAX: u64 = 700;
-
-const BYTES_PER_SECOND_MIN: u64 = 10_000;
-
 pub const ROUND_TRIP_MAX: u64 = 400;
 
 /// In a drawn fault, this node stands for the first leader: see `Plan::led_by`.
-const LEADER: NodeId = NodeId(1);
-
-/// The range of times at which a fault begins.
-const BEGINS: (u64, u64) = (2_000, 10_000);
-
-/// The range of lengths of the active and the inactive phase of an intermittent fault.
-const PHASE: (u64, u64) = (STEP, 10_000);
+pub const LEADER: NodeId = NodeId(1);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
@@ -100,39 +85,7 @@ pub struct Load {
     pub interval: u64,
 }
 
-/// Draws a number whose logarithm is uniformly distributed. It uses rejection sampling, because
-/// floating-point functions may differ between platforms.
-fn logarithmic((least, most): (u64, u64), random: &mut Random) -> u64 {
-    loop {
-        let octave = least << random.below(u64::from((most / least).ilog2()) + 1);
-        let number = octave + random.below(octave);
-        if number <= most && random.below(number) < octave {
-            return number;
-        }
-    }
-}
-
-fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
-    choices[random.below(choices.len() as u64) as usize]
-}
-
 impl Plan {
-    pub fn draw(seed: u64) -> Plan {
-        // The streams of consecutive seeds overlap unless the seed is mixed first.
-        let random = &mut Random::new(Random::new(seed).next());
-        let cluster = Cluster::draw(random);
-        let mut plan = Plan { load: Load::draw(&cluster, random), cluster, faults: Vec::new() };
-        let count = if random.per_mille(100) { 0 } else { pick(&[1, 1, 2], random) };
-        while plan.faults.len() < count {
-            let fault = Fault::draw(&plan.cluster, &plan.load, random);
-            plan.faults.push(fault);
-            if !plan.is_bearable() || (fault.kind.is_of_network() && plan.cluster.acceptors == 1) {
-                plan.faults.pop();
-            }
-        }
-        plan
-    }
-
     /// Renames the targets of the faults once the cluster has elected its first leader.
     pub fn led_by(&mut self, leader: NodeId) {
         let rename = |node| match node {
@@ -151,13 +104,6 @@ impl Plan {
 
     pub fn deletes_log_of(&self, node: NodeId) -> bool {
         self.faults.iter().any(|fault| fault.kind == Kind::DeletedLog && fault.hits_node(node))
-    }
-
-    /// Returns whether both quorums and a node with all roles keep their logs.
-    fn is_bearable(&self) -> bool {
-        let intact = || self.cluster.nodes().filter(|node| !self.deletes_log_of(*node));
-        intact().count() as u64 >= self.cluster.election_quorum()
-            && intact().any(|node| !self.cluster.is_witness(node))
     }
 
     /// Returns the conditions on a link under the faults that `applies` selects.
@@ -204,28 +150,6 @@ impl Plan {
 }
 
 impl Cluster {
-    fn draw(random: &mut Random) -> Cluster {
-        let acceptors = pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5], random);
-        let witnesses = if random.per_mille(400) { random.below(acceptors) } else { 0 };
-        let (mut phase1, mut phase2) = (acceptors / 2 + 1, acceptors / 2 + 1);
-        if random.per_mille(300) {
-            phase1 = random.between(1, acceptors);
-            phase2 = random.between(acceptors + 1 - phase1, acceptors);
-        }
-        let count = if random.per_mille(500) { 1 } else { random.between(2, acceptors.max(2)) };
-        let far = logarithmic((2, ROUND_TRIP_MAX / 2), random);
-        let shares: Vec<u64> = (0..count).map(|_| random.between(far / 2, far)).collect();
-        let sites = (0..).zip(shares).cycle().take(acceptors as usize).collect();
-        // A new version must not change the plans of the seeds that draw an old one.
-        let older = random.between(1, 5) as u16;
-        let version = match random.below(1_000) {
-            ..300 => older,
-            300..400 => 6,
-            _ => NEWEST,
-        };
-        Cluster { acceptors, witnesses, phase1, phase2, sites, version }
-    }
-
     pub fn size(&self) -> u64 {
         self.acceptors
     }
@@ -259,27 +183,7 @@ impl Cluster {
 }
 
 impl Kind {
-    /// The kinds that have a wide range of severities are twice as likely as the others. Bandwidth
-    /// is drawn relative to `traffic`, because a limit far above the traffic has no effect.
-    fn draw(traffic: u64, random: &mut Random) -> Kind {
-        let least = (traffic / 16).max(BYTES_PER_SECOND_MIN);
-        match random.below(13) {
-            0 | 1 => Kind::LowBandwidth {
-                bytes_per_second: logarithmic((least, 2 * traffic.max(least)), random),
-                queue_millis: logarithmic((10, 400), random),
-            },
-            2 | 3 => Kind::RandomLoss { per_mille: logarithmic((5, 500), random) },
-            4 => Kind::LossBySize { bytes_max: random.between(500, 1_400) },
-            5 | 6 => Kind::Delay { millis: logarithmic((20, 3_000), random) },
-            7 => Kind::Cut,
-            8 | 9 => Kind::SlowSyncs { millis: logarithmic((50, 5_000), random) },
-            10 => Kind::HangingSyncs,
-            11 => Kind::Pause,
-            _ => Kind::DeletedLog,
-        }
-    }
-
-    fn is_of_network(self) -> bool {
+    pub fn is_of_network(self) -> bool {
         !matches!(
             self,
             Kind::SlowSyncs { .. } | Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog
@@ -302,30 +206,6 @@ impl Kind {
 }
 
 impl Fault {
-    fn draw(cluster: &Cluster, load: &Load, random: &mut Random) -> Fault {
-        let count = cluster.acceptors;
-        let kind = Kind::draw(load.bytes_per_second() * (count - 1), random);
-        let is_leader = count == 1 || random.per_mille(500);
-        let one = if is_leader { LEADER } else { NodeId(random.between(2, count)) };
-        let other = NodeId((one.0 + random.below(count - 1)) % count + 1);
-        let target = match random.below(4) {
-            0 => Target::All,
-            1 if one != other => Target::Pair(one, other),
-            _ => Target::Node(one),
-        };
-        let direction = pick(&[Direction::Outgoing, Direction::Incoming, Direction::Both], random);
-        let begins = random.between(BEGINS.0, BEGINS.1) / STEP * STEP;
-        let is_intermittent = kind != Kind::DeletedLog && random.per_mille(333);
-        let mut phase = || logarithmic(PHASE, random) / STEP * STEP;
-        Fault {
-            kind,
-            target,
-            direction,
-            begins,
-            phases: is_intermittent.then(|| (phase(), phase())),
-        }
-    }
-
     /// Returns the time at which the fault next stops, or `None` if it is not active at `now`.
     pub fn active_until(&self, now: u64) -> Option<u64> {
         let age = now.checked_sub(self.begins)?;
@@ -373,18 +253,6 @@ impl Fault {
 }
 
 impl Load {
-    fn draw(cluster: &Cluster, random: &mut Random) -> Load {
-        let (count, stores) = (random.between(1, 16), cluster.acceptors - cluster.witnesses);
-        let writers = (0..count).map(|_| NodeId(random.between(1, stores))).collect();
-        // The range extends beyond the limit, so that some runs use exactly the largest value.
-        let limit = VALUE_BYTES_MAX as u64;
-        let value_bytes = logarithmic((100, limit + limit / 8), random).min(limit);
-        let bytes = logarithmic((LOAD_BYTES_MAX / 8, LOAD_BYTES_MAX), random);
-        let writes_each = (WRITES_MAX.min(bytes / value_bytes) / count).max(1);
-        let interval = logarithmic((STEP, 3_000), random).max(END.div_ceil(writes_each));
-        Load { writers, value_bytes, interval: interval.next_multiple_of(STEP) }
-    }
-
     pub fn bytes_per_second(&self) -> u64 {
         self.writers.len() as u64 * self.value_bytes * 1_000 / self.interval
     }

@@ -1,9 +1,10 @@
 //! Tests of the generator, the oracle and the checker. They are registered in `catalog.rs`.
 
 use super::checker::{Failure, HEALTHY_WITHIN, check};
+use super::draw::LOAD_BYTES_MAX;
 use super::history::{History, Operation, Outcome, Report, Request, Sample};
 use super::oracle::{Oracle, Service};
-use super::plan::{Cluster, Direction, END, Fault, Kind, LOAD_BYTES_MAX, Load, Plan, STEP, Target};
+use super::plan::{Cluster, Direction, END, Fault, Kind, Load, Plan, STEP, Target};
 use super::run::run;
 use crate::world::shape::NEWEST;
 use crate::world::tcp::links;

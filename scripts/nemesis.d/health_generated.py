@@ -98,4 +98,4 @@ def record(plan: Plan) -> Json:
         raise Failure("; ".join(dict.fromkeys(crashes)))
     return {"seed": plan.seed, "started": round(1000 * age), "samples": recorder.samples,
             "requests": sorted(recorder.requests, key=lambda request: request["ended"]),
-            "is_machine_busy": 1 - idle / total >= BUSY_SHARE}
+            "claims": recorder.claims, "is_machine_busy": 1 - idle / total >= BUSY_SHARE}

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import json
 import socket
+import subprocess
 import urllib.error
 from dataclasses import dataclass, field
 from functools import partial
 from threading import Event, Thread
-from typing import Any, Callable
+from typing import Callable
 
 import paxos
-from cluster import PORT_BASE, directory
+from cluster import INVENTORY, PORT_BASE, directory
 from health_plan import Plan, number_of
 from health_systems import HTTP, TTL, enter
 from processes import Failure, in_thread
@@ -26,12 +27,21 @@ NO_RESPONSE = "no response"
 STATUS_INTERVAL = 300
 # A node counts as not responding if its last status is older than this.
 STATUS_AGE_MAX = 1_500
+VERDICT_INTERVAL = 1_000
+# paxos-ctl costs far more CPU time than a node's status.
+CONTROLLER_INTERVAL, CONTROLLER_SECONDS = 4_000, 60
+# The exit code of `paxos health` and `paxos-ctl status` if requests are not served.
+NO_QUORUM = 69
 # Leases and watches need this cluster version.
 COORDINATION_VERSION = 4
 
 
-def call(node: str, command: str, stdin: bytes = b"") -> dict[str, Any]:
-    """Runs a command at a node's socket, without retries. Returns {} if there is no response."""
+def call(node: str, command: str, stdin: bytes = b"") -> Json:
+    return call_socket(str(directory(node) / "paxos.sock"), command, stdin)
+
+
+def call_socket(path: str, command: str, stdin: bytes = b"") -> Json:
+    """Runs a command without retries, and adds its exit code. Returns {} without a response."""
     header, step = paxos.CHUNK_HEADER, paxos.READ_BYTES
     frames = [(paxos.COMMAND, f"paxos {command} -o json".encode()),
               *((paxos.STDIN, stdin[at:at + step]) for at in range(0, len(stdin), step)),
@@ -40,7 +50,7 @@ def call(node: str, command: str, stdin: bytes = b"") -> dict[str, Any]:
     try:
         with socket.socket(socket.AF_UNIX) as stream, stream.makefile("rb") as reader:
             stream.settimeout(RESPONSE_SECONDS)
-            stream.connect(str(directory(node) / "paxos.sock"))
+            stream.connect(path)
             stream.sendall(b"".join(header.pack(kind, len(data)) + data for kind, data in frames))
             while len(head := reader.read(header.size)) == header.size:
                 kind, length = header.unpack(head)
@@ -48,7 +58,7 @@ def call(node: str, command: str, stdin: bytes = b"") -> dict[str, Any]:
                 if kind == paxos.STDOUT:
                     output += data
                 elif kind == paxos.EXIT:
-                    return dict(json.loads(output or "{}"))
+                    return {**json.loads(output or "{}"), "exit": data[0]}
     except OSError:
         pass
     return {}
@@ -120,6 +130,7 @@ class Recorder:
         self.plan, self.timeline = plan, timeline
         self.samples: list[Json] = []
         self.requests: list[Json] = []
+        self.claims: list[Json] = []
         self._latest = {node: Latest(call(node, "status")) for node in plan.nodes}
         for node in plan.having("learner") if plan.version >= COORDINATION_VERSION else []:
             self._latest[node].lease = call(node, f"lease grant {TTL}s")["lease"]
@@ -127,6 +138,7 @@ class Recorder:
     def start(self) -> None:
         plan, repeat = self.plan, self.timeline.repeat
         repeat(self._take_samples, plan.intervals["sample"])
+        repeat(self._poll_controller, CONTROLLER_INTERVAL)
         for place, node in enumerate(plan.nodes):
             for operation, command in [("read", "get small"), ("write", "put small x")]:
                 interval = plan.intervals[operation]
@@ -134,6 +146,7 @@ class Recorder:
                        interval * place / len(plan.nodes), may_overlap=True)
             repeat(partial(self._poll_status, node), STATUS_INTERVAL)
             repeat(partial(self._poll_readiness, node), STATUS_INTERVAL)
+            repeat(partial(self._poll_health, node), VERDICT_INTERVAL)
             repeat(partial(self._renew_lease, node), plan.intervals["sample"])
         for place, node in enumerate(plan.writers):
             interval = plan.intervals["load"]
@@ -166,6 +179,23 @@ class Recorder:
             if not error_code(call(node, f"lease renew {latest.lease}")):
                 latest.renewed = sent
 
+    def claim(self, name: str, source: object, began: int, **verdict: bool) -> None:
+        self.claims.append({"name": name, "source": source, "began": began,
+                            "ended": self.timeline.now(), **verdict})
+
+    def _poll_health(self, node: str) -> None:
+        began = self.timeline.now()
+        if response := call(node, "health"):
+            self.claim(f"paxos health at {node}", {"node": number_of(node)}, began,
+                       serves=response["exit"] != NO_QUORUM)
+
+    def _poll_controller(self) -> None:
+        began = self.timeline.now()
+        code = subprocess.run(["bin/paxos-ctl", "status", str(INVENTORY)], capture_output=True,
+                              timeout=CONTROLLER_SECONDS).returncode
+        self.claim("paxos-ctl status", "controller", began, serves=code != NO_QUORUM,
+                   is_healthy=code == 0)
+
     def _poll_status(self, node: str) -> None:
         status, latest = call(node, "status"), self._latest[node]
         if "health" in status:
@@ -188,7 +218,8 @@ class Recorder:
         while (at := len(self.samples) * self.plan.intervals["sample"]) <= self.timeline.now():
             leaders = [(int(it.status["ballot"]["number"]), number_of(node))
                        for node, it in self._latest.items() if it.status["state"] == "leader"]
-            self.samples.append({"at": at, "leader": max(leaders)[1] if leaders else None,
+            ballot, leader = max(leaders) if leaders else (0, None)
+            self.samples.append({"at": at, "leader": leader, "ballot": ballot,
                                  "reports": [self._report(node, at) for node in self.plan.nodes]})
 
     def _report(self, node: str, at: int) -> Json | None:

@@ -1,29 +1,30 @@
 //! Compares what the clients experienced with what the nodes reported, and with what the oracle
 //! knows. `docs/internals/testing.md` lists the rules. All times are in milliseconds.
 //!
-//! `paxos-ctl status` is healthy only if every node is, so the checks of the nodes cover it too.
+//! This file checks the nodes. `verdicts` checks the interfaces that repeat what the nodes report.
 
 use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
-use super::plan::{END, Plan, STEP, seconds};
+use super::plan::{END, Fault, Plan, STEP, seconds};
 use crate::scenarios::health::clients::TTL;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
+use std::ops::Range;
 
-const OUTAGE: u64 = 10_000;
-const REPORTED_WITHIN: u64 = 15_000;
+pub const OUTAGE: u64 = 10_000;
+pub const REPORTED_WITHIN: u64 = 15_000;
 pub const HEALTHY_WITHIN: u64 = 30_000;
 
 /// A probe starts within two seconds and fails readiness after five. One second is added as slack.
-const UNREADY_WITHIN: u64 = 8_000;
+pub const UNREADY_WITHIN: u64 = 8_000;
 
 /// A node's probes may notice a recovery this much earlier than its clients do.
-const RECOVERY_LEAD: u64 = 2_500;
+pub const RECOVERY_LEAD: u64 = 2_500;
 
 /// A probe takes about as long as a small request. It is assumed to be slow if requests take longer
 /// than `CLEARLY_SLOW`, and fast if they finish within `CLEARLY_FAST`.
 const CLEARLY_SLOW: u64 = 2_000;
-const CLEARLY_FAST: u64 = 1_000;
+pub const CLEARLY_FAST: u64 = 1_000;
 
 /// The time that a new or resumed leader gets to collect the reports of its peers.
 const INFORMED_WITHIN: u64 = 5_000;
@@ -33,6 +34,12 @@ const LAG: u64 = 4_000;
 
 /// Locks must survive a fault if the service must resume within this time.
 const LOCKS_SURVIVE: u64 = 6_500;
+
+/// A harmless fault may cause this many elections, for example while timeouts adapt to a delay.
+const HARMLESS_ELECTIONS_MAX: usize = 2;
+
+/// Where service is required without interruption, at most one request in this many may fail.
+const FAILING_ONE_IN: usize = 10;
 
 /// In a cluster of this age, the leader may move to a better site.
 const PLACEMENT_AFTER: u64 = 60_000;
@@ -44,17 +51,21 @@ pub enum Failure {
     Margin,
     FalseAlarm,
     NoResumption,
+    FailedRequests,
+    Verdict,
     /// An assertion of the product or one of the simulator's general checks failed.
     Panic,
 }
 
 impl Failure {
-    pub const ALL: [Failure; 6] = [
+    pub const ALL: [Failure; 8] = [
         Failure::Status,
         Failure::Readiness,
         Failure::Margin,
         Failure::FalseAlarm,
         Failure::NoResumption,
+        Failure::FailedRequests,
+        Failure::Verdict,
         Failure::Panic,
     ];
 
@@ -65,13 +76,15 @@ impl Failure {
             Failure::Margin => "margin",
             Failure::FalseAlarm => "false alarm or leader change",
             Failure::NoResumption => "no resumption",
+            Failure::FailedRequests => "failed requests",
+            Failure::Verdict => "untruthful verdict",
             Failure::Panic => "panic",
         }
     }
 }
 
 /// The time and the description of a violation.
-type Finding = (u64, String);
+pub type Finding = (u64, String);
 
 #[derive(Debug, Default)]
 pub struct Findings {
@@ -86,6 +99,8 @@ pub fn check(plan: &Plan, history: &History) -> Findings {
     let mut found = vec![
         (Failure::Margin, checker.hidden_margin()),
         (Failure::FalseAlarm, checker.needless_election()),
+        (Failure::FalseAlarm, checker.election_storm()),
+        (Failure::Verdict, checker.false_verdict()),
     ];
     let mut report_delays = Vec::new();
     for node in plan.cluster.nodes() {
@@ -96,6 +111,8 @@ pub fn check(plan: &Plan, history: &History) -> Findings {
         }
         found.push((Failure::Readiness, checker.false_readiness(node)));
         found.push((Failure::FalseAlarm, checker.false_alarm(node)));
+        found.push((Failure::FalseAlarm, checker.false_unreadiness(node)));
+        found.push((Failure::FailedRequests, checker.needless_failures(node)));
         found.push((Failure::NoResumption, checker.lost_lock(node)));
         report_delays.extend(checker.report_delays(node));
     }
@@ -105,28 +122,19 @@ pub fn check(plan: &Plan, history: &History) -> Findings {
     Findings { violations, report_delays }
 }
 
-struct Checker<'a> {
-    plan: &'a Plan,
-    history: &'a History,
+pub struct Checker<'a> {
+    pub plan: &'a Plan,
+    pub history: &'a History,
 }
 
 impl Checker<'_> {
-    fn oracle(&self, now: u64) -> Oracle<'_> {
+    pub fn oracle(&self, now: u64) -> Oracle<'_> {
         Oracle { plan: self.plan, now }
     }
 
     /// Returns the periods in which no request of this kind succeeded at a node.
-    fn gaps(&self, node: NodeId, operation: Operation) -> Vec<(u64, u64)> {
+    pub fn gaps(&self, node: NodeId, operation: Operation) -> Vec<(u64, u64)> {
         self.history.gaps(node, |it| it.operation == operation && it.outcome == Outcome::Succeeded)
-    }
-
-    /// Like `gaps`, but a refused write also ends a period, because admission control is no fault.
-    fn failing(&self, node: NodeId, operation: Operation) -> Vec<(u64, u64)> {
-        if operation == Operation::Read {
-            return self.gaps(node, operation);
-        }
-        let is_handled = |it: &Request| !matches!(it.outcome, Outcome::Failed(_));
-        self.history.gaps(node, |it| it.operation == operation && is_handled(it))
     }
 
     /// Finds the first sample that `is_wrong` selects, at which a node should know of a gap because
@@ -148,7 +156,7 @@ impl Checker<'_> {
     /// Failing writes may be reported later, because a node probes writes only after one was slow.
     fn hidden_outage(&self, node: NodeId, operation: Operation) -> Option<Finding> {
         let length = if operation == Operation::Read { OUTAGE } else { REPORTED_WITHIN };
-        let gaps = self.failing(node, operation);
+        let gaps = self.gaps(node, operation);
         let (at, age) = self.find_in(&gaps, (node, length), |it| it.is_healthy(node))?;
         Some((at, format!("{node} is healthy, but has served no {} for {age}", operation.name())))
     }
@@ -175,7 +183,7 @@ impl Checker<'_> {
     }
 
     /// Returns whether reads may be waiting for batches that are still moving to a quorum.
-    fn is_replicating(&self, sample: &Sample) -> bool {
+    pub fn is_replicating(&self, sample: &Sample) -> bool {
         let may_be = |leader| self.oracle(sample.at).may_replicate_slowly(leader);
         sample.is_replicating.unwrap_or_else(|| sample.leader.is_some_and(may_be))
     }
@@ -225,6 +233,61 @@ impl Checker<'_> {
         (!may_move).then(|| (changed.at, format!("{leader} stops leading without a fault")))
     }
 
+    fn election_storm(&self) -> Option<Finding> {
+        let is_harmless = self.oracle(END - STEP).is_undisturbed();
+        let mut led = Vec::from_iter(self.history.samples.iter().filter(|it| it.leader.is_some()));
+        led.dedup_by_key(|sample| sample.ballot);
+        let at = led.get(1 + HARMLESS_ELECTIONS_MAX).filter(|_| is_harmless)?.at;
+        Some((at, format!("{} elections are held without a harmful fault", led.len() - 1)))
+    }
+
+    /// A node whose disk or process has a fault may be unready, because it may be unable to vote.
+    fn false_unreadiness(&self, node: NodeId) -> Option<Finding> {
+        let is_wrong = |sample: &&Sample| {
+            let window = self.history.window(sample.at, UNREADY_WITHIN);
+            let period = sample.at - UNREADY_WITHIN..=sample.at;
+            window.iter().all(|it| it.report(node).is_some_and(|report| !report.is_ready))
+                && self.history.all_succeed(node, Operation::Read, period, CLEARLY_FAST)
+                && self.oracle(sample.at).works(node)
+        };
+        let at = self.history.between(UNREADY_WITHIN, u64::MAX).iter().find(is_wrong)?.at;
+        let length = seconds(UNREADY_WITHIN);
+        Some((at, format!("{node} has been unready for {length}, but all its reads were fast")))
+    }
+
+    /// Returns the periods in which a node has had to serve under one leader for long enough to
+    /// recover from any earlier interruption.
+    fn steady_periods(&self, node: NodeId) -> Vec<Range<u64>> {
+        let is_same = |one: &Sample, other: &Sample| {
+            let has_begun = |fault: &Fault| (one.at..other.at).contains(&(fault.begins - STEP));
+            one.ballot == other.ballot && !self.plan.faults.iter().any(has_begun)
+        };
+        let steady = |samples: &[Sample]| {
+            let (first, last) = (&samples[0], &samples[samples.len() - 1]);
+            let recovery = if first.at == 0 { 0 } else { resumes_within(self.plan) };
+            let service = self.oracle(first.at).service(node, first.leader);
+            (service == Service::Required).then_some(first.at + recovery..last.at)
+        };
+        self.history.between(0, END - STEP).chunk_by(is_same).filter_map(steady).collect()
+    }
+
+    fn needless_failures(&self, node: NodeId) -> Option<Finding> {
+        let periods = self.steady_periods(node);
+        let is_due = |it: &Request| {
+            periods.iter().any(|period| period.contains(&it.sent) && period.contains(&it.ended))
+        };
+        [Operation::Read, Operation::Write, Operation::Load].into_iter().find_map(|operation| {
+            let due = || self.history.requests_at(node, operation).filter(|it| is_due(it));
+            let failed = Vec::from_iter(due().filter(|it| it.outcome != Outcome::Succeeded));
+            let (count, name) = (due().count(), operation.name());
+            let Request { ended, outcome, .. } = failed.get(count.div_ceil(FAILING_ONE_IN))?;
+            Some((
+                *ended,
+                format!("{} of {count} {name}s fail at {node}: {outcome:?}", failed.len()),
+            ))
+        })
+    }
+
     /// Returns whether some node lags, but is making progress.
     fn is_catching_up(&self, sample: &Sample) -> bool {
         let earlier = &self.history.window(sample.at, LAG)[0];
@@ -242,8 +305,10 @@ impl Checker<'_> {
         let is_excused = |at: u64| {
             let is_recent = |it: &&Request| it.sent <= at + SLOW && at <= it.ended + OUTAGE;
             let mut recent = self.history.requests.iter().filter(is_recent);
+            let may_lag = || !self.plan.faults.is_empty() || !self.oracle(at).is_undisturbed();
             recent.any(|it| !it.succeeded_within(CLEARLY_FAST))
-                || self.history.window(at, LAG).iter().any(|it| self.is_catching_up(it))
+                || (self.history.window(at, LAG).iter().any(|it| self.is_catching_up(it))
+                    && may_lag())
         };
         let lacks_cpu = |it: &Sample| {
             self.history.is_machine_busy && it.report(node).is_some_and(|it| it.why.contains("CPU"))

@@ -5,6 +5,7 @@ use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// A request or a probe is slow if it takes longer than this many milliseconds.
 pub const SLOW: u64 = 1_500;
@@ -17,6 +18,8 @@ pub struct History {
     pub samples: Vec<Sample>,
     /// The finished requests, in the order in which they finished.
     pub requests: Vec<Request>,
+    /// The verdicts of interfaces that only real processes have, in the order in which they ended.
+    pub claims: Vec<Claim>,
     /// Whether real processes ran on a machine that had hardly any idle CPU time.
     pub is_machine_busy: bool,
 }
@@ -26,6 +29,8 @@ pub struct Sample {
     pub at: u64,
     #[serde(deserialize_with = "optional_node")]
     pub leader: Option<NodeId>,
+    /// The number of the leader's ballot, or 0 without a leader.
+    pub ballot: u64,
     /// Whether the leader has a batch in flight, and needs links that are busy but moving for it.
     /// Only the simulator can observe this.
     pub is_replicating: Option<bool>,
@@ -71,6 +76,28 @@ pub enum Outcome {
     /// The node did not admit the request.
     Refused(String),
     Failed(String),
+}
+
+/// What an exit code, a readiness page or a metric says about the service.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+pub struct Claim {
+    pub name: String,
+    pub source: Source,
+    pub began: u64,
+    pub ended: u64,
+    pub serves: bool,
+    /// Only the controller reports this.
+    #[serde(default)]
+    pub is_healthy: bool,
+}
+
+/// The process that makes a claim. A node speaks for itself, and the others for the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    Node(#[serde(deserialize_with = "node")] NodeId),
+    Controller,
+    Sidecar,
 }
 
 #[derive(Deserialize)]
@@ -159,6 +186,23 @@ impl History {
         self.between(last.saturating_sub(length), last)
     }
 
+    pub fn requests_at(&self, node: NodeId, kind: Operation) -> impl Iterator<Item = &Request> {
+        self.requests.iter().filter(move |it| (it.node, it.operation) == (node, kind))
+    }
+
+    /// Returns whether a node got small requests throughout a period, and served each in `millis`.
+    pub fn all_succeed(
+        &self,
+        node: NodeId,
+        operation: Operation,
+        period: RangeInclusive<u64>,
+        millis: u64,
+    ) -> bool {
+        let sent = || self.requests_at(node, operation).filter(|it| period.contains(&it.sent));
+        let planned = (period.end() - period.start()) / operation.interval();
+        sent().count() as u64 + 1 >= planned && sent().all(|it| it.succeeded_within(millis))
+    }
+
     /// Returns the periods between the ends of those requests at a node that `counts` selects.
     pub fn gaps(&self, node: NodeId, counts: impl Fn(&Request) -> bool) -> Vec<(u64, u64)> {
         let counted = self.requests.iter().filter(|it| it.node == node && counts(it));
@@ -200,6 +244,10 @@ impl History {
                 let words = status.split(' ').filter(|it| !it.starts_with(char::is_numeric));
                 show(sample.at, format!("{node} status"), words.collect(), status.trim_end());
             }
+        }
+        for Claim { name, ended, serves, .. } in &self.claims {
+            let state = if *serves { "serves" } else { "DOES NOT SERVE" };
+            show(*ended, name.clone(), state.to_owned(), state);
         }
         for request in &self.requests {
             let (state, error) = match &request.outcome {

@@ -11,11 +11,13 @@ mod checker;
 mod conditions;
 mod draw;
 pub mod files;
+pub mod forged;
 mod history;
 mod oracle;
 mod plan;
 mod run;
 pub mod tests;
+mod verdicts;
 
 use crate::runner::{FailedSeeds, Runner, in_parallel, panic_text};
 use checker::{Failure, Findings, check};
@@ -117,6 +119,10 @@ fn print_timeline(plan: &Plan, history: &History, findings: &Findings) {
 fn print_totals(runs: &[(u64, Findings)]) {
     let passed = runs.iter().filter(|(_, found)| found.violations.is_empty()).count();
     println!("{passed} of {} seeds passed", runs.len());
+    let plans = runs.iter().map(|(seed, _)| Plan::draw(*seed));
+    let with_faults = Vec::from_iter(plans.filter(|plan| !plan.faults.is_empty()));
+    let required = with_faults.iter().filter(|plan| oracle::requires_service(plan)).count();
+    println!("service was required in {required} of {} plans with a fault", with_faults.len());
     for failure in Failure::ALL {
         let mut by_faults: BTreeMap<String, usize> = BTreeMap::new();
         for (seed, _) in runs.iter().filter(|run| run.1.violations.iter().any(|it| it.0 == failure))

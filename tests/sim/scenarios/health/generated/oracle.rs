@@ -3,7 +3,7 @@
 //! The oracle cannot know whether a slow, lossy or intermittently failing part is good enough. It
 //! therefore never requires service through such a part, and never counts it as a lost vote.
 
-use super::plan::{END, Fault, Kind, Plan, ROUND_TRIP_MAX};
+use super::plan::{END, Fault, Kind, LEADER, Plan, ROUND_TRIP_MAX, STEP};
 use crate::world::network::Link;
 use crate::world::tcp::links;
 use crate::world::tcp::paths::SEGMENT_BYTES;
@@ -55,6 +55,12 @@ pub fn resumes_within(plan: &Plan) -> u64 {
     5_000 + 5 * election.clamp(ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1)
 }
 
+/// Returns whether some node must serve requests while all faults of the plan are in force.
+pub fn requires_service(plan: &Plan) -> bool {
+    let oracle = Oracle { plan, now: END - STEP };
+    plan.cluster.nodes().any(|node| oracle.service(node, Some(LEADER)) != Service::NotRequired)
+}
+
 impl Oracle<'_> {
     fn certainly_applies(&self, fault: &Fault) -> bool {
         fault.phases.is_none() && fault.is_active(self.now)
@@ -76,6 +82,17 @@ impl Oracle<'_> {
             _ => State::Uncertain,
         };
         self.plan.faults.iter().map(state).fold(State::Working, Ord::min)
+    }
+
+    /// Returns whether the node's disk and process certainly work.
+    pub fn works(&self, node: NodeId) -> bool {
+        self.node(node) == State::Working
+    }
+
+    /// Returns whether all nodes and links certainly work, and can carry the load.
+    pub fn is_undisturbed(&self) -> bool {
+        let nodes = || self.plan.cluster.nodes();
+        nodes().all(|one| nodes().all(|other| self.pair(one, other) == State::Working))
     }
 
     /// Returns whether values can be sent in one direction between two nodes.

@@ -192,7 +192,8 @@ fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
     };
     let leader = world.newest_leader();
     let is_replicating = Some(leader.is_some_and(|leader| is_replicating(world, leader)));
-    Sample { at, leader, is_replicating, reports: world.nodes.keys().map(report).collect() }
+    let ballot = leader.and_then(|it| world.status_at(it)).map_or(0, |it| it.ballot.number.value());
+    Sample { at, leader, ballot, is_replicating, reports: world.nodes.keys().map(report).collect() }
 }
 
 /// Returns whether every node with a log serves again, and is as healthy as it can be.

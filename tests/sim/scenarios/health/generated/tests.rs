@@ -1,27 +1,24 @@
-//! Tests of the generator, the oracle and the checker. They are registered in `catalog.rs`.
+//! Tests of the generator and the oracle. They are registered in `catalog.rs`.
 
-use super::checker::{Failure, HEALTHY_WITHIN, check};
 use super::draw::LOAD_BYTES_MAX;
-use super::history::{History, Operation, Outcome, Report, Request, Sample};
-use super::oracle::{Oracle, Service};
-use super::plan::{Cluster, Direction, END, Fault, Kind, Load, Plan, STEP, Target};
+use super::oracle::{Oracle, Service, requires_service};
+use super::plan::{Cluster, Direction, END, Fault, Kind, Load, Plan, Target};
 use super::run::run;
 use crate::world::shape::NEWEST;
 use crate::world::tcp::links;
-use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::VALUE_BYTES_MAX;
 use std::collections::{BTreeSet, HashSet};
 use std::mem::discriminant;
 
-const N1: NodeId = NodeId(1);
-const N2: NodeId = NodeId(2);
-const N3: NodeId = NodeId(3);
-const BEGINS: u64 = 5_000;
-const THROTTLED: Kind = Kind::LowBandwidth { bytes_per_second: 50_000, queue_millis: 100 };
+pub const N1: NodeId = NodeId(1);
+pub const N2: NodeId = NodeId(2);
+pub const N3: NodeId = NodeId(3);
+pub const BEGINS: u64 = 5_000;
+pub const THROTTLED: Kind = Kind::LowBandwidth { bytes_per_second: 50_000, queue_millis: 100 };
 
 fn plans() -> impl Iterator<Item = Plan> {
-    (0..5_000).map(Plan::draw)
+    (0..20_000).map(Plan::draw)
 }
 
 pub fn every_dimension_is_drawn() {
@@ -55,6 +52,13 @@ pub fn one_seed_is_one_plan_and_one_history() {
     assert_eq!(run(1, &mut lossy.clone()), run(1, &mut lossy));
 }
 
+pub fn most_plans_with_a_fault_require_service() {
+    let with_faults = Vec::from_iter(plans().take(1_000).filter(|it| !it.faults.is_empty()));
+    let without_service = with_faults.iter().filter(|plan| !requires_service(plan)).count();
+    let percent = 100 * without_service / with_faults.len();
+    assert!((10..=24).contains(&percent), "{percent} %");
+}
+
 pub fn damage_and_load_stay_within_their_limits() {
     for plan in plans() {
         assert!(Oracle { plan: &plan, now: END }.margin().is_some(), "{plan}");
@@ -65,7 +69,7 @@ pub fn damage_and_load_stay_within_their_limits() {
 }
 
 /// Returns a plan with one site, majority quorums and constant faults.
-fn plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
+pub fn plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
     let (quorum, sites) = (acceptors / 2 + 1, vec![(0, 0); acceptors as usize]);
     let (phase1, phase2, direction) = (quorum, quorum, Direction::Both);
     let fault = |&(kind, target)| Fault { kind, target, direction, begins: BEGINS, phases: None };
@@ -114,98 +118,4 @@ pub fn service_is_required_only_where_a_quorum_certainly_works() {
     let mut unanimous = plan(3, &[(Kind::Pause, Target::Node(N1))]);
     unanimous.cluster.phase1 = 3;
     assert_eq!(service(&unanimous), [NotRequired; 3]);
-}
-
-/// Builds a history of three nodes. From `BEGINS` to `END`, all nodes report `health` and
-/// `is_ready`, and requests take `latency`, or fail if it is `None`.
-fn history(health: Health, is_ready: bool, latency: Option<u64>) -> History {
-    let mut history = History::default();
-    for at in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {
-        let (health, is_ready, latency) = if at > BEGINS && at < END {
-            (health, is_ready, latency)
-        } else {
-            (Health::Healthy, true, Some(0))
-        };
-        let report =
-            Report { health, why: String::new(), is_ready, chosen: 0, has_lost_lock: false };
-        let reports = vec![Some(report); 3];
-        history.samples.push(Sample { at, leader: Some(N1), is_replicating: Some(false), reports });
-        for operation in Operation::SMALL.into_iter().filter(|it| at % it.interval() == 0) {
-            history.requests.extend([N1, N2, N3].map(|node| {
-                let outcome =
-                    latency.map_or(Outcome::Failed(String::new()), |_| Outcome::Succeeded);
-                Request { node, operation, sent: at - latency.unwrap_or(0), ended: at, outcome }
-            }));
-        }
-    }
-    history
-}
-
-fn failures(faults: &[(Kind, Target)], history: &History) -> Vec<Failure> {
-    check(&plan(3, faults), history).violations.into_iter().map(|it| it.0).collect()
-}
-
-pub fn each_kind_of_violation_is_detected() {
-    use Health::{Degraded, Healthy};
-    let (all, leader) = ((THROTTLED, Target::All), (THROTTLED, Target::Node(N1)));
-    let disks = (Kind::SlowSyncs { millis: 1_700 }, Target::All);
-    let calm = history(Healthy, true, Some(0));
-    let (mut elected, mut unlocked, mut unready) = (calm.clone(), calm.clone(), calm.clone());
-    elected.samples[200].leader = Some(N2);
-    unlocked.samples[200].reports[1].as_mut().unwrap().has_lost_lock = true;
-    unready.samples.last_mut().unwrap().reports[1].as_mut().unwrap().is_ready = false;
-    for (fault, history, expected) in [
-        (Some(all), history(Healthy, false, None), Failure::Status),
-        (Some(all), history(Healthy, true, Some(3_000)), Failure::Status),
-        (Some(disks), history(Healthy, true, Some(1_800)), Failure::Status),
-        (Some(all), history(Degraded, true, None), Failure::Readiness),
-        (Some((Kind::DeletedLog, Target::Node(N2))), calm, Failure::Margin),
-        (None, history(Degraded, true, Some(0)), Failure::FalseAlarm),
-        (None, elected, Failure::FalseAlarm),
-        (Some(all), unready, Failure::FalseAlarm),
-        (Some(leader), history(Degraded, false, None), Failure::NoResumption),
-        (None, unlocked, Failure::NoResumption),
-    ] {
-        assert_eq!(failures(fault.as_slice(), &history), [expected], "{fault:?}");
-    }
-}
-
-pub fn truthful_reports_and_excused_alarms_pass() {
-    assert_eq!(failures(&[], &history(Health::Healthy, true, Some(0))), []);
-    assert_eq!(failures(&[], &history(Health::Degraded, true, Some(3_000))), []);
-    let cut = check(&plan(3, &[(Kind::Cut, Target::All)]), &history(Health::NoQuorum, false, None));
-    assert_eq!((cut.violations, cut.report_delays), (vec![], vec![Some(STEP); 3]));
-    let mut loaded = history(Health::Degraded, true, None);
-    for sample in &mut loaded.samples {
-        sample.is_replicating = Some(true);
-    }
-    assert_eq!(failures(&[(THROTTLED, Target::All)], &loaded), []);
-    let with_better_leader = failures(&[(THROTTLED, Target::Node(N1))], &loaded);
-    assert_eq!(with_better_leader, [Failure::Readiness, Failure::NoResumption]);
-}
-
-pub fn without_an_observation_the_plan_shows_whether_batches_may_be_moving() {
-    let mut ready = history(Health::Degraded, true, None);
-    for sample in &mut ready.samples {
-        sample.is_replicating = None;
-    }
-    assert_eq!(failures(&[(THROTTLED, Target::All)], &ready), []);
-    let slow_disks = (Kind::SlowSyncs { millis: 5_000 }, Target::All);
-    assert_eq!(failures(&[slow_disks], &ready), [Failure::Readiness]);
-}
-
-pub fn an_incomplete_history_is_refused() {
-    let (plan, whole) = (plan(3, &[]), history(Health::Healthy, true, Some(0)));
-    assert_eq!(whole.validate(&plan), Ok(()));
-    let damages: [fn(&mut History); 4] = [
-        |it| it.samples.truncate(100),
-        |it| drop(it.samples.remove(100)),
-        |it| it.samples[100].reports.truncate(2),
-        |it| it.requests.retain(|request| request.node != N2),
-    ];
-    for damage in damages {
-        let mut history = whole.clone();
-        damage(&mut history);
-        assert!(history.validate(&plan).is_err());
-    }
 }

@@ -85,7 +85,7 @@ def record(plan: Plan) -> Json:
     recorder = Recorder(plan, timeline)
     note("the cluster is healthy, and the plan begins")
     age, ticks_before = now() - nodes_started, cpu_ticks()
-    injector.run(cluster.processes, recorder.start)
+    injector.run(cluster, recorder.start)
     poll_until(plan.healthy_within / 1000, recorder.has_recovered)
     timeline.stop()
     idle, total = (after - before for after, before in zip(cpu_ticks(), ticks_before))

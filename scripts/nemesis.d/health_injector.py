@@ -25,10 +25,10 @@ import time
 from functools import partial
 from typing import Callable
 
-from cluster import directory
+from cluster import Cluster, directory
 from health_plan import Link, NodeConditions, Plan, Schedule
 from network import DESTINATION, PACKET_BYTES_MAX, add_tunnel, address, ip, route_through_tunnel
-from processes import Daemon, Failure, in_thread, now
+from processes import Failure, in_thread, now
 
 POLL_SECONDS = 0.02
 # The queue in front of a link with low bandwidth holds these bytes on top of its planned length.
@@ -146,7 +146,10 @@ class Injector:
             start()
 
     def _receive_syncs(self, node: str, listener: int) -> None:
-        while True:
+        readable = select.poll()
+        readable.register(listener, select.POLLIN)
+        # POLLHUP means that the node has exited.
+        while not readable.poll()[0][1] & select.POLLHUP:
             notification = bytearray(NOTIF_BYTES)
             # A signal cancels a sync's notification, and the kernel then repeats the sync.
             with contextlib.suppress(FileNotFoundError, InterruptedError):
@@ -161,20 +164,31 @@ class Injector:
         with contextlib.suppress(FileNotFoundError):
             fcntl.ioctl(listener, NOTIF_SEND, sync_id + bytes(16))
 
-    def run(self, processes: dict[str, Daemon], start_clients: Callable[[], None]) -> None:
+    def run(self, cluster: Cluster, start_clients: Callable[[], None]) -> None:
         """Starts the time of the plan, and returns when all faults have ended."""
         self._origin.value = now()
         start_clients()
-        paused: set[str] = set()
-        deleted: set[str] = set()
-        while self.time() < self._plan.end or paused:
+        for thread in [in_thread(partial(self._control, cluster, it)) for it in self._plan.nodes]:
+            thread.join()
+
+    def _control(self, cluster: Cluster, node: str) -> None:
+        """Pauses, stops and starts one node, and deletes its log."""
+        before, is_stopping = NodeConditions(), False
+        while self.time() < self._plan.end or not before.is_running or is_stopping:
+            if self.time() > self._plan.end + self._plan.healthy_within:
+                raise Failure(f"{node} does not exit after SIGTERM")
             time.sleep(POLL_SECONDS)
-            for node, process in processes.items():
-                conditions = self._conditions(node)
-                if conditions.is_paused != (node in paused):
-                    process.send_signal(signal.SIGCONT if node in paused else signal.SIGSTOP)
-                    paused ^= {node}
-                if conditions.is_log_deleted and node not in deleted:
-                    # Renamed first, because the node may be adding a file.
-                    shutil.rmtree((directory(node) / "log").rename(directory(node) / "deleted"))
-                    deleted.add(node)
+            conditions, process = self._conditions(node), cluster.processes[node]
+            if conditions.is_log_deleted and not before.is_log_deleted:
+                # Renamed first, because the node may be adding a file.
+                shutil.rmtree((directory(node) / "log").rename(directory(node) / "deleted"))
+            if conditions.is_killed or (conditions.is_restarting and not before.is_restarting):
+                process.send_signal(signal.SIGKILL if conditions.is_killed else signal.SIGTERM)
+                is_stopping = True
+            if conditions.is_paused != before.is_paused:
+                process.send_signal(signal.SIGSTOP if conditions.is_paused else signal.SIGCONT)
+            if is_stopping and conditions.is_running and process.has_ended():
+                is_stopping = False
+                if not conditions.is_log_deleted:
+                    cluster.start(node)
+            before = conditions

@@ -27,6 +27,12 @@ class NodeConditions:
     syncs_hang_until: int | None = None
     is_log_deleted: bool = False
     is_paused: bool = False
+    is_killed: bool = False
+    is_restarting: bool = False
+
+    @property
+    def is_running(self) -> bool:
+        return not (self.is_paused or self.is_killed or self.is_restarting)
 
 
 @dataclass(frozen=True)

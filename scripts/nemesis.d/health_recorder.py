@@ -225,7 +225,8 @@ class Recorder:
     def _report(self, node: str, at: int) -> Json | None:
         latest = self._latest[node]
         latest.has_lost_lease |= bool(latest.lease) and at > latest.renewed + TTL * 1000
-        if self.plan.schedule.at(at).nodes[node].is_paused or at > latest.received + STATUS_AGE_MAX:
+        is_running = self.plan.schedule.at(at).nodes[node].is_running
+        if not is_running or at > latest.received + STATUS_AGE_MAX:
             return None
         status = latest.status
         return {"health": status["health"], "why": status["why"], "is_ready": latest.is_ready,

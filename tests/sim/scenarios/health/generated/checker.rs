@@ -335,7 +335,7 @@ impl Checker<'_> {
         let cluster = &self.plan.cluster;
         first.leader == last.leader
             && first.leader.as_ref().is_some_and(is_fast)
-            && cluster.nodes().filter(is_fast).count() as u64 >= cluster.phase2
+            && cluster.voters().filter(is_fast).count() as u64 >= cluster.phase2
     }
 
     /// Returns whether a node had to serve requests throughout a window.

@@ -15,6 +15,8 @@ pub struct NodeConditions {
     pub syncs_hang_until: Option<u64>,
     pub is_log_deleted: bool,
     pub is_paused: bool,
+    pub is_killed: bool,
+    pub is_restarting: bool,
 }
 
 impl Plan {
@@ -28,6 +30,8 @@ impl Plan {
             syncs_hang_until: until(Kind::HangingSyncs),
             is_log_deleted: until(Kind::DeletedLog).is_some(),
             is_paused: until(Kind::Pause).is_some(),
+            is_killed: until(Kind::Crash).is_some(),
+            is_restarting: until(Kind::Restart).is_some(),
         }
     }
 

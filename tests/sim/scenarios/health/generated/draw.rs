@@ -34,6 +34,8 @@ const KEPT_WITHOUT_SERVICE: u64 = 170;
 /// Delays and syncs of this length make a request take much of its timeout.
 const NEAR_TIMEOUT: (u64, u64) = (700, 2_500);
 
+const BETWEEN_RESTARTS: (u64, u64) = (5_000, 30_000);
+
 /// Draws a number whose logarithm is uniformly distributed. It uses rejection sampling, because
 /// floating-point functions may differ between platforms.
 fn logarithmic((least, most): (u64, u64), random: &mut Random) -> u64 {
@@ -70,7 +72,7 @@ impl Plan {
     }
 
     fn draw_with(faults: fn(&mut Random) -> usize, is_basic: bool, random: &mut Random) -> Plan {
-        let cluster = Cluster::draw(random);
+        let cluster = Cluster::draw(is_basic, random);
         let mut plan = Plan { load: Load::draw(&cluster, random), cluster, faults: Vec::new() };
         let count = faults(random);
         while plan.faults.len() < count {
@@ -79,25 +81,31 @@ impl Plan {
                 fault.vary(random);
             }
             plan.faults.push(fault);
-            if !plan.is_bearable() || (fault.kind.is_of_network() && plan.cluster.acceptors == 1) {
+            if !plan.is_bearable() || (fault.kind.is_of_network() && plan.cluster.size() == 1) {
                 plan.faults.pop();
             }
         }
         plan
     }
 
-    /// Returns whether both quorums and a node with all roles keep their logs.
+    /// Returns whether both quorums, a proposer and a learner keep their logs.
     fn is_bearable(&self) -> bool {
-        let intact = || self.cluster.nodes().filter(|node| !self.deletes_log_of(*node));
-        intact().count() as u64 >= self.cluster.election_quorum()
-            && intact().any(|node| !self.cluster.is_witness(node))
+        let (cluster, is_intact) = (&self.cluster, |node| !self.deletes_log_of(node));
+        cluster.voters().filter(|node| is_intact(*node)).count() as u64 >= cluster.election_quorum()
+            && cluster.proposers().any(is_intact)
+            && cluster.learners().any(is_intact)
     }
 }
 
 impl Cluster {
-    fn draw(random: &mut Random) -> Cluster {
-        let acceptors = pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5], random);
-        let witnesses = if random.per_mille(400) { random.below(acceptors) } else { 0 };
+    fn draw(is_basic: bool, random: &mut Random) -> Cluster {
+        let mut acceptors = pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5], random);
+        let mut witnesses = if random.per_mille(400) { random.below(acceptors) } else { 0 };
+        let mut separate = (0, 0);
+        if !is_basic && random.per_mille(150) {
+            (acceptors, witnesses) = (3, 3);
+            separate = (pick(&[1, 2, 2], random), pick(&[1, 2, 2], random));
+        }
         let (mut phase1, mut phase2) = (acceptors / 2 + 1, acceptors / 2 + 1);
         if random.per_mille(300) {
             phase1 = random.between(1, acceptors);
@@ -106,7 +114,8 @@ impl Cluster {
         let count = if random.per_mille(500) { 1 } else { random.between(2, acceptors.max(2)) };
         let far = logarithmic((2, ROUND_TRIP_MAX / 2), random);
         let shares: Vec<u64> = (0..count).map(|_| random.between(far / 2, far)).collect();
-        let sites = (0..).zip(shares).cycle().take(acceptors as usize).collect();
+        let size = acceptors + separate.0 + separate.1;
+        let sites = (0..).zip(shares).cycle().take(size as usize).collect();
         // A new version must not change the plans of the seeds that draw an old one.
         let older = random.between(1, 5) as u16;
         let version = match random.below(1_000) {
@@ -114,7 +123,7 @@ impl Cluster {
             300..400 => 6,
             _ => NEWEST,
         };
-        Cluster { acceptors, witnesses, phase1, phase2, sites, version }
+        Cluster { acceptors, witnesses, separate, phase1, phase2, sites, version }
     }
 }
 
@@ -143,6 +152,14 @@ impl Kind {
 impl Fault {
     /// Adds the draws that are not basic.
     fn vary(&mut self, random: &mut Random) {
+        match random.below(15) {
+            0 | 1 => self.kind = Kind::Crash,
+            2 => {
+                let pause = logarithmic(BETWEEN_RESTARTS, random) / STEP * STEP;
+                (self.kind, self.phases) = (Kind::Restart, Some((STEP, pause)));
+            }
+            _ => {}
+        }
         if let Kind::Delay { millis } | Kind::SlowSyncs { millis } = &mut self.kind
             && random.per_mille(400)
         {
@@ -151,7 +168,7 @@ impl Fault {
     }
 
     fn draw(cluster: &Cluster, load: &Load, random: &mut Random) -> Fault {
-        let count = cluster.acceptors;
+        let count = cluster.size();
         let kind = Kind::draw(load.bytes_per_second() * (count - 1), random);
         let is_leader = count == 1 || random.per_mille(500);
         let one = if is_leader { LEADER } else { NodeId(random.between(2, count)) };
@@ -177,8 +194,8 @@ impl Fault {
 
 impl Load {
     fn draw(cluster: &Cluster, random: &mut Random) -> Load {
-        let (count, stores) = (random.between(1, 16), cluster.acceptors - cluster.witnesses);
-        let writers = (0..count).map(|_| NodeId(random.between(1, stores))).collect();
+        let (count, stores) = (random.between(1, 16), Vec::from_iter(cluster.learners()));
+        let writers = (0..count).map(|_| pick(&stores, random)).collect();
         // The range extends beyond the limit, so that some runs use exactly the largest value.
         let limit = VALUE_BYTES_MAX as u64;
         let value_bytes = logarithmic((100, limit + limit / 8), random).min(limit);

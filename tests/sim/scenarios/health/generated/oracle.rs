@@ -50,7 +50,7 @@ pub struct Oracle<'a> {
 
 /// Returns the longest allowed interruption of service: 5 s plus five election timeouts.
 pub fn resumes_within(plan: &Plan) -> u64 {
-    let round_trips = links(plan.cluster.acceptors).map(|link| plan.round_trip(link, |_| true));
+    let round_trips = links(plan.cluster.size()).map(|link| plan.round_trip(link, |_| true));
     let election = 10 * round_trips.max().unwrap_or(0);
     5_000 + 5 * election.clamp(ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1)
 }
@@ -74,7 +74,7 @@ impl Oracle<'_> {
         let state = |fault: &Fault| match fault.kind {
             _ if !fault.hits_node(node) || !self.may_apply(fault) => State::Working,
             Kind::SlowSyncs { millis } if millis <= WORKING_SYNC_MAX => State::Working,
-            Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog
+            Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog | Kind::Crash
                 if self.certainly_applies(fault) =>
             {
                 State::Broken
@@ -104,7 +104,7 @@ impl Oracle<'_> {
         }
         let worst = self.plan.path((from, to), |it| self.may_apply(it));
         let round_trip = self.plan.round_trip((from, to), |it| self.may_apply(it));
-        let share = worst.bytes_per_second / (cluster.acceptors - 1).max(1);
+        let share = worst.bytes_per_second / (cluster.size() - 1).max(1);
         let capacity = share.min(u64::from(WINDOW_BYTES) * 1_000 / round_trip.max(1));
         let needed = load.bytes_per_second().max(load.value_bytes) + BACKGROUND_RATE;
         let works = worst.packet_bytes_max == SEGMENT_BYTES
@@ -122,7 +122,7 @@ impl Oracle<'_> {
 
     fn has_working_quorum(&self, leader: NodeId, size: u64) -> bool {
         let voters =
-            self.plan.cluster.nodes().filter(|it| self.pair(leader, *it) == State::Working);
+            self.plan.cluster.voters().filter(|it| self.pair(leader, *it) == State::Working);
         voters.count() as u64 >= size
     }
 
@@ -133,7 +133,7 @@ impl Oracle<'_> {
                 (self.node(*it) != State::Broken || self.plan.deletes_log_of(*it))
                     && (*it == leader || self.direction((leader, *it)) >= worst)
             };
-            self.plan.cluster.nodes().filter(votes).count() as u64 >= self.plan.cluster.phase2
+            self.plan.cluster.voters().filter(votes).count() as u64 >= self.plan.cluster.phase2
         };
         has_quorum(State::Uncertain) && !has_quorum(State::Working)
     }
@@ -141,6 +141,9 @@ impl Oracle<'_> {
     /// Returns whether a node certainly reaches the leader. It must use a relay only if its own
     /// link delivers nothing.
     fn reaches(&self, node: NodeId, leader: NodeId) -> bool {
+        if !self.plan.cluster.roles(leader).learns && !self.share_learners(node, leader) {
+            return false;
+        }
         let relays = |relay| self.pair(node, relay).min(self.pair(relay, leader)) == State::Working;
         match self.pair(node, leader) {
             State::Working => true,
@@ -149,12 +152,20 @@ impl Oracle<'_> {
         }
     }
 
+    /// Returns whether a learner runs, and whether two nodes certainly reach every running learner.
+    fn share_learners(&self, one: NodeId, other: NodeId) -> bool {
+        let learners = self.plan.cluster.learners();
+        let mut running = learners.filter(|it| self.node(*it) != State::Broken).peekable();
+        running.peek().is_some()
+            && running.all(|it| self.pair(one, it).min(self.pair(other, it)) == State::Working)
+    }
+
     /// Returns whether `node` must serve requests while `leader` leads.
     pub fn service(&self, node: NodeId, leader: Option<NodeId>) -> Service {
         let cluster = &self.plan.cluster;
-        // A witness may keep forwarding its requests to any store that still responds.
+        // A node without a store may keep using any store that still responds.
         let is_uncertain = |store| self.pair(node, store) == State::Uncertain;
-        if cluster.is_witness(node) && cluster.proposers().any(is_uncertain) {
+        if !cluster.roles(node).learns && cluster.learners().any(is_uncertain) {
             return Service::NotRequired;
         }
         if let Some(leader) = leader.filter(|it| self.has_working_quorum(*it, cluster.phase2)) {
@@ -180,13 +191,14 @@ impl Oracle<'_> {
         let is_fatal = |lost: &u32| {
             let is_left =
                 |it: &NodeId| lost >> (it.0 - 1) & 1 == 0 && self.node(*it) != State::Broken;
-            !cluster.proposers().filter(is_left).any(|leader| {
-                let is_linked = |it: &NodeId| self.direction((leader, *it)) != State::Broken;
-                let votes = cluster.nodes().filter(is_left).filter(is_linked).count();
-                votes as u64 >= cluster.election_quorum()
-            })
+            !cluster.learners().any(|it| is_left(&it))
+                || !cluster.proposers().filter(is_left).any(|leader| {
+                    let is_linked = |it: &NodeId| self.direction((leader, *it)) != State::Broken;
+                    let votes = cluster.voters().filter(is_left).filter(is_linked).count();
+                    votes as u64 >= cluster.election_quorum()
+                })
         };
-        (0..1 << cluster.acceptors).filter(is_fatal).map(u32::count_ones).min()?.checked_sub(1)
+        (0..1 << cluster.size()).filter(is_fatal).map(u32::count_ones).min()?.checked_sub(1)
     }
 
     /// Returns whether the cluster has fewer spare votes or nodes than its configuration promises.
@@ -203,7 +215,7 @@ impl Oracle<'_> {
             let delay = self.plan.path((leader, node), applies).delay_micros / 1_000;
             delay + self.plan.sync_millis(node, applies)
         };
-        let mut votes: Vec<u64> = self.plan.cluster.nodes().map(vote).collect();
+        let mut votes: Vec<u64> = self.plan.cluster.voters().map(vote).collect();
         votes.sort_unstable();
         votes[self.plan.cluster.phase2 as usize - 1]
     }

@@ -28,8 +28,11 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cluster {
     pub acceptors: u64,
-    /// The number of nodes that only vote. They have the highest ids; the others have all roles.
+    /// The number of nodes that only vote. They have the highest ids.
     pub witnesses: u64,
+    /// The numbers of nodes that only propose, and that only learn. They have the lowest ids, and
+    /// exist only if all acceptors are witnesses.
+    pub separate: (u64, u64),
     pub phase1: u64,
     pub phase2: u64,
     /// Each node's site, and that site's share of the round trip to any other site.
@@ -49,15 +52,30 @@ pub struct Fault {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
-    LowBandwidth { bytes_per_second: u64, queue_millis: u64 },
-    RandomLoss { per_mille: u64 },
-    LossBySize { bytes_max: u64 },
-    Delay { millis: u64 },
+    LowBandwidth {
+        bytes_per_second: u64,
+        queue_millis: u64,
+    },
+    RandomLoss {
+        per_mille: u64,
+    },
+    LossBySize {
+        bytes_max: u64,
+    },
+    Delay {
+        millis: u64,
+    },
     Cut,
-    SlowSyncs { millis: u64 },
+    SlowSyncs {
+        millis: u64,
+    },
     HangingSyncs,
     Pause,
     DeletedLog,
+    /// The process is killed, and starts again when the fault ends.
+    Crash,
+    /// The process shuts down gracefully at each active phase, and starts again at once.
+    Restart,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -151,7 +169,7 @@ impl Plan {
 
 impl Cluster {
     pub fn size(&self) -> u64 {
-        self.acceptors
+        self.acceptors + self.separate.0 + self.separate.1
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
@@ -159,16 +177,25 @@ impl Cluster {
     }
 
     pub fn roles(&self, node: NodeId) -> Mix {
-        if self.is_witness(node) { Mix::ACCEPTOR } else { Mix::ALL }
+        let (proposers, learners) = self.separate;
+        match node.0 {
+            id if id <= proposers => Mix::PROPOSER,
+            id if id <= proposers + learners => Mix::LEARNER,
+            id if id > self.size() - self.witnesses => Mix::ACCEPTOR,
+            _ => Mix::ALL,
+        }
     }
 
-    /// Returns the nodes that have all roles.
-    pub fn proposers(&self) -> impl Iterator<Item = NodeId> + use<> {
-        (1..=self.acceptors - self.witnesses).map(NodeId)
+    pub fn proposers(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|node| self.roles(*node).proposes)
     }
 
-    pub fn is_witness(&self, node: NodeId) -> bool {
-        node.0 > self.acceptors - self.witnesses
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|node| self.roles(*node).accepts)
+    }
+
+    pub fn learners(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|node| self.roles(*node).learns)
     }
 
     /// Returns the number of acceptors that a new leader needs to be elected and to write.
@@ -184,9 +211,13 @@ impl Cluster {
 
 impl Kind {
     pub fn is_of_network(self) -> bool {
-        !matches!(
+        matches!(
             self,
-            Kind::SlowSyncs { .. } | Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog
+            Kind::LowBandwidth { .. }
+                | Kind::RandomLoss { .. }
+                | Kind::LossBySize { .. }
+                | Kind::Delay { .. }
+                | Kind::Cut
         )
     }
 
@@ -201,6 +232,8 @@ impl Kind {
             Kind::HangingSyncs => "hanging syncs",
             Kind::Pause => "pause",
             Kind::DeletedLog => "deleted log",
+            Kind::Crash => "crash",
+            Kind::Restart => "restart",
         }
     }
 }
@@ -273,7 +306,7 @@ impl fmt::Display for Fault {
             Kind::RandomLoss { per_mille } => write!(f, " ({per_mille} in 1000)")?,
             Kind::LossBySize { bytes_max } => write!(f, " (above {bytes_max} bytes)")?,
             Kind::Delay { millis } | Kind::SlowSyncs { millis } => write!(f, " ({millis} ms)")?,
-            Kind::Cut | Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog => {}
+            _ => {}
         }
         let (of_node, of_pair) = match self.direction {
             _ if !self.kind.is_of_network() => ("at", ("at", "and")),
@@ -299,9 +332,12 @@ impl fmt::Display for Plan {
         }
         self.faults.iter().try_for_each(|fault| write!(f, "{fault}; "))?;
         let Cluster { acceptors, witnesses, phase1, phase2, version, .. } = self.cluster;
-        let links = crate::world::tcp::links(acceptors);
+        let links = crate::world::tcp::links(self.cluster.size());
         let round_trip = links.map(|link| self.cluster.round_trip(link)).max().unwrap_or(0);
         let Load { writers, value_bytes, interval } = &self.load;
+        if let (proposers @ 1.., learners) = self.cluster.separate {
+            write!(f, "separate proposers {proposers}, separate learners {learners}, ")?;
+        }
         write!(
             f,
             "acceptors {acceptors}, witnesses {witnesses}, quorums {phase1} and {phase2}, round \

@@ -114,7 +114,7 @@ fn form(seed: u64, plan: &Plan) -> World {
             BULKY_SEGMENT_BYTES
         },
         has_tcp: true,
-        ..Shape::calm(cluster.acceptors)
+        ..Shape::calm(cluster.size())
     };
     let mut world = World::new(seed, shape, &Tape::off());
     world.faulty = false;
@@ -147,7 +147,8 @@ fn apply_faults(world: &mut World, plan: &Plan, now: u64) {
         if conditions.is_log_deleted && !world.atlas.is_lost(node) {
             world.delete_log(node);
         }
-        if conditions.is_paused {
+        // The model of TCP cannot restart a process, so a pause takes the place of that.
+        if conditions.is_paused || conditions.is_killed || conditions.is_restarting {
             world.freeze(node);
         } else {
             world.resume(node);
@@ -174,7 +175,8 @@ fn is_replicating(world: &World, leader: NodeId) -> bool {
         let can_sync =
             |node: &&NodeId| world.stalls.get(node).is_none_or(|it| *it < world.micros());
         let voters = peers.chain([&leader]).filter(|it| world.is_awake(**it)).filter(can_sync);
-        voters.count() >= world.shape.phase2.into()
+        voters.filter(|it| world.shape.roles[it.0 as usize - 1].accepts).count()
+            >= world.shape.phase2.into()
     };
     let replica = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
     replica.is_some_and(|it| it.status().in_flight > 0)
@@ -216,7 +218,7 @@ fn has_recovered(plan: &Plan, history: &History) -> bool {
 pub fn run(seed: u64, plan: &mut Plan) -> History {
     let mut world = form(seed, plan);
     plan.led_by(world.newest_leader().expect("the cluster has formed"));
-    let with_leases = plan.cluster.proposers().filter(|_| plan.cluster.version >= COORDINATION);
+    let with_leases = plan.cluster.learners().filter(|_| plan.cluster.version >= COORDINATION);
     let mut holders: Vec<Clients> = with_leases.map(|it| Clients::start(&mut world, it)).collect();
     let mut clients = clients(plan);
     let mut history = History { started: world.micros() / 1_000, ..History::default() };

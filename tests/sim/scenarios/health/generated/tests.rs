@@ -27,11 +27,13 @@ pub fn every_dimension_is_drawn() {
     };
     covers(1, 5, &|it| it.cluster.acceptors);
     covers(0, 4, &|it| it.cluster.witnesses);
+    covers(0, 2, &|it| it.cluster.separate.0);
+    covers(0, 2, &|it| it.cluster.separate.1);
     covers(1, 5, &|it| it.cluster.phase1);
     covers(1, 5, &|it| it.cluster.phase2);
     covers(1, NEWEST.into(), &|it| it.cluster.version.into());
     covers(0, 4, &|Plan { cluster, .. }| {
-        links(cluster.acceptors).map(|it| cluster.round_trip(it).div_ceil(100)).max().unwrap_or(0)
+        links(cluster.size()).map(|it| cluster.round_trip(it).div_ceil(100)).max().unwrap_or(0)
     });
     covers(0, 2, &|it| it.faults.len() as u64);
     covers(1, 16, &|it| it.load.writers.len() as u64);
@@ -41,8 +43,8 @@ pub fn every_dimension_is_drawn() {
         (it.kind.name(), discriminant(&it.target), it.direction as u8, it.phases.is_some())
     };
     let variants: HashSet<_> = plans().flat_map(|it| it.faults).map(variant).collect();
-    // A deleted log is never intermittent, and never affects all nodes.
-    assert_eq!(variants.len(), 8 * 3 * 3 * 2 + 2 * 3);
+    // A deleted log is never intermittent and never affects all nodes. Restarts always repeat.
+    assert_eq!(variants.len(), 9 * 3 * 3 * 2 + 2 * 3 + 3 * 3);
 }
 
 pub fn one_seed_is_one_plan_and_one_history() {
@@ -74,7 +76,15 @@ pub fn plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
     let (phase1, phase2, direction) = (quorum, quorum, Direction::Both);
     let fault = |&(kind, target)| Fault { kind, target, direction, begins: BEGINS, phases: None };
     Plan {
-        cluster: Cluster { acceptors, witnesses: 0, phase1, phase2, sites, version: NEWEST },
+        cluster: Cluster {
+            acceptors,
+            witnesses: 0,
+            separate: (0, 0),
+            phase1,
+            phase2,
+            sites,
+            version: NEWEST,
+        },
         faults: faults.iter().map(fault).collect(),
         load: Load { writers: vec![N1], value_bytes: 10_000, interval: 1_000 },
     }
@@ -118,4 +128,15 @@ pub fn service_is_required_only_where_a_quorum_certainly_works() {
     let mut unanimous = plan(3, &[(Kind::Pause, Target::Node(N1))]);
     unanimous.cluster.phase1 = 3;
     assert_eq!(service(&unanimous), [NotRequired; 3]);
+    // Node 1 only proposes, and nodes 2 and 3 only learn.
+    for (target, expected) in [
+        (Target::Node(N2), [Required, NotRequired, Required]),
+        (Target::Pair(N2, N3), [NotRequired; 3]),
+        (Target::Node(N1), [NotRequired; 3]),
+    ] {
+        let mut separate = plan(3, &[(Kind::Crash, target)]);
+        let cluster = &mut separate.cluster;
+        (cluster.witnesses, cluster.separate, cluster.sites) = (3, (1, 2), vec![(0, 0); 6]);
+        assert_eq!(service(&separate), expected, "{target:?}");
+    }
 }

@@ -6,8 +6,9 @@ from functools import partial
 from pathlib import Path
 
 import network
+from health_client_host import ClientHost
 from health_injector import Injector
-from health_plan import Plan
+from health_plan import CLIENT_HOST, Plan
 from health_recorder import NO_RESPONSE, Recorder, Timeline, call
 from health_systems import Paxos
 from processes import Failure, crashes, note, now, poll_until
@@ -76,26 +77,37 @@ def cpu_ticks() -> tuple[int, int]:
 def record(plan: Plan) -> Json:
     """Executes the plan, and returns the history for the checker."""
     network.make_hub()
+    network.add_host(CLIENT_HOST)
     injector = Injector(plan)
     cluster = PlannedCluster(plan, injector)
     cluster.found()
     nodes_started = now()
     cluster.settle()
     timeline = Timeline(injector.time)
+    client_host = ClientHost(plan, timeline)
     recorder = Recorder(plan, timeline)
+
+    def start_clients() -> None:
+        recorder.start()
+        client_host.start(recorder)
+
     note("the cluster is healthy, and the plan begins")
     age, ticks_before = now() - nodes_started, cpu_ticks()
-    injector.run(cluster, recorder.start)
+    injector.run(cluster, start_clients)
     poll_until(plan.healthy_within / 1000, recorder.has_recovered)
     timeline.stop()
     idle, total = (after - before for after, before in zip(cpu_ticks(), ticks_before))
     note(f"the machine was {1 - idle / total:.0%} busy")
     crashes.extend(f"{node} exited" for node in plan.intact_nodes()
                    if cluster.processes[node].has_ended())
+    if client_host.sidecar.process.has_ended():
+        crashes.append("the sidecar exited")
     if not injector.router.is_alive():
         crashes.append("the router process exited")
     if crashes:
         raise Failure("; ".join(dict.fromkeys(crashes)))
     return {"seed": plan.seed, "started": round(1000 * age), "samples": recorder.samples,
             "requests": sorted(recorder.requests, key=lambda request: request["ended"]),
-            "claims": recorder.claims, "is_machine_busy": 1 - idle / total >= BUSY_SHARE}
+            "claims": recorder.claims, "clients": [it.history for it in client_host.clients],
+            "silent_watches": client_host.silent_watches,
+            "is_machine_busy": 1 - idle / total >= BUSY_SHARE}

@@ -11,10 +11,12 @@ from typing import Any, Tuple
 
 # A sender and a receiver.
 Link = Tuple[str, str]
+# The host of the real clients and their sidecar. Its number in a plan is 0.
+CLIENT_HOST = "c1"
 
 
 def host(number: int) -> str:
-    return f"n{number}"
+    return f"n{number}" if number else CLIENT_HOST
 
 
 def number_of(node: str) -> int:
@@ -88,6 +90,9 @@ class Plan:
         self.version: int = fields["version"]
         self.writers = [host(number) for number in fields["writers"]]
         self.value_bytes: int = fields["value_bytes"]
+        self.first_node = host(fields["first_node"])
+        self.sidecar_restart: int | None = fields["sidecar_restart"]
+        self.idle_watches: int = fields["idle_watches"]
         self.intervals: dict[str, int] = fields["intervals"]
         # When the faults and the load end.
         self.end: int = fields["end"]

@@ -84,7 +84,7 @@ class Timeline:
         self._threads: list[Thread] = []
 
     def now(self) -> int:
-        return max(round(self._clock()), 0)
+        return round(max(self._clock(), 0))
 
     def wait_until(self, time: float) -> bool:
         """Returns False if the recording has been stopped."""
@@ -165,9 +165,11 @@ class Recorder:
 
     def _request(self, node: str, operation: str, command: str, stdin: bytes = b"") -> None:
         sent, response = self.timeline.now(), call(node, command, stdin)
+        is_watched = operation == "write"
         self.requests.append({"node": number_of(node), "operation": operation, "sent": sent,
                               "ended": self.timeline.now(),
-                              "outcome": outcome(error_code(response))})
+                              "outcome": outcome(error_code(response)),
+                              "revision": response.get("revision") if is_watched else None})
 
     def _write_load(self, node: str) -> None:
         if self.timeline.now() < self.plan.end:
@@ -230,4 +232,5 @@ class Recorder:
             return None
         status = latest.status
         return {"health": status["health"], "why": status["why"], "is_ready": latest.is_ready,
-                "chosen": status["chosen_slot"], "has_lost_lock": latest.has_lost_lease}
+                "has_leader": bool(status["leader"]), "chosen": status["chosen_slot"],
+                "has_lost_lock": latest.has_lost_lease}

@@ -142,6 +142,7 @@ def record_and_check(sim: str, options: Options, plan: Json, histories: Path) ->
     seed = plan["seed"]
     print(f"seed {seed}: {plan['description']}", flush=True)
     with run_folder(options) as folder:
+        shutil.copy(sim, folder / "bin/paxos-sim")
         (folder / "plan.json").write_text(json.dumps(plan))
         if run_isolated(folder) != RIGHT:
             print("  the run is incomplete")

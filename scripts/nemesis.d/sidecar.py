@@ -25,8 +25,8 @@ CALL_ERRORS = (Refused, OSError, http.client.HTTPException)
 
 
 class Sidecar:
-    def __init__(self, name: str, host: str) -> None:
-        self.name, self.host = name, host
+    def __init__(self, name: str, host: str, *flags: str) -> None:
+        self.name, self.host, self._flags = name, host, flags
         self.socket = os.path.abspath(f"{name}.sock")
         self._api_socket = os.path.abspath(f"{name}-http.sock")
         self.start()
@@ -35,7 +35,7 @@ class Sidecar:
         self.process = Daemon.start(
             self.name, self.host, "bin/paxos", "sidecar",
             "--ssh-config", os.path.abspath("ssh_config"),
-            "--socket", self.socket, "--api-socket", self._api_socket)
+            "--socket", self.socket, "--api-socket", self._api_socket, *self._flags)
 
     def request(self, method: str, path: str, body: str | None = None,
                 request_id: str | None = None,

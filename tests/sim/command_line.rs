@@ -73,6 +73,9 @@ pub struct Options {
     /// With --check: also print the timeline of each history
     #[arg(long, requires = "check")]
     pub timeline: bool,
+    /// Send the requests of scripts/nemesis to a real cluster, through the Rust client
+    #[arg(long, value_name = "SSH_CONFIG", exclusive = true)]
+    pub rust_client: Option<PathBuf>,
 }
 
 #[derive(Clone)]

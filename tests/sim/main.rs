@@ -81,6 +81,9 @@ fn run(options: &Options) -> Result<bool, String> {
     if !options.check.is_empty() {
         return generated::files::check_files(&options.check, options.timeline);
     }
+    if let Some(ssh_config) = &options.rust_client {
+        return generated::rust_client::serve(ssh_config).map(|()| true);
+    }
     if !options.hunt.is_empty() {
         return planted::hunt_named(options, seeds);
     }

@@ -1,7 +1,8 @@
 //! Compares what the clients experienced with what the nodes reported, and with what the oracle
 //! knows. `docs/internals/testing.md` lists the rules. All times are in milliseconds.
 //!
-//! This file checks the nodes. `verdicts` checks the interfaces that repeat what the nodes report.
+//! This file checks the nodes. `verdicts` checks the interfaces that repeat what the nodes report,
+//! and `client_checks` the service that real clients get.
 
 use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
@@ -53,12 +54,15 @@ pub enum Failure {
     NoResumption,
     FailedRequests,
     Verdict,
+    ClientRequest,
+    ClientStream,
+    ClientLock,
     /// An assertion of the product or one of the simulator's general checks failed.
     Panic,
 }
 
 impl Failure {
-    pub const ALL: [Failure; 8] = [
+    pub const ALL: [Failure; 11] = [
         Failure::Status,
         Failure::Readiness,
         Failure::Margin,
@@ -66,6 +70,9 @@ impl Failure {
         Failure::NoResumption,
         Failure::FailedRequests,
         Failure::Verdict,
+        Failure::ClientRequest,
+        Failure::ClientStream,
+        Failure::ClientLock,
         Failure::Panic,
     ];
 
@@ -78,6 +85,9 @@ impl Failure {
             Failure::NoResumption => "no resumption",
             Failure::FailedRequests => "failed requests",
             Failure::Verdict => "untruthful verdict",
+            Failure::ClientRequest => "failed request of a client",
+            Failure::ClientStream => "silent or incomplete stream",
+            Failure::ClientLock => "lost lock of a client",
             Failure::Panic => "panic",
         }
     }
@@ -102,6 +112,7 @@ pub fn check(plan: &Plan, history: &History) -> Findings {
         (Failure::FalseAlarm, checker.election_storm()),
         (Failure::Verdict, checker.false_verdict()),
     ];
+    found.extend(checker.client_failures());
     let mut report_delays = Vec::new();
     for node in plan.cluster.nodes() {
         for operation in Operation::SMALL {

@@ -1,8 +1,8 @@
 //! Draws a plan from a seed.
 
 use super::oracle::requires_service;
-use super::plan::{Cluster, Direction, Fault, Kind, Load, Plan, Target};
-use super::plan::{END, LEADER, ROUND_TRIP_MAX, STEP};
+use super::plan::{CLIENT_HOST, END, LEADER, ROUND_TRIP_MAX, STEP};
+use super::plan::{Clients, Cluster, Direction, Fault, Kind, Load, Plan, Target};
 use crate::random::Random;
 use crate::world::shape::NEWEST;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -29,12 +29,21 @@ const REPLAYED: [u64; 15] = [
 
 /// A plan that requires service at no node checks only the reports. Most of these plans are drawn
 /// again, and this many in 1,000 are kept.
-const KEPT_WITHOUT_SERVICE: u64 = 170;
+const KEPT_WITHOUT_SERVICE: u64 = 100;
 
 /// Delays and syncs of this length make a request take much of its timeout.
 const NEAR_TIMEOUT: (u64, u64) = (700, 2_500);
 
+/// This many plans in 1,000 have a fault that leaves the clients' node working, but badly.
+const GRAY_FOR_CLIENTS: u64 = 200;
+
+/// A write waits for up to two such syncs, so it is slow, but finishes in time.
+const GRAY_SYNC: (u64, u64) = (1_100, 1_900);
+
 const BETWEEN_RESTARTS: (u64, u64) = (5_000, 30_000);
+
+/// This is more than a sidecar serves with its default settings.
+const IDLE_WATCHES_MAX: u64 = 500;
 
 /// Draws a number whose logarithm is uniformly distributed. It uses rejection sampling, because
 /// floating-point functions may differ between platforms.
@@ -68,12 +77,38 @@ impl Plan {
         while !requires_service(&plan) && !random.per_mille(KEPT_WITHOUT_SERVICE) {
             plan = Plan::draw_with(|random| pick(&[1, 1, 2], random), false, random);
         }
+        if plan.cluster.size() > 1 && random.per_mille(GRAY_FOR_CLIENTS) {
+            plan.make_gray(random);
+        }
         plan
+    }
+
+    /// Replaces the faults with a constant one that slows down all nodes, or that starves one
+    /// follower of data. Clients must then decide whether to stay. Other draws rarely test that.
+    fn make_gray(&mut self, random: &mut Random) {
+        while self.load.bytes_per_second() < 4 * BYTES_PER_SECOND_MIN {
+            self.load = Load::draw(&self.cluster, random);
+        }
+        let (direction, begins) = (Direction::Incoming, self.faults[0].begins);
+        let follower = Target::Node(NodeId(random.between(2, self.cluster.size())));
+        let (kind, target) = match random.below(3) {
+            0 => {
+                (Kind::SlowSyncs { millis: random.between(GRAY_SYNC.0, GRAY_SYNC.1) }, Target::All)
+            }
+            1 => (Kind::LossBySize { bytes_max: random.between(500, 1_400) }, follower),
+            _ => {
+                let bytes_per_second = self.load.bytes_per_second() / 4;
+                (Kind::LowBandwidth { bytes_per_second, queue_millis: 50 }, follower)
+            }
+        };
+        self.faults = vec![Fault { kind, target, direction, begins, phases: None }];
+        self.clients = Clients::draw(self, random);
     }
 
     fn draw_with(faults: fn(&mut Random) -> usize, is_basic: bool, random: &mut Random) -> Plan {
         let cluster = Cluster::draw(is_basic, random);
-        let mut plan = Plan { load: Load::draw(&cluster, random), cluster, faults: Vec::new() };
+        let (load, clients) = (Load::draw(&cluster, random), Clients::undisturbed(LEADER));
+        let mut plan = Plan { cluster, faults: Vec::new(), load, clients };
         let count = faults(random);
         while plan.faults.len() < count {
             let mut fault = Fault::draw(&plan.cluster, &plan.load, random);
@@ -85,6 +120,7 @@ impl Plan {
                 plan.faults.pop();
             }
         }
+        plan.clients = Clients::draw(&plan, random);
         plan
     }
 
@@ -189,6 +225,32 @@ impl Fault {
             begins,
             phases: is_intermittent.then(|| (phase(), phase())),
         }
+    }
+}
+
+impl Clients {
+    /// The clients mostly start at a node that has a fault, because they must then leave it.
+    fn draw(plan: &Plan, random: &mut Random) -> Clients {
+        let any_node = NodeId(random.between(1, plan.cluster.size()));
+        let first_node = match plan.faults.first().map(|fault| fault.target) {
+            Some(Target::Node(one)) if random.per_mille(750) => one,
+            Some(Target::Pair(one, other)) if random.per_mille(750) => pick(&[one, other], random),
+            _ => any_node,
+        };
+        let fault = random.per_mille(250).then(|| {
+            let mut faults =
+                std::iter::repeat_with(|| Fault::draw(&plan.cluster, &plan.load, random));
+            let fault = faults.find(|it| it.kind.is_of_network()).expect("the draws never end");
+            let target = match fault.target {
+                Target::All => Target::Node(CLIENT_HOST),
+                _ => Target::Pair(CLIENT_HOST, first_node),
+            };
+            Fault { target, ..fault }
+        });
+        let sidecar_restart = random.per_mille(300).then(|| random.between(BEGINS.0, END / 2));
+        let idle_watches =
+            if random.per_mille(150) { random.between(1, IDLE_WATCHES_MAX) } else { 0 };
+        Clients { first_node, fault, sidecar_restart, idle_watches }
     }
 }
 

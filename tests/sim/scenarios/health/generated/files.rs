@@ -3,7 +3,7 @@
 
 use super::checker::{HEALTHY_WITHIN, check};
 use super::history::{History, Operation};
-use super::plan::{END, Plan, STEP};
+use super::plan::{CLIENT_HOST, END, Plan, STEP};
 use super::{describe, print_timeline, print_totals};
 use crate::world::network::Link;
 use crate::world::tcp::links;
@@ -29,26 +29,31 @@ pub fn print_plans(seeds: Range<u64>) {
 }
 
 fn to_json(seed: u64, plan: &Plan) -> Value {
-    let Plan { cluster, load, .. } = plan;
+    let Plan { cluster, load, clients, .. } = plan;
     let roles = cluster.nodes().map(|node| {
         let roles = cluster.roles(node);
         json!({"proposer": roles.proposes, "acceptor": roles.accepts, "learner": roles.learns})
     });
     let mut schedule = Vec::from_iter((0..=END).step_by(STEP as usize).map(|now| {
         let nodes = Vec::from_iter(cluster.nodes().map(|node| plan.node_conditions(node, now)));
-        let links = links(cluster.size()).filter_map(|link| link_to_json(plan, link, now));
+        let of_clients = cluster.nodes().flat_map(|it| [(CLIENT_HOST, it), (it, CLIENT_HOST)]);
+        let links = links(cluster.size()).chain(of_clients);
+        let links = links.filter_map(|link| link_to_json(plan, link, now));
         json!({"at": now, "nodes": nodes, "links": Vec::from_iter(links)})
     }));
     schedule.dedup_by(|a, b| (&a["nodes"], &a["links"]) == (&b["nodes"], &b["links"]));
     json!({
         "seed": seed,
-        "description": plan.to_string(),
+        "description": format!("{plan}; {clients}"),
         "roles": Vec::from_iter(roles),
         "phase1": cluster.phase1,
         "phase2": cluster.phase2,
         "version": cluster.version,
         "writers": Vec::from_iter(load.writers.iter().map(|node| node.0)),
         "value_bytes": load.value_bytes,
+        "first_node": clients.first_node.0,
+        "sidecar_restart": clients.sidecar_restart,
+        "idle_watches": clients.idle_watches,
         "intervals": {
             "sample": STEP,
             "read": Operation::Read.interval(),

@@ -17,8 +17,14 @@ pub fn history(health: Health, is_ready: bool, latency: Option<u64>) -> History 
         } else {
             (Health::Healthy, true, Some(0))
         };
-        let report =
-            Report { health, why: String::new(), is_ready, chosen: 0, has_lost_lock: false };
+        let report = Report {
+            health,
+            why: String::new(),
+            is_ready,
+            has_leader: true,
+            chosen: 0,
+            has_lost_lock: false,
+        };
         let reports = vec![Some(report); 3];
         history.samples.push(Sample {
             at,
@@ -31,7 +37,14 @@ pub fn history(health: Health, is_ready: bool, latency: Option<u64>) -> History 
             history.requests.extend([N1, N2, N3].map(|node| {
                 let outcome =
                     latency.map_or(Outcome::Failed(String::new()), |_| Outcome::Succeeded);
-                Request { node, operation, sent: at - latency.unwrap_or(0), ended: at, outcome }
+                Request {
+                    node,
+                    operation,
+                    sent: at - latency.unwrap_or(0),
+                    ended: at,
+                    outcome,
+                    revision: None,
+                }
             }));
         }
     }

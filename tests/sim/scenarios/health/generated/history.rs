@@ -20,6 +20,10 @@ pub struct History {
     pub requests: Vec<Request>,
     /// The verdicts of interfaces that only real processes have, in the order in which they ended.
     pub claims: Vec<Claim>,
+    /// What the real clients experienced. `requests` is the reference for them.
+    pub clients: Vec<ClientHistory>,
+    /// The number of idle watches that delivered neither their initial event nor an error.
+    pub silent_watches: u64,
     /// Whether real processes ran on a machine that had hardly any idle CPU time.
     pub is_machine_busy: bool,
 }
@@ -44,6 +48,7 @@ pub struct Report {
     pub health: Health,
     pub why: String,
     pub is_ready: bool,
+    pub has_leader: bool,
     /// The last slot that the node knows to be chosen.
     pub chosen: u64,
     /// Whether the node's client has failed to renew its lease in time.
@@ -67,6 +72,32 @@ pub struct Request {
     pub sent: u64,
     pub ended: u64,
     pub outcome: Outcome,
+    /// The revision of a small write to the key that the real clients watch.
+    pub revision: Option<u64>,
+}
+
+/// What one real client experienced.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+pub struct ClientHistory {
+    pub name: String,
+    pub route: Route,
+    pub requests: Vec<Request>,
+    /// The time and revision of each event of its watch. It is `None` if the cluster version has
+    /// no watches.
+    pub events: Option<Vec<(u64, u64)>>,
+    /// The warnings and errors of its watch, with their times.
+    pub warnings: Vec<(u64, String)>,
+    pub lost_lock: Option<(u64, String)>,
+}
+
+/// How a real client reaches the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Route {
+    /// The client cannot fail over.
+    FirstNode,
+    AnyNode,
+    Sidecar,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -249,14 +280,23 @@ impl History {
             let state = if *serves { "serves" } else { "DOES NOT SERVE" };
             show(*ended, name.clone(), state.to_owned(), state);
         }
-        for request in &self.requests {
+        for ClientHistory { name, warnings, lost_lock, .. } in &self.clients {
+            for (at, text) in warnings.iter().chain(lost_lock) {
+                show(*at, format!("{name} reports"), text.clone(), text);
+            }
+        }
+        let at_nodes = self.requests.iter().map(|it| (it.node.to_string(), it));
+        let of_clients = self.clients.iter().flat_map(|client| {
+            client.requests.iter().map(|request| (client.name.clone(), request))
+        });
+        for (sender, request) in at_nodes.chain(of_clients) {
             let (state, error) = match &request.outcome {
                 Outcome::Succeeded if request.succeeded_within(SLOW) => ("fast", ""),
                 Outcome::Succeeded => ("slow", ""),
                 Outcome::Refused(error) => ("refused", error.as_str()),
                 Outcome::Failed(error) => ("failing", error.as_str()),
             };
-            let subject = format!("{} {}s", request.node, request.operation.name());
+            let subject = format!("{sender} {}s", request.operation.name());
             let detail = format!("{state} ({})  {error}", seconds(request.ended - request.sent));
             show(request.ended, subject, state.to_owned(), detail.trim_end());
         }

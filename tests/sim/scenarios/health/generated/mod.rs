@@ -5,17 +5,21 @@
 //! `history`. `checker` validates that history, with the help of an `oracle` that knows which
 //! quorums work.
 //!
-//! `scripts/nemesis --generated` uses the same plans and the same checker, through `files`.
+//! `scripts/nemesis --generated` uses the same plans and the same checker, through `files`. It also
+//! runs the real clients, among them `rust_client`.
 
 mod checker;
+mod client_checks;
 mod conditions;
 mod draw;
 pub mod files;
 pub mod forged;
+pub mod forged_clients;
 mod history;
 mod oracle;
 mod plan;
 mod run;
+pub mod rust_client;
 pub mod tests;
 mod verdicts;
 
@@ -105,6 +109,9 @@ fn describe(findings: &Findings) -> String {
 }
 
 fn print_timeline(plan: &Plan, history: &History, findings: &Findings) {
+    if !history.clients.is_empty() {
+        println!("{}", plan.clients);
+    }
     println!("{plan}\ntime 0 is {} after the nodes started", seconds(history.started));
     let mut lines = history.timeline(plan);
     for (failure, (at, what)) in &findings.violations {

@@ -18,11 +18,34 @@ pub const ROUND_TRIP_MAX: u64 = 400;
 /// In a drawn fault, this node stands for the first leader: see `Plan::led_by`.
 pub const LEADER: NodeId = NodeId(1);
 
+/// In a link or in the target of a fault, this id stands for the host of the real clients.
+pub const CLIENT_HOST: NodeId = NodeId(0);
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     pub cluster: Cluster,
     pub faults: Vec<Fault>,
     pub load: Load,
+    pub clients: Clients,
+}
+
+/// What happens on the host of the real clients and their sidecar. The simulator has no such host.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Clients {
+    /// The first node in their ssh_config, and the only one that stock `ssh` uses.
+    pub first_node: NodeId,
+    /// A fault between this host and one node or all nodes.
+    pub fault: Option<Fault>,
+    /// The time at which the sidecar gets SIGTERM. It starts again as soon as it has exited.
+    pub sidecar_restart: Option<u64>,
+    /// The number of further watches through the sidecar, on a key that never changes.
+    pub idle_watches: u64,
+}
+
+impl Clients {
+    pub fn undisturbed(first_node: NodeId) -> Clients {
+        Clients { first_node, fault: None, sidecar_restart: None, idle_watches: 0 }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -127,8 +150,13 @@ impl Plan {
     /// Returns the conditions on a link under the faults that `applies` selects.
     pub fn path(&self, link: Link, applies: impl Fn(&Fault) -> bool) -> Path {
         let mut path = Path::local(link);
-        path.delay_micros = path.delay_micros.max(self.cluster.round_trip(link) * 500);
-        for fault in self.faults.iter().filter(|fault| applies(fault)) {
+        let faults = if link.0 == CLIENT_HOST || link.1 == CLIENT_HOST {
+            self.clients.fault.as_slice()
+        } else {
+            path.delay_micros = path.delay_micros.max(self.cluster.round_trip(link) * 500);
+            &self.faults
+        };
+        for fault in faults.iter().filter(|fault| applies(fault)) {
             let Some(bottleneck) = fault.place_on(link) else { continue };
             match fault.kind {
                 Kind::LowBandwidth { bytes_per_second, queue_millis }
@@ -346,5 +374,16 @@ impl fmt::Display for Plan {
             writers.len(),
             seconds(*interval)
         )
+    }
+}
+
+impl fmt::Display for Clients {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the clients on {CLIENT_HOST} prefer {}", self.first_node)?;
+        self.fault.iter().try_for_each(|fault| write!(f, "; {fault}"))?;
+        if let Some(at) = self.sidecar_restart {
+            write!(f, "; the sidecar restarts after {}", seconds(at))?;
+        }
+        write!(f, "; idle watches {}", self.idle_watches)
     }
 }

@@ -53,7 +53,14 @@ impl Client {
                 None if now - sent <= TIMEOUT.as_millis() as u64 => return true,
                 None => Outcome::Failed("no response".to_owned()),
             };
-            finished.push(Request { node, operation, sent: *sent, ended: now, outcome });
+            finished.push(Request {
+                node,
+                operation,
+                sent: *sent,
+                ended: now,
+                outcome,
+                revision: None,
+            });
             false
         });
         if now >= self.due && world.is_awake(node) {
@@ -190,7 +197,15 @@ fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
         let has_lost_lock =
             holders.iter().any(|it| it.at == *node && world.now() > it.renewed + TTL);
         let (is_ready, chosen) = (is_ready(&status), status.chosen.0);
-        Some(Report { health: status.health, why: status.why, is_ready, chosen, has_lost_lock })
+        let has_leader = status.leader.is_some();
+        Some(Report {
+            health: status.health,
+            why: status.why,
+            is_ready,
+            has_leader,
+            chosen,
+            has_lost_lock,
+        })
     };
     let leader = world.newest_leader();
     let is_replicating = Some(leader.is_some_and(|leader| is_replicating(world, leader)));

@@ -2,7 +2,7 @@
 
 use super::draw::LOAD_BYTES_MAX;
 use super::oracle::{Oracle, Service, requires_service};
-use super::plan::{Cluster, Direction, END, Fault, Kind, Load, Plan, Target};
+use super::plan::{Clients, Cluster, Direction, END, Fault, Kind, Load, Plan, Target};
 use super::run::run;
 use crate::world::shape::NEWEST;
 use crate::world::tcp::links;
@@ -36,6 +36,10 @@ pub fn every_dimension_is_drawn() {
         links(cluster.size()).map(|it| cluster.round_trip(it).div_ceil(100)).max().unwrap_or(0)
     });
     covers(0, 2, &|it| it.faults.len() as u64);
+    covers(1, 7, &|it| it.clients.first_node.0);
+    covers(0, 1, &|it| it.clients.fault.is_some().into());
+    covers(0, 1, &|it| it.clients.sidecar_restart.is_some().into());
+    covers(0, 5, &|it| it.clients.idle_watches.div_ceil(100));
     covers(1, 16, &|it| it.load.writers.len() as u64);
     covers(2, 6, &|it| it.load.value_bytes.ilog10().into());
     assert_eq!(plans().map(|it| it.load.value_bytes).max(), Some(VALUE_BYTES_MAX as u64));
@@ -87,6 +91,7 @@ pub fn plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
         },
         faults: faults.iter().map(fault).collect(),
         load: Load { writers: vec![N1], value_bytes: 10_000, interval: 1_000 },
+        clients: Clients::undisturbed(N1),
     }
 }
 

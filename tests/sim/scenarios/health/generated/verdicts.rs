@@ -24,7 +24,10 @@ impl Checker<'_> {
         if claim.serves && nodes.iter().all(|node| self.is_out_of_service(*node, claim)) {
             return Some("service, although reads have long been failing");
         }
-        if !claim.serves && nodes.iter().all(|node| self.is_in_service(*node, claim)) {
+        let is_excused = claim.source == Source::Sidecar
+            && (self.plan.clients.fault.is_some() || self.sidecar_restarts_near(claim.began));
+        if !claim.serves && !is_excused && nodes.iter().all(|node| self.is_in_service(*node, claim))
+        {
             return Some("no service, although all requests succeed");
         }
         if claim.source != Source::Controller || claim.ended + SAMPLING > self.history.end() {

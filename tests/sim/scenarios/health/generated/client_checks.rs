@@ -1,0 +1,145 @@
+//! Checks that real clients get the service that the nodes can give. The reference is the small
+//! requests at each node's local socket, which involve no client and no failover.
+
+use super::checker::{CLEARLY_FAST, Checker, Failure, Finding};
+use super::history::{ClientHistory, Operation, Outcome, Request, Route};
+use super::oracle::RECONNECTED_WITHIN;
+use super::plan::{CLIENT_HOST, END, seconds};
+use crate::scenarios::health::clients::TTL;
+use paxos_ssh::paxos::ballot::NodeId;
+use std::ops::RangeInclusive;
+
+/// The timeout of the clients' requests.
+const TIMEOUT: u64 = 5_000;
+
+/// A client may still be leaving a node that failed this long before a request.
+const LOOK_BACK: u64 = 2_000;
+
+/// A client must get a response that takes this long. The rest of the timeout is slack for logging
+/// in, and for the differences between two requests.
+const IN_TIME: u64 = 4_000;
+
+/// A stream may be this stale without moving or reporting it. Two seconds are added as slack.
+const STALE_MAX: u64 = 15_000 + 2_000;
+
+/// A sidecar that gets SIGTERM may first finish its requests, and must then connect again.
+const RESTARTED_WITHIN: u64 = TIMEOUT + 2_000;
+
+impl Checker<'_> {
+    /// Returns one finding for each kind of failure, which covers all affected clients.
+    pub fn client_failures(&self) -> [(Failure, Option<Finding>); 3] {
+        let of_all = |check: &dyn Fn(&ClientHistory) -> Option<Finding>| {
+            let named = |client: &ClientHistory| {
+                check(client).map(|(at, what)| (at, format!("{}: {what}", client.name)))
+            };
+            let findings = self.history.clients.iter().filter_map(named);
+            findings.reduce(|one, other| (one.0.min(other.0), format!("{}, {}", one.1, other.1)))
+        };
+        let silent = self.history.silent_watches;
+        let silent = (silent > 0).then(|| (0, format!("{silent} idle watches are silent")));
+        let streams = of_all(&|client| self.wrong_events(client).or(self.stale_stream(client)));
+        [
+            (Failure::ClientRequest, of_all(&|client| self.failed_request(client))),
+            (Failure::ClientStream, streams.or(silent)),
+            (Failure::ClientLock, of_all(&|client| self.lost_client_lock(client))),
+        ]
+    }
+
+    pub fn sidecar_restarts_near(&self, at: u64) -> bool {
+        let is_near = |restart| restart <= at + TIMEOUT && at <= restart + RESTARTED_WITHIN;
+        self.plan.clients.sidecar_restart.is_some_and(is_near)
+    }
+
+    /// Returns whether a node ran throughout a period, and the clients' link to it had no fault.
+    fn is_reachable(&self, node: NodeId, period: &RangeInclusive<u64>) -> bool {
+        let is_disturbed = self.plan.clients.fault.is_some_and(|fault| {
+            let links = [(CLIENT_HOST, node), (node, CLIENT_HOST)];
+            links.into_iter().any(|link| fault.place_on(link).is_some())
+                && fault.begins <= *period.end()
+                && *period.start() <= END + RECONNECTED_WITHIN
+        });
+        let samples = self.history.between(*period.start(), *period.end());
+        !is_disturbed
+            && *period.end() <= self.history.end()
+            && samples.iter().all(|sample| sample.report(node).is_some())
+    }
+
+    /// Returns whether a client that sends requests in this period must succeed. That is the case
+    /// if whichever node it uses serves in time, or if one failover leads to a fast node.
+    fn must_succeed(&self, route: Route, kind: Operation, sent: RangeInclusive<u64>) -> bool {
+        let period = sent.start().saturating_sub(LOOK_BACK)..=sent.end() + TIMEOUT;
+        let serves = |node, millis| {
+            self.is_reachable(node, &period)
+                && self.history.all_succeed(node, kind, period.clone(), millis)
+        };
+        if route == Route::FirstNode {
+            return serves(self.plan.clients.first_node, IN_TIME);
+        }
+        let nodes = || self.plan.cluster.nodes();
+        let fast = nodes().filter(|node| serves(*node, CLEARLY_FAST)).count() as u64;
+        (fast > 0 && fast + 1 >= self.plan.cluster.size()) || nodes().all(|it| serves(it, IN_TIME))
+    }
+
+    fn failed_request(&self, client: &ClientHistory) -> Option<Finding> {
+        let is_wrong = |it: &&Request| {
+            it.outcome != Outcome::Succeeded
+                && !(client.route == Route::Sidecar && self.sidecar_restarts_near(it.sent))
+                && self.must_succeed(client.route, it.operation, it.sent..=it.sent)
+        };
+        let wrong = Vec::from_iter(client.requests.iter().filter(is_wrong));
+        let Request { ended, outcome, .. } = wrong.first()?;
+        Some((*ended, format!("{} requests fail that a node serves ({outcome:?})", wrong.len())))
+    }
+
+    /// A restart of the sidecar is no excuse.
+    fn lost_client_lock(&self, client: &ClientHistory) -> Option<Finding> {
+        let (at, why) = client.lost_lock.as_ref()?;
+        let renewals = at.saturating_sub(TTL.as_millis() as u64)..=at.saturating_sub(TIMEOUT);
+        let was_renewable = self.must_succeed(client.route, Operation::Write, renewals);
+        was_renewable.then(|| (*at, format!("the lock is lost, although writes succeed ({why})")))
+    }
+
+    /// Returns the time and the revision of each acknowledged write to the watched key.
+    fn changes(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.history.requests.iter().filter_map(|it| Some((it.ended, it.revision?)))
+    }
+
+    fn wrong_events(&self, client: &ClientHistory) -> Option<Finding> {
+        let events = client.events.as_ref()?;
+        if let Some([(_, before), (at, revision)]) = events.windows(2).find(|it| it[1].1 <= it[0].1)
+        {
+            return Some((*at, format!("revision {revision} follows {before}")));
+        }
+        let (_, last) = events.last()?;
+        let is_skipped = |revision| revision < *last && !events.iter().any(|it| it.1 == revision);
+        let (at, revision) = self.changes().find(|(_, revision)| is_skipped(*revision))?;
+        Some((at, format!("revision {revision} is skipped")))
+    }
+
+    fn stale_stream(&self, client: &ClientHistory) -> Option<Finding> {
+        let events = client.events.as_ref()?;
+        self.changes().find_map(|(changed, revision)| {
+            let due = changed + STALE_MAX;
+            let (delivered, newest) = events.iter().rfind(|it| it.0 <= due).unwrap_or(&(0, 0));
+            let has_warned = client.warnings.iter().any(|(at, _)| (*delivered..=due).contains(at));
+            let is_wrong =
+                *newest < revision && !has_warned && self.must_notice(client.route, changed..=due);
+            is_wrong.then(|| (due, format!("the watch is silently {} behind", seconds(STALE_MAX))))
+        })
+    }
+
+    /// Returns whether a stale stream had to move or to report it, because some node was current.
+    /// A client that cannot move depends on its node, which must run and have a leader.
+    fn must_notice(&self, route: Route, period: RangeInclusive<u64>) -> bool {
+        let is_current = |node| {
+            self.is_reachable(node, &period)
+                && self.history.all_succeed(node, Operation::Read, period.clone(), CLEARLY_FAST)
+        };
+        let own = self.plan.clients.first_node;
+        let samples = self.history.between(*period.start(), *period.end());
+        let mut reports = samples.iter().filter_map(|sample| sample.report(own));
+        self.plan.cluster.nodes().any(is_current)
+            && (route != Route::FirstNode
+                || (self.is_reachable(own, &period) && reports.all(|it| it.has_leader)))
+    }
+}

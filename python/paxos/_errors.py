@@ -20,7 +20,7 @@ HINT_REWRITES = [
     (r"--(wait|ttl|holders|lease)\b", r"\1="),
 ]
 
-# Part of a node's message if the cluster version has no watches, transactions or leases yet.
+# Nodes up to 0.5.0 send no `reason`. These words in their message stand for "deploying".
 MAY_BE_DEPLOYING = "it is still being deployed, or was not fully upgraded"
 
 
@@ -148,11 +148,13 @@ def python_hint(hint: str) -> str:
     return hint
 
 
-def failure(code: str, *details: Any) -> Error:
+def failure(code: str, *details: Any, reason: str | None = None) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
-    if code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
+    if not reason and code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
+        reason = "deploying"
+    if reason == "deploying":
         return Deploying(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = kinds.get(code, Error)(*details)

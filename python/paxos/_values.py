@@ -126,7 +126,8 @@ def parse_response(line: bytes) -> Fields:
     if "error" in response:
         error = response["error"]
         hint = python_hint(error["hint"])
-        raise failure(error["code"], error["message"], hint, error.get("revision"))
+        raise failure(error["code"], error["message"], hint, error.get("revision"),
+                      reason=error.get("reason"))
     return response
 
 

@@ -9,7 +9,7 @@
 //! that has too much data in flight, and that backpressure must not cause a lease to expire.
 
 use super::backoff::Backoff;
-use super::dialling::{dial, failure_at_bastion};
+use super::dialling::{LoginError, dial, failure_at_bastion};
 use super::endpoint::AskError;
 use super::first::{First, first_preferring};
 use super::node_errors;
@@ -67,7 +67,7 @@ pub struct Open {
 
 impl Opens for Node {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
-        connect(self, None, limit).await.map_err(|error| error.to_string())
+        connect(self, None, limit).await.map_err(|login| login.error.to_string())
     }
 
     fn name(&self) -> &str {
@@ -80,7 +80,7 @@ pub(super) async fn connect(
     node: &Node,
     delegation: Option<Arc<str>>,
     limit: Duration,
-) -> Result<Open, AskError> {
+) -> Result<Open, LoginError> {
     let mut settings = Settings::default();
     let (name, node) = (&node.name, node.reread());
     settings.dial_timeout = (settings.dial_timeout + node.endpoint.start_time()).min(limit);
@@ -91,13 +91,13 @@ pub(super) async fn connect(
         Ok(Ok(client)) => client,
         Ok(Err(client::ChannelError::Refused { .. })) if is_delegated => {
             let message = format!("{name} is too old to support sidecar users; upgrade the nodes");
-            return Err(AskError::Denied(message));
+            return Err(AskError::Denied(message).into());
         }
-        Ok(Err(error)) => return Err(AskError::Unreachable(error.to_string())),
+        Ok(Err(error)) => return Err(AskError::Unreachable(error.to_string()).into()),
         Err(_elapsed) => {
             connection.cut();
             let message = format!("{name} did not open the channel within {}", rounded(limit));
-            return Err(AskError::Unreachable(message));
+            return Err(AskError::Unreachable(message).into());
         }
     };
     Ok(Open { client, connection: Some(Arc::new(connection)) })

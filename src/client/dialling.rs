@@ -60,18 +60,32 @@ fn record_refusal(proxy: &[String], reason: &str) {
     refusals.insert(proxy.to_vec(), (until.min(now + REFUSAL_TTL_MAX), reason.to_owned()));
 }
 
+/// Why a login failed.
+pub(super) struct LoginError {
+    pub(super) error: AskError,
+    /// Whether the node's host key failed verification.
+    pub(super) is_untrusted: bool,
+}
+
+impl From<AskError> for LoginError {
+    fn from(error: AskError) -> LoginError {
+        LoginError { error, is_untrusted: false }
+    }
+}
+
 /// Connects and logs in.
-pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection, AskError> {
+pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection, LoginError> {
     let proxy = node.endpoint.by_way_of.as_ref();
     if let Some((_, reason)) = proxy.and_then(|proxy| recent_refusals().get(proxy).cloned()) {
-        return Err(AskError::Denied(reason));
+        return Err(AskError::Denied(reason).into());
     }
     node.revoked.reload();
     let keys =
         DialKeys { identity: &node.identity, others: &node.others, revoked: Some(&node.revoked) };
     let mut stderr = StderrTail::default();
-    let dialled = dial_with(Dialler::Client, &node.endpoint, keys, settings, &mut stderr);
-    let error = match dialled.await {
+    let dialled = dial_with(Dialler::Client, &node.endpoint, keys, settings, &mut stderr).await;
+    let is_untrusted = matches!(dialled, Err(DialError::Host { .. }));
+    let error = match dialled {
         Ok(connection) => {
             HAS_LOGGED_IN.store(true, Ordering::Relaxed);
             return Ok(connection);
@@ -80,7 +94,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
             error.to_string()
         }
         Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => {
-            return Err(AskError::Denied(error.to_string()));
+            return Err(AskError::Denied(error.to_string()).into());
         }
         // Report only the addresses and their errors. The caller adds the node's name and a hint.
         Err(DialError::Connect { attempts, .. }) if !attempts.is_empty() => {
@@ -90,7 +104,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
         Err(error) => error.to_string(),
     };
     let stderr = stderr.text().await;
-    Err(match proxy {
+    let error = match proxy {
         Some(proxy) if PERMANENT_ERRORS.iter().any(|text| stderr.contains(text)) => {
             let reason = format!("{NO_LOGIN}: {stderr}");
             record_refusal(proxy, &reason);
@@ -98,7 +112,8 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
         }
         _ if stderr.is_empty() => AskError::Unreachable(error),
         _ => AskError::Unreachable(format!("{error}; the proxy command reported: {stderr}")),
-    })
+    };
+    Err(LoginError { error, is_untrusted })
 }
 
 /// Returns a bastion-specific error if the [`AskError::Denied`] messages in `reasons` include a

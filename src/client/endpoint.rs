@@ -189,7 +189,7 @@ async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskErr
         ClientIdentity::Agent { .. } => limit,
         _ => (settings.dial_timeout + node.endpoint.start_time()).min(limit),
     };
-    super::dialling::dial(node, &settings).await
+    super::dialling::dial(node, &settings).await.map_err(|login| login.error)
 }
 
 async fn exec_on_node(

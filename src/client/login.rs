@@ -3,6 +3,7 @@
 //! deadline.
 
 use super::cluster::{Open, Opens, connect};
+use super::dialling::LoginError;
 use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
 use super::group::{self, ConnectionGroup};
 use super::rpc::RpcClient;
@@ -13,10 +14,6 @@ use crate::wire::error::Code;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-
-/// The text by which a failed host key verification (`DialError::Host`) is recognized in an error
-/// message.
-const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A login that times out or cannot connect says nothing about the host key. It ends a series of
 /// failed verifications only if the last of them is this old. Otherwise, an occasional timeout on a
@@ -76,9 +73,9 @@ impl NodeConnector {
         NodeConnector::at(node, self.delegation.clone(), self.group.clone())
     }
 
-    async fn open_ssh(&self, node: &Node, limit: Duration) -> Result<Open, AskError> {
+    async fn open_ssh(&self, node: &Node, limit: Duration) -> Result<Open, LoginError> {
         if self.group.as_ref().is_some_and(|group| group.is_closed()) {
-            return Err(group::closed());
+            return Err(group::closed().into());
         }
         let open = connect(node, self.delegation.clone(), limit).await?;
         if let (Some(group), Some(connection)) = (&self.group, &open.connection) {
@@ -151,19 +148,19 @@ impl Opens for NodeConnector {
         let opened = match &self.endpoint {
             NodeEndpoint::Node(node) => self.open_ssh(node, limit).await,
             socket => {
-                open_local_rpc(socket, limit).await.map(|client| Open { client, connection: None })
+                let client = open_local_rpc(socket, limit).await.map_err(LoginError::from);
+                client.map(|client| Open { client, connection: None })
             }
         };
-        let refused = matches!(opened, Err(AskError::Denied(_)));
+        let refused = matches!(opened, Err(LoginError { error: AskError::Denied(_), .. }));
         self.refused_key.store(refused, Ordering::Relaxed);
         self.logged_in.store(opened.is_ok(), Ordering::Relaxed);
-        let opened = opened.map_err(|error| error.to_string());
-        let is_untrusted = opened.as_ref().is_err_and(|why| why.contains(NOT_TRUSTED));
+        let is_untrusted = opened.as_ref().is_err_and(|login| login.is_untrusted);
         let mut since = self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_untrusted.store(is_untrusted, Ordering::Relaxed);
         let is_verified = opened.is_ok() || refused;
         *since = update_series(since.filter(|_| !is_verified), is_untrusted, Instant::now());
-        opened
+        opened.map_err(|login| login.error.to_string())
     }
 
     fn name(&self) -> &str {

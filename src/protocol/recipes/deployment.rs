@@ -8,7 +8,7 @@
 //!   recipe remembers the [`Origin`] of its revision.
 
 use super::{KvClient, pause};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, Reason};
 use crate::wire::rpc::ClusterId;
 use std::time::{Duration, Instant};
 
@@ -17,15 +17,9 @@ use std::time::{Duration, Instant};
 /// requests with the same error.
 const DEPLOYMENT_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Part of the message for a request that is refused because the cluster version has no watches,
-/// transactions or leases yet. The Rust and Python clients match this text, so it must not change.
-pub const MAY_BE_DEPLOYING: &str = "it is still being deployed, or was not fully upgraded";
-
-pub(super) const REPLACED: &str = "the cluster was replaced by a restore or a new deployment";
-
 /// Returns whether the request may succeed once a running deployment has finished.
 pub(super) fn may_be_deploying(failure: &Failure) -> bool {
-    failure.code == Code::ConditionFailed && failure.message.contains(MAY_BE_DEPLOYING)
+    failure.reason == Some(Reason::Deploying)
 }
 
 /// A limited wait for a deployment to finish. It starts at the first refused request.
@@ -84,7 +78,8 @@ impl Origin {
 /// `compacted`, because the client must react as it does to a compaction: by reading the keys
 /// again. `oldest` is the oldest revision in the new cluster's history, if known.
 pub(super) fn replaced(oldest: Option<u64>) -> Failure {
-    let message = format!("{REPLACED}, so the history of the previous cluster is gone");
+    let message =
+        format!("{}, so the history of the previous cluster is gone", Reason::Replaced.words());
     let hint = paxos_hint!("read the keys again, for example with {}", "watch KEY --initial");
-    Failure { revision: oldest.or(Some(1)), ..Failure::new(Code::Compacted, message, hint) }
+    Failure { revision: oldest.or(Some(1)), ..Failure::because(Reason::Replaced, message, hint) }
 }

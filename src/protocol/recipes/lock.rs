@@ -6,7 +6,7 @@
 
 use super::arrival::{CLEANUP_TIMEOUT, JoinAttempts};
 use super::clock::Moment;
-use super::deployment::{DeploymentWait, Origin, REPLACED};
+use super::deployment::{DeploymentWait, Origin};
 use super::lease::{HeldLease, lost};
 use super::queue::{blocker_warning, explained};
 use super::watch::WatchCursor;
@@ -16,7 +16,7 @@ use crate::wire::client_request::{
     Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
     first_of, lock_prefix,
 };
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, Reason};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
@@ -282,7 +282,7 @@ impl QueueEntry {
 
     fn removed(&self, cluster: &dyn KvClient) -> Failure {
         if self.origin.is_replaced(cluster) == Some(true) {
-            return lost(REPLACED);
+            return lost(Reason::Replaced.words());
         }
         lost(&format!("its key \"{}\" was removed", printable(self.key())))
     }
@@ -299,7 +299,7 @@ impl QueueEntry {
                     return self.removed(cluster);
                 }
                 Ok(result) => self.own.skip_to(result.revision + 1, Origin::of(cluster)),
-                Err(failure) if is_transient(&failure) => {}
+                Err(failure) if is_transient(&failure) => pause().await,
                 Err(failure) => return lost(&failure.message),
             }
         }

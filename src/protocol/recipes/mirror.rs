@@ -1,11 +1,11 @@
 //! Maintains a local copy of a key range by watching the store. The copy always reflects a single
 //! revision.
 
-use super::deployment::{DeploymentWait, REPLACED};
+use super::deployment::DeploymentWait;
 use super::watch::{Pages, WatchCursor};
 use super::{KvClient, is_transient, pause};
 use crate::wire::client_request::{Event, Item, KeyRange};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, Reason};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,8 +72,8 @@ impl Mirror {
             match self.step(cluster).await {
                 Err(failure) if matches!(failure.code, Code::Compacted | Code::FutureRevision) => {
                     self.source = Source::loading(&self.range);
-                    if failure.message.starts_with(REPLACED) {
-                        cluster.warn(&format!("{REPLACED}; reading the keys again")).await;
+                    if let Some(reason @ Reason::Replaced) = failure.reason {
+                        cluster.warn(&format!("{}; reading the keys again", reason.words())).await;
                     }
                 }
                 // `BadSettings` can mean outdated credentials. Treat it like an outage: keep the

@@ -187,7 +187,7 @@ impl Failure {
     #[doc(hidden)] // Internal.
     pub fn current(&self) -> error::Failure {
         let Failure { code, message, hint, revision } = self.clone();
-        error::Failure { code: general::exact(code.current(), &message), message, hint, revision }
+        error::Failure::decoded(general::exact(code.current(), &message), message, hint, revision)
     }
 }
 

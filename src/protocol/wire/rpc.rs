@@ -415,7 +415,7 @@ pub fn encode_response(
         Ok(Response::Events(page)) => {
             flat::encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
         }
-        Err(Failure { code, message, hint, revision }) if dialect == Dialect::Second => {
+        Err(Failure { code, message, hint, revision, .. }) if dialect == Dialect::Second => {
             let fields = FailedFields(id, code.exact_name(), message, hint, *revision);
             encode(RPC_VERSION, FAILED_EXACTLY, &fields, out);
         }
@@ -481,7 +481,7 @@ pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>),
             let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
             let code = if kind == FAILED { general::exact(code, message) } else { code };
             let (message, hint) = (message.to_owned(), hint.to_owned());
-            Ok((id, Err(Failure { code, message, hint, revision })))
+            Ok((id, Err(Failure::decoded(code, message, hint, revision))))
         }
         EVENTS | CONTINUED_EVENTS => {
             let (id, page) = flat::decode::<EventsFields<'_>>(RESPONSE, fields)?.into_page(body);

@@ -16,7 +16,7 @@ use crate::telemetry::metrics::{Metrics, VerbMetrics};
 use crate::tenants::Resource;
 use crate::tenants::pool::Pool;
 use crate::tenants::revocable::RevocablePool;
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT, Reason};
 use crate::wire::words::request::Consistency;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,6 +36,8 @@ const IMPORTS_MAX: usize = 1;
 /// Normally the node itself responds at the deadline. This extra timeout matters only if the node
 /// fails to do so, for example because its thread is stuck.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
+
+const TRY_LATER: &str = "nothing was changed; try again a little later";
 
 /// Runs requests.
 #[derive(Debug)]
@@ -163,8 +165,9 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
                 }
             },
         ),
-        RequestError::Busy(text) => {
-            Failure::new(Code::Busy, text, "nothing was changed; try again a little later")
+        RequestError::Busy(text) => Failure::new(Code::Busy, text, TRY_LATER),
+        RequestError::RateLimited => {
+            Failure::because(Reason::RateLimited, error.to_string(), TRY_LATER)
         }
         RequestError::NoSpace { message, hint } => {
             let hint = hint.as_deref().unwrap_or("delete keys, and try again");

@@ -1,6 +1,5 @@
 //! Builds the error messages and hints for requests that the store rejects.
 
-use crate::recipes::deployment::MAY_BE_DEPLOYING;
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use crate::store::outcome::Outcome;
@@ -8,7 +7,7 @@ use crate::store::outcome::{Budget, Refusal};
 use crate::store::range::LeaseId;
 use crate::store::request::{Kind, Part, Request};
 use crate::store::versions::HISTORY_VERSION;
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT, Reason};
 use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
@@ -140,11 +139,12 @@ impl RequestSummary {
             _ if version < HISTORY_VERSION => {
                 let message = format!(
                     "this request needs cluster version {}, and the cluster is at {version}: \
-                     {MAY_BE_DEPLOYING}; nothing was written",
-                    self.needs_version
+                     {}; nothing was written",
+                    self.needs_version,
+                    Reason::Deploying.words()
                 );
                 let hint = format!("let the deployment finish; after an upgrade, {RAISE}");
-                Failure::new(Code::ConditionFailed, message, hint)
+                Failure::because(Reason::Deploying, message, hint)
             }
             _ => {
                 let message = format!(

@@ -88,8 +88,8 @@ impl<T: Send + 'static> Answer<T> {
             Some(Ok(answer)) => Told::Answer(answer),
             Some(Err(RequestError::NoSpace { .. })) => Told::Full,
             Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Told::Full,
-            Some(Err(RequestError::NoQuorum(_) | RequestError::Busy(_))) => Told::Refused,
             Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => Told::Unknown,
+            Some(Err(_)) => Told::Refused,
             // The node crashed and dropped the reply callback.
             None if Arc::strong_count(&self.0) == 1 => Told::Unknown,
             None => Told::Nothing,

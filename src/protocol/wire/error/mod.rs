@@ -6,12 +6,16 @@
 //! may have been applied, the code is `unknown_outcome`.
 
 pub(crate) mod general;
+mod reason;
 
 use super::show::redact::without_private_keys;
 use crate::advice::{self, Advise};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
+
+#[doc(hidden)] // Internal.
+pub use reason::Reason;
 
 /// The text at the end of every error message about an internal bug. `share/doc/paxos-ssh` is the
 /// directory in which the packages install the documentation.
@@ -167,17 +171,22 @@ pub struct Failure {
     pub hint: String,
     /// The key's current revision, if a conditional write failed and the key exists.
     pub revision: Option<u64>,
+    #[doc(hidden)] // Internal.
+    pub reason: Option<Reason>,
 }
 
 impl Serialize for Failure {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let count = 3 + usize::from(self.revision.is_some());
+        let count = 3 + usize::from(self.revision.is_some()) + usize::from(self.reason.is_some());
         let mut fields = serializer.serialize_struct("Failure", count)?;
         fields.serialize_field("code", self.code.name())?;
         fields.serialize_field("message", &self.message)?;
         fields.serialize_field("hint", &self.hint)?;
         if let Some(revision) = self.revision {
             fields.serialize_field("revision", &revision)?;
+        }
+        if let Some(reason) = self.reason {
+            fields.serialize_field("reason", reason.name())?;
         }
         fields.end()
     }
@@ -192,11 +201,15 @@ impl<'de> Deserialize<'de> for Failure {
             hint: String,
             #[serde(default)]
             revision: Option<u64>,
+            #[serde(default)]
+            reason: Option<String>,
         }
-        let Fields { code, message, hint, revision } = Fields::deserialize(deserializer)?;
+        let Fields { code, message, hint, revision, reason } = Fields::deserialize(deserializer)?;
         let unknown = || de::Error::custom(format!("unknown error code {code}"));
         let code = general::exact(Code::from_name(&code).ok_or_else(unknown)?, &message);
-        Ok(Failure { code, message, hint, revision })
+        let failure = Failure::decoded(code, message, hint, revision);
+        let reason = reason.map_or(failure.reason, |name| Reason::from_name(&name));
+        Ok(Failure { reason, ..failure })
     }
 }
 
@@ -206,15 +219,28 @@ const START: &str = "paxos: ";
 /// The prefix of the hint line in text output.
 const HINT: &str = "hint: ";
 
-/// The start of the `busy` message for a write that exceeded a rate limit. Clients recognize the
-/// refusal by this text, so it must not change.
-pub const RATE_EXCEEDED: &str = "this user writes more than its rate allows (paxos_limits)";
-
 impl Failure {
     /// Returns whether a rate limit refused the write. In that case, nothing was written.
     #[doc(hidden)] // Internal.
     pub fn is_rate_limited(&self) -> bool {
-        self.code == Code::Busy && self.message.starts_with(RATE_EXCEEDED)
+        self.reason == Some(Reason::RateLimited)
+    }
+
+    /// Creates a failure for `reason`, whose words `message` must contain.
+    #[doc(hidden)] // Internal.
+    pub fn because(reason: Reason, message: String, hint: impl Into<String>) -> Failure {
+        assert!(message.contains(reason.words()), "released clients look for these words");
+        Failure { reason: Some(reason), ..Failure::new(reason.code(), message, hint) }
+    }
+
+    /// Creates a failure from a format that has no field for the reason.
+    pub(crate) fn decoded(
+        code: Code,
+        message: String,
+        hint: String,
+        revision: Option<u64>,
+    ) -> Failure {
+        Failure { reason: Reason::in_message(code, &message), code, message, hint, revision }
     }
 
     /// Creates a failure. Any private key in the message or the hint is redacted.
@@ -225,7 +251,8 @@ impl Failure {
             Cow::Borrowed(_) => text,
             Cow::Owned(redacted) => redacted,
         };
-        Failure { code, message: redacted(message.into()), hint: redacted(hint), revision: None }
+        let (message, hint) = (redacted(message.into()), redacted(hint));
+        Failure { code, message, hint, revision: None, reason: None }
     }
 
     /// Creates a failure from an error that has its own hint. If the error's text ends with the
@@ -244,7 +271,7 @@ impl Failure {
     /// Replaces the code.
     #[doc(hidden)] // Internal.
     pub fn with_code(self, code: Code) -> Failure {
-        Failure { code, ..self }
+        Failure { code, reason: self.reason.filter(|it| it.code() == code), ..self }
     }
 
     /// Replaces the message.
@@ -295,7 +322,8 @@ impl Failure {
         let (message, code) = head.strip_suffix(')')?.rsplit_once(" (")?;
         let hint = hint.trim_end();
         let code = general::exact(Code::from_name(code)?, message);
-        (!hint.is_empty()).then(|| Failure::new(code, message, hint))
+        let reason = Reason::in_message(code, message);
+        (!hint.is_empty()).then(|| Failure { reason, ..Failure::new(code, message, hint) })
     }
 }
 
@@ -334,6 +362,28 @@ mod tests {
             let read = Some(Failure { code, ..failure.clone() });
             assert_eq!(serde_json::from_str(&serde_json::to_string(&failure).unwrap()).ok(), read);
             assert_eq!(Failure::from_text(&failure.to_text()), read);
+        }
+    }
+
+    #[test]
+    fn a_reason_survives_every_format() {
+        use crate::wire::rpc::{Dialect, decode_response, encode_response};
+        for reason in Reason::ALL {
+            let failure = Failure::because(reason, format!("so {}", reason.words()), "wait");
+            let mut json = serde_json::to_value(&failure).unwrap();
+            let read = |json: &serde_json::Value| Failure::deserialize(json).unwrap().reason;
+            let mut reworded = json.clone();
+            reworded["message"] = "other words".into();
+            assert_eq!(read(&reworded), Some(reason));
+            json.as_object_mut().unwrap().remove("reason");
+            assert_eq!(read(&json), Some(reason), "as 0.5.0 sends it");
+            assert_eq!(Failure::from_text(&failure.to_text()).unwrap().reason, Some(reason));
+            for dialect in [Dialect::First, Dialect::Second] {
+                let mut body = Vec::new();
+                encode_response(1, Err(&failure), dialect, &mut body);
+                let (_, result) = decode_response(&body.into()).unwrap();
+                assert_eq!(result.unwrap_err().reason, Some(reason));
+            }
         }
     }
 

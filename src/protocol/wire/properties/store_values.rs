@@ -18,7 +18,7 @@ use crate::store::upkeep::{HistoryLimit, Upkeep};
 use crate::store::usage::{Usage, UsagePart};
 use crate::store::view::KeyValue;
 use crate::wire::client_request::ClientRequest;
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, Reason};
 use crate::wire::rpc::{Credit, Dialect, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
@@ -29,6 +29,11 @@ conversions! {
     LeaseId = LeaseId;
     Scope = Scope::new;
     SessionId = SessionId;
+}
+
+/// The RPC format has no field for a reason.
+fn no_reason(_: &mut Source) -> Option<Reason> {
+    None
 }
 
 // Requests.
@@ -139,7 +144,7 @@ generators! {
     struct LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys, holder }
     struct LeaseHolder { age_seconds, user, note, login }
 
-    struct Failure { code, message, hint = not_empty, revision }
+    struct Failure { code, message, hint = not_empty, revision, reason = no_reason }
     enum Code {
         Internal, NotFound, ConditionFailed, NotAcquired, Usage, TooLarge, Corrupt, NoQuorum,
         UnknownOutcome, Busy, NoSpace, Denied, SessionExpired, BadSettings, Interrupted, Compacted,

@@ -26,7 +26,6 @@ use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
 use crate::tenants::Resource;
 use crate::tenants::fair_queue::FairQueue;
 use crate::tenants::shares::Shares;
-use crate::wire::error::RATE_EXCEEDED;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -203,9 +202,7 @@ impl Gate {
                 continue;
             }
             caller.activity().refused(Resource::Rate);
-            let why =
-                format!("{RATE_EXCEEDED}; nothing was written: write less, or raise --timeout");
-            reply(Err(RequestError::Busy(why)));
+            reply(Err(RequestError::RateLimited));
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};
 use crate::wire::error::Failure;
+use crate::wire::error::Reason;
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::link_test::TestTransfer;
@@ -47,6 +48,8 @@ pub enum RequestError {
     UnknownOutcome(String),
     /// The node is overloaded or a limit was reached. The request was definitely not applied.
     Busy(String),
+    /// The user's rate limit refused the write. It was definitely not applied.
+    RateLimited,
     /// There is no space for the data that the request adds. It was definitely not applied.
     NoSpace {
         /// Describes which resource is full.
@@ -118,6 +121,10 @@ impl fmt::Display for RequestError {
             | RequestError::Busy(text)
             | RequestError::NoSpace { message: text, hint: None }
             | RequestError::Internal(text) => f.write_str(text),
+            RequestError::RateLimited => {
+                let words = Reason::RateLimited.words();
+                write!(f, "{words}; nothing was written: write less, or raise --timeout")
+            }
             RequestError::NoSpace { message, hint: Some(hint) } => write!(f, "{message}; {hint}"),
         }
     }

@@ -178,7 +178,7 @@ fn a_rate_holds_one_tenant_back_but_not_its_renewals_and_releases() {
         node.ask(&noisy, Request::RevokeLease(lease)).unwrap();
         assert!(!all[10].is_answered());
         assert_eq!((node.served(&all[..60]), node.served(&all[64..98])), (60, 0));
-        assert!(matches!(all[98].take(), Err(RequestError::Busy(why)) if why.contains("rate")));
+        assert!(matches!(all[98].take(), Err(RequestError::RateLimited)));
         let both = [put("jobs/1", 1), delete("jobs/1")].map(|it| node.begin(&noisy, it));
         assert_eq!(node.served(&both), 2, "in their order");
     }
@@ -191,7 +191,7 @@ fn the_rate_of_a_certificate_covers_its_users_and_their_work() {
     node.set("limits: {sidecar: {writes_per_second: 10}}");
     let dear = comparing(&[all_exist("a/")], "k");
     node.write(&one, dear.clone(), Some("id")).unwrap().unwrap();
-    assert!(matches!(node.write(&other, put("k", 1), None), Err(RequestError::Busy(_))));
+    assert!(matches!(node.write(&other, put("k", 1), None), Err(RequestError::RateLimited)));
     node.write(&one, dear, Some("id")).expect("a repetition").unwrap();
 }
 
@@ -206,7 +206,7 @@ fn false_releases_and_endless_repetitions_do_not_escape_a_rate() {
             (0..50).map(|_| node.hand_in(&noisy, request.clone(), None, SECOND)).collect();
         node.served(&all[..49]);
         node.pass(SECOND);
-        assert!(matches!(all[49].take(), Err(RequestError::Busy(_))));
+        assert!(matches!(all[49].take(), Err(RequestError::RateLimited)));
     }
     assert_eq!(node.flood(&noisy, 1, |_| "same".to_owned()), 1);
     let repeated = node.flood(&noisy, 320, |_| "same".to_owned());

@@ -1,0 +1,64 @@
+//! The cases of an error code to which a program reacts in a special way.
+//!
+//! In JSON, a failure names its reason in the field `reason`. Releases up to 0.5.0 do not send that
+//! field, and their clients reject an RPC frame with a further field. In those cases, and in text
+//! output, fixed words in the message stand for the reason. Only this file reads or defines those
+//! words, and they must never change.
+
+use super::Code;
+
+/// A special case of an error code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// The cluster version has no watches, transactions or leases, perhaps only until a running
+    /// deployment has finished.
+    Deploying,
+    /// The revision belongs to a cluster that a restore or a new deployment has replaced.
+    Replaced,
+    /// A rate limit refused the write.
+    RateLimited,
+    /// The node refused a poll because it has fallen behind another node.
+    Behind,
+}
+
+impl Reason {
+    pub(super) const ALL: [Reason; 4] =
+        [Reason::Deploying, Reason::Replaced, Reason::RateLimited, Reason::Behind];
+
+    pub fn code(self) -> Code {
+        match self {
+            Reason::Deploying => Code::ConditionFailed,
+            Reason::Replaced => Code::Compacted,
+            Reason::RateLimited => Code::Busy,
+            Reason::Behind => Code::NoQuorum,
+        }
+    }
+
+    /// Returns the words that every message with this reason contains.
+    pub fn words(self) -> &'static str {
+        match self {
+            Reason::Deploying => "it is still being deployed, or was not fully upgraded",
+            Reason::Replaced => "the cluster was replaced by a restore or a new deployment",
+            Reason::RateLimited => "this user writes more than its rate allows (paxos_limits)",
+            Reason::Behind => "this node has fallen behind the cluster",
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Reason::Deploying => "deploying",
+            Reason::Replaced => "replaced",
+            Reason::RateLimited => "rate_limited",
+            Reason::Behind => "behind",
+        }
+    }
+
+    pub(super) fn from_name(name: &str) -> Option<Reason> {
+        Reason::ALL.into_iter().find(|reason| reason.name() == name)
+    }
+
+    /// Recovers the reason of a failure whose format has no field for it.
+    pub(crate) fn in_message(code: Code, message: &str) -> Option<Reason> {
+        Reason::ALL.into_iter().find(|it| it.code() == code && message.contains(it.words()))
+    }
+}

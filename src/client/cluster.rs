@@ -1,42 +1,30 @@
 //! Sends requests to a cluster, with retries and failover. All requests share one connection, to
 //! the first reachable node. When that connection fails, the client moves to the next node.
 //!
-//! A request is retried only if that is safe. Reads, and writes with a request id, can always be
-//! retried. Other writes are retried only if they were definitely not applied. Retries use
-//! exponential backoff with jitter, and stop at the request's deadline.
+//! The module `attempts` decides when a request is sent again.
 //!
 //! Lease renewals use a separate SSH channel on the same connection. A node stops reading a channel
 //! that has too much data in flight, and that backpressure must not cause a lease to expire.
 
-use super::backoff::Backoff;
-use super::dialling::{LoginError, dial, failure_at_bastion};
+use super::attempts::{Attempts, Hedging};
+use super::dialling::{LoginError, dial};
 use super::endpoint::AskError;
 use super::first::{First, first_preferring};
 use super::node_errors;
 use super::rpc::RpcClient;
-use super::rpc_error::RpcError;
-use super::slow_renewals::SlowRenewals;
 use super::ssh_config::Node;
 use crate::advice::rounded;
 use crate::transport::client::{self, Connection};
 use crate::transport::settings::Settings;
-use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{self, ClusterId};
+use crate::wire::client_request::{ClientRequest, Response};
+use crate::wire::error::Failure;
+use crate::wire::rpc::ClusterId;
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
-
-/// The minimum time given to an attempt on one node, or to a reconnect. It is longer than a leader
-/// election.
-const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
-
-/// The maximum number of parts into which a request's remaining time is divided. Each attempt gets
-/// one part, so that one unresponsive node cannot use up all of the time.
-const SHARES_MAX: usize = 3;
 
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -114,30 +102,13 @@ pub(super) enum NoChannel {
     Failed(String),
 }
 
-/// A retryable failure of one attempt.
-enum RetryReason {
-    /// The node reported that it is overloaded.
-    Busy(Failure),
-    /// No node responded, or none could serve the request. The string gives the reason.
-    Unserved(String),
-}
-
-impl RetryReason {
-    fn reason(&self) -> &str {
-        match self {
-            RetryReason::Busy(failure) => &failure.message,
-            RetryReason::Unserved(reason) => reason,
-        }
-    }
-}
-
 /// A set of nodes that is used like a single server.
 pub struct Cluster<N> {
     /// The configured nodes (the first `configured` entries), followed by those discovered from the
     /// cluster.
     nodes: ArcSwap<Vec<Arc<N>>>,
     configured: usize,
-    link: Arc<Link>,
+    pub(super) link: Arc<Link>,
 }
 
 /// The connection that all requests share.
@@ -146,14 +117,14 @@ pub struct Cluster<N> {
 /// The application may stop polling that future without dropping it, for example in a `select!`
 /// loop. The lock would then stay held and block all other requests.
 #[derive(Default)]
-struct Link {
+pub(super) struct Link {
     current: Mutex<Current>,
     /// Ensures that only one task connects at a time.
     connecting: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Current {
+pub(super) struct Current {
     /// The index of the current node, or of the next node to try.
     index: usize,
     open: Option<Open>,
@@ -162,13 +133,14 @@ struct Current {
     renewals: Option<Shared<BoxFuture<'static, Option<RpcClient>>>>,
     /// Incremented whenever the connection is replaced, so that several failures on the same
     /// connection cause only one failover.
-    generation: u64,
+    pub(super) generation: u64,
     /// See [`Cluster::id`].
-    cluster_id: Option<ClusterId>,
+    pub(super) cluster_id: Option<ClusterId>,
+    pub(super) hedging: Hedging,
 }
 
 impl Link {
-    fn current(&self) -> MutexGuard<'_, Current> {
+    pub(super) fn current(&self) -> MutexGuard<'_, Current> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -180,7 +152,7 @@ impl Link {
 
     /// Returns the renewal channel of the connection with this `generation`, opening it if
     /// necessary. Returns `None` if it is not available within `limit`.
-    async fn renewals(
+    pub(super) async fn renewals(
         &self,
         (primary, connection): (&RpcClient, Option<&Arc<Connection>>),
         generation: u64,
@@ -296,86 +268,7 @@ impl<N: Opens> Cluster<N> {
     /// * `no_quorum` in all other cases.
     #[doc(hidden)] // Internal.
     pub async fn send(&self, call: &ClientRequest, timeout: Duration) -> Result<Response, Failure> {
-        if !matches!(call.request, Request::RenewLease(_)) {
-            return self.try_nodes(call, timeout, None).await;
-        }
-        let (deadline, (mut slow, mut renewed)) = (Instant::now() + timeout, SlowRenewals::new());
-        let failure = tokio::select! {
-            biased;
-            Some(response) = renewed.recv() => return Ok(response),
-            result = self.try_nodes(call, timeout, Some(&mut slow)) => match result {
-                Err(failure) if slow.may_succeed_after(&failure) => failure,
-                result => return result,
-            },
-        };
-        tokio::time::timeout_at(deadline.into(), renewed.recv()).await.ok().flatten().ok_or(failure)
-    }
-
-    /// Tries one node after another. `slow` is given only for a lease renewal. It keeps an attempt
-    /// running while the next node is tried, so that a late response can still be used.
-    async fn try_nodes(
-        &self,
-        call: &ClientRequest,
-        timeout: Duration,
-        mut slow: Option<&mut SlowRenewals>,
-    ) -> Result<Response, Failure> {
-        let deadline = Instant::now() + timeout;
-        let mut backoff = Backoff::default();
-        let mut may_be_applied = false;
-        let mut last: Option<RetryReason> = None;
-        loop {
-            let least =
-                if last.is_none() { Duration::ZERO } else { ATTEMPT_TIME_MIN.min(timeout / 4) };
-            match self.channel(deadline, least).await {
-                // Another request may fail over and drop the shared connection. The reference in
-                // `connection` keeps it open until this attempt has finished.
-                Ok((client, connection, generation)) => {
-                    let left = left_until(deadline);
-                    // Reserve time for at least two attempts of a renewal, so that it can be
-                    // retried on a new connection even if there is only one node.
-                    let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
-                    let limit =
-                        if call.is_retryable() { attempt_timeout(left, shares) } else { left };
-                    let result = if let Some(slow) = &mut slow {
-                        let until = deadline - (left - limit);
-                        let primary = (&client, connection.as_ref());
-                        let own = self.link.renewals(primary, generation, limit).await;
-                        let (client, call) = (own.unwrap_or(client), call.clone());
-                        slow.attempt(client, connection, call, until, deadline).await
-                    } else {
-                        let result = client.send(call, limit).await;
-                        if matches!(result, Ok(_) | Err(RpcError::Failed(_))) {
-                            self.link.current().cluster_id = client.cluster_id();
-                        }
-                        result
-                    };
-                    match result {
-                        Ok(reply) => return Ok(reply),
-                        Err(error) => {
-                            let retry =
-                                self.classify_error(call, error, generation, &mut may_be_applied);
-                            last = Some(retry?);
-                        }
-                    }
-                }
-                Err(NoChannel::NoTime) => {}
-                Err(NoChannel::Failed(reason)) if self.is_refused() => {
-                    return Err(denied(&reason, may_be_applied));
-                }
-                Err(NoChannel::Failed(reason)) => last = Some(RetryReason::Unserved(reason)),
-            }
-            let wait = backoff.next_wait();
-            // Do not retry a rate-limited write in the last quarter of its timeout. Failing now
-            // returns `busy`, which tells the caller that nothing was applied. A retry so close to
-            // the deadline could time out instead, and return the less useful `unknown_outcome`.
-            let is_throttled = matches!(&last, Some(RetryReason::Busy(it)) if it.is_rate_limited());
-            let reserve =
-                if is_throttled && !may_be_applied { timeout / 4 } else { Duration::ZERO };
-            if Instant::now() + wait + reserve >= deadline {
-                return Err(final_error(last, may_be_applied));
-            }
-            tokio::time::sleep(wait).await;
-        }
+        Attempts::new(self, call, timeout).run().await
     }
 
     /// Returns whether all configured nodes, or all discovered nodes, rejected the key on their
@@ -387,58 +280,8 @@ impl<N: Opens> Cluster<N> {
         refuse(configured) || (!discovered.is_empty() && refuse(discovered))
     }
 
-    /// Classifies a failed attempt, and fails over if necessary. Returns `Ok` with the reason if
-    /// the request can be retried, or `Err` with the final error.
-    fn classify_error(
-        &self,
-        call: &ClientRequest,
-        error: RpcError,
-        generation: u64,
-        may_be_applied: &mut bool,
-    ) -> Result<RetryReason, Failure> {
-        match error {
-            RpcError::Lost(reason) | RpcError::NotSent(reason) if is_too_old(call, &reason) => {
-                let message =
-                    "this request needs cluster version 4, but a node runs an older binary";
-                let hint = ctl_hint!(
-                    "upgrade the nodes, then raise the version: see {}",
-                    "upgrade --help"
-                );
-                Err(Failure::new(Code::ConditionFailed, message, hint))
-            }
-            RpcError::NotSent(reason) => {
-                self.fail_over(generation);
-                Ok(RetryReason::Unserved(reason))
-            }
-            RpcError::Lost(reason) => {
-                self.fail_over(generation);
-                if !call.is_retryable() {
-                    return Err(out_of_time(&reason, true));
-                }
-                *may_be_applied |= call.writes();
-                Ok(RetryReason::Unserved(reason))
-            }
-            RpcError::Failed(failure) => match failure.code {
-                // The request id belongs to an expired client session, so no node will accept it.
-                Code::SessionExpired if is_in_session(call) => {
-                    Err(if *may_be_applied { out_of_time(&failure.message, true) } else { failure })
-                }
-                // Nothing was applied, and another node may be able to serve the request.
-                Code::NoQuorum | Code::SessionExpired => {
-                    self.fail_over(generation);
-                    Ok(RetryReason::Unserved(failure.message))
-                }
-                Code::Busy => Ok(RetryReason::Busy(failure)),
-                Code::UnknownOutcome if call.is_retryable() => {
-                    *may_be_applied |= call.writes();
-                    Ok(RetryReason::Unserved(failure.message))
-                }
-                Code::Denied | Code::NoSpace if *may_be_applied => {
-                    Err(out_of_time(&failure.message, true))
-                }
-                _ => Err(failure),
-            },
-        }
+    pub(super) fn node_count(&self) -> usize {
+        self.nodes.load().len()
     }
 
     /// Returns the current channel, or connects to the next node. Only one caller connects at a
@@ -477,113 +320,6 @@ impl<N: Opens> Cluster<N> {
     }
 }
 
-/// Returns whether a node running an older release closed the channel because it does not know the
-/// request type. Such requests need cluster version 4, which cannot be enabled until that node is
-/// upgraded.
-fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
-    call.request.properties().cluster_version > 1 && rpc::is_unknown_to_node(reason)
-}
-
-/// Returns the timeout for an attempt on one node, which is a share of the remaining time `left`. A
-/// node that hangs therefore cannot use up all the time: with three or more nodes, at least a third
-/// remains even after two nodes have hung.
-///
-/// `SHARES_MAX` and `ATTEMPT_TIME_MIN` keep the share from becoming too short. Otherwise the client
-/// would give up on healthy nodes that are only waiting for a leader election.
-fn attempt_timeout(left: Duration, nodes: usize) -> Duration {
-    let nodes = nodes.clamp(1, SHARES_MAX);
-    let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-    (left / nodes).max(ATTEMPT_TIME_MIN).min(left)
-}
-
-fn is_in_session(call: &ClientRequest) -> bool {
-    call.request_id.as_deref().and_then(ClientSequence::parse).is_some()
-}
-
-fn left_until(deadline: Instant) -> Duration {
+pub(super) fn left_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
-}
-
-/// Builds the error for a request that has no time left for another attempt.
-fn final_error(last: Option<RetryReason>, may_be_applied: bool) -> Failure {
-    match last {
-        Some(RetryReason::Busy(failure)) if !may_be_applied => failure,
-        Some(refusal) => out_of_time(refusal.reason(), may_be_applied),
-        None => out_of_time("nothing was tried", may_be_applied),
-    }
-}
-
-/// Builds the error for a request after every node has rejected the key.
-fn denied(reason: &str, may_be_applied: bool) -> Failure {
-    if may_be_applied {
-        out_of_time(reason, true)
-    } else if let Some(failure) = failure_at_bastion(reason) {
-        failure
-    } else {
-        Failure::new(
-            Code::Denied,
-            format!("no node accepts this key: {reason}"),
-            ctl_hint!(
-                "\"{}\" explains why, and \"{}\" issues a new certificate",
-                "keys diagnose KEYFILE",
-                "keys issue NAME --role ROLE"
-            ),
-        )
-    }
-}
-
-fn out_of_time(last: &str, may_be_applied: bool) -> Failure {
-    if may_be_applied {
-        Failure::new(
-            Code::UnknownOutcome,
-            format!("the outcome of the write is not known: {last}"),
-            "the write may still be applied, even if a read does not show it yet; retry with the \
-             same request id",
-        )
-    } else {
-        Failure::new(
-            Code::NoQuorum,
-            format!("no node responded in time: {last}"),
-            paxos_hint!("nothing was changed; \"{}\" shows what is missing", "status"),
-        )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_released_node_is_recognised_by_how_it_refuses_a_newer_request() {
-        use crate::wire::client_request::Scan;
-        let stderr = "the node ended it with 65 paxos: the stream of requests cannot be read any \
-                    further: reading a rpc request failed: there is no kind 5; upgrade this node";
-        assert!(is_too_old(&Request::ListLeases.into(), stderr));
-        assert!(!is_too_old(&Request::ListLeases.into(), "the connection was reset"));
-        assert!(!is_too_old(&Request::List(Scan::default()).into(), stderr));
-    }
-
-    /// If the nodes were only overloaded, the error must tell the caller to retry later. It must
-    /// not suggest that the cluster has lost its quorum.
-    #[test]
-    fn a_call_to_busy_nodes_ends_as_busy_unless_it_may_have_been_applied() {
-        let busy =
-            || Some(RetryReason::Busy(Failure::new(Code::Busy, "too many ids", "come again")));
-        let unserved = || Some(RetryReason::Unserved("connection refused".to_owned()));
-        assert_eq!(
-            final_error(busy(), false),
-            Failure::new(Code::Busy, "too many ids", "come again")
-        );
-        for (last, may_be_applied, code) in [
-            (busy(), true, Code::UnknownOutcome),
-            (unserved(), true, Code::UnknownOutcome),
-            (unserved(), false, Code::NoQuorum),
-            (None, false, Code::NoQuorum),
-        ] {
-            let reason = last.as_ref().map_or("nothing was tried", RetryReason::reason).to_owned();
-            let failure = final_error(last, may_be_applied);
-            assert_eq!(failure.code, code, "{failure:?}");
-            assert!(failure.message.contains(&reason), "{failure:?}");
-        }
-    }
 }

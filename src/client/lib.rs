@@ -7,7 +7,8 @@
 //! * [`endpoint`] runs one command on a node, like `ssh node paxos …`, over SSH or a local socket.
 //! * [`rpc`] multiplexes concurrent requests on one connection, and [`command`] runs text commands
 //!   on that connection.
-//! * [`cluster`] retries requests and fails over between nodes, with delays from [`backoff`].
+//! * [`cluster`] keeps the connection and fails over between nodes. `attempts` retries one request,
+//!   with delays from [`backoff`].
 //! * [`first`](mod@first) connects to the first reachable node, and `members` discovers additional
 //!   nodes.
 //!
@@ -17,6 +18,7 @@
 #[macro_use]
 extern crate paxos_ssh_protocol;
 
+mod attempts;
 pub mod backoff;
 pub mod blocking;
 pub mod cluster;
@@ -44,7 +46,6 @@ mod released;
 pub mod rpc;
 pub(crate) mod rpc_error;
 mod session;
-mod slow_renewals;
 pub mod ssh_config;
 mod view;
 mod watch;

@@ -85,7 +85,7 @@ pub(crate) fn connect_to(api: &impl Sessions, cut: CancellationToken) -> RpcClie
 
 /// A node that can be unreachable.
 #[derive(Clone)]
-struct Node {
+pub(crate) struct Node {
     name: &'static str,
     fake: Fake,
     is_down: Arc<AtomicBool>,
@@ -94,7 +94,7 @@ struct Node {
 }
 
 impl Node {
-    fn new(name: &'static str, fake: &Fake) -> Node {
+    pub(crate) fn new(name: &'static str, fake: &Fake) -> Node {
         let (is_down, opened, cut) = Default::default();
         Node { name, fake: fake.clone(), is_down, opened, cut }
     }
@@ -121,7 +121,7 @@ impl Opens for Node {
     }
 }
 
-fn put(key: &str, value: &str, request_id: Option<&str>) -> ClientRequest {
+pub(crate) fn put(key: &str, value: &str, request_id: Option<&str>) -> ClientRequest {
     ClientRequest::put(
         Bytes::copy_from_slice(key.as_bytes()),
         Bytes::copy_from_slice(value.as_bytes()),

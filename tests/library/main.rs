@@ -17,6 +17,7 @@ mod first_release;
 mod fuzz_inputs;
 mod golden;
 mod gossip;
+mod hedging;
 mod help;
 mod inventory;
 mod keys;

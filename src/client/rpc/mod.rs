@@ -13,6 +13,8 @@
 //! the node may have received the request.
 
 mod pushed;
+mod tasks;
+mod traffic;
 
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
@@ -20,27 +22,28 @@ use crate::advice::rounded;
 use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
-use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
-use crate::transport::when_woken::when_woken;
+use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut};
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
-use crate::wire::frame::{FrameDecoder, FrameKind};
+use crate::wire::frame::FrameDecoder;
 use crate::wire::rpc::Dialect;
 use crate::wire::rpc::{self, ClusterId, Credit, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use pushed::{BusyWatches, Source, UNUSED_MAX};
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tasks::{ReaderGuard, dispatch_responses, read, write};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use traffic::Traffic;
 
 #[doc(hidden)]
 pub use crate::released::CallError;
@@ -49,16 +52,16 @@ pub use crate::released::CallError;
 /// per channel.
 const QUEUED_CALLS_MAX: usize = 1024;
 
-/// The writer combines requests into writes of about this many bytes.
-const WRITE_BYTES: usize = 64 << 10;
-
 /// The approximate size of a request, excluding its key and values.
 const REQUEST_BYTES: usize = 192;
 
 /// Extra time that the client waits beyond a call's timeout, to allow for the network round trip. A
 /// working node always responds by the timeout, if only with an error. If no response arrives
 /// within the extra time either, the call fails, and its outcome is reported as unknown.
-const GRACE: Duration = Duration::from_millis(500);
+pub(crate) const GRACE: Duration = Duration::from_millis(500);
+
+/// The minimum time between two searches for late calls, because each search visits all calls.
+const SEARCH_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The sending side of a transport for RPC frames.
 pub trait Sends: Send + 'static {
@@ -102,13 +105,18 @@ impl Receives for ChannelReceiver {
     }
 }
 
-type RpcResult = Result<Response, RpcError>;
+pub(crate) type RpcResult = Result<Response, RpcError>;
 
 /// A call whose caller has not collected the result yet.
 #[derive(Debug)]
 struct PendingCall {
     /// The call's timeout and the resulting deadline.
     limit: (Duration, Instant),
+    /// When the call counts as late, unless its bytes are still moving. It is cleared at that time.
+    late_at: Option<Instant>,
+    is_late: bool,
+    /// The response that was being received when the call was first due to be late, or 0.
+    ahead: Option<u64>,
     reply: Option<RpcResult>,
     caller: Option<Waker>,
 }
@@ -128,6 +136,7 @@ struct RpcState {
     next_id: u64,
     waiting: BTreeMap<u64, PendingCall>,
     watches: BusyWatches,
+    traffic: Traffic,
     /// Requests that did not fit into the writer's queue. `refill` queues them later.
     ///
     /// Awaiting `Sender::send` instead could block other calls. tokio reserves free queue capacity
@@ -141,6 +150,27 @@ struct RpcState {
     /// The cluster ID in the server's latest *greeting*, the `Hello` frame with which the server
     /// describes itself.
     cluster_id: Option<ClusterId>,
+}
+
+impl RpcState {
+    fn expire(&mut self, now: Instant) {
+        let mut next = self.watches.expire(now, &mut self.waiting);
+        for (id, call) in self.waiting.iter_mut().filter(|(_, call)| call.reply.is_none()) {
+            if call.limit.1 <= now {
+                let reason = format!("no response within {}", rounded(call.limit.0));
+                call.reply(Err(RpcError::Lost(reason)));
+                continue;
+            }
+            if call.late_at.is_some_and(|at| at <= now) {
+                let ahead = *call.ahead.get_or_insert(self.traffic.arriving(now).unwrap_or(0));
+                call.late_at = self.traffic.delays(*id, ahead, now).then(|| now + GRACE);
+                call.is_late = call.late_at.is_none();
+                call.caller.iter().for_each(Waker::wake_by_ref);
+            }
+            next = next.into_iter().chain(call.late_at).chain([call.limit.1]).min();
+        }
+        self.alarm = next.map(|next| next.max(now + SEARCH_INTERVAL_MIN));
+    }
 }
 
 #[derive(Debug, Default)]
@@ -159,15 +189,27 @@ impl Shared {
     }
 
     /// Registers a new call. Returns its id, and whether it is the only call in flight.
-    fn enter(&self, timeout: Duration) -> Result<(u64, bool), RpcError> {
+    fn enter(
+        &self,
+        timeout: Duration,
+        patience: Option<Duration>,
+    ) -> Result<(u64, bool), RpcError> {
         let limit = timeout.min(TIMEOUT_MAX) + GRACE;
-        let (until, state) = (Instant::now() + limit, &mut *self.lock());
+        let (now, state) = (Instant::now(), &mut *self.lock());
         if let Some(reason) = &state.broken {
             return Err(RpcError::NotSent(reason.clone()));
         }
-        self.set_alarm(state, until);
+        let (until, late_at) = (now + limit, patience.map(|it| now + it));
+        self.set_alarm(state, late_at.unwrap_or(until));
         state.next_id += 1;
-        let waiting = PendingCall { limit: (limit, until), reply: None, caller: None };
+        let waiting = PendingCall {
+            limit: (limit, until),
+            late_at,
+            is_late: false,
+            ahead: None,
+            reply: None,
+            caller: None,
+        };
         state.waiting.insert(state.next_id, waiting);
         Ok((state.next_id, state.waiting.len() == 1))
     }
@@ -187,17 +229,32 @@ impl Shared {
         state.watches.poll(id, poll, timeout, &mut state.waiting)
     }
 
-    fn poll_reply(&self, id: u64, request: &Request, context: &Context<'_>) -> Poll<RpcResult> {
+    /// Returns `None` once if the call has become late.
+    fn poll_reply(
+        &self,
+        id: u64,
+        request: &Request,
+        context: &Context<'_>,
+    ) -> Poll<Option<RpcResult>> {
         let mut state = self.lock();
         let waiting = state.waiting.get_mut(&id).expect("only its caller removes a call");
         let Some(reply) = waiting.reply.take() else {
             waiting.caller = Some(context.waker().clone());
-            return Poll::Pending;
+            return if std::mem::take(&mut waiting.is_late) {
+                Poll::Ready(None)
+            } else {
+                Poll::Pending
+            };
         };
         if matches!(request, Request::Watch(poll) if state.watches.note(poll, &reply)) {
             self.set_alarm(&mut state, Instant::now() + UNUSED_MAX);
         }
-        Poll::Ready(reply)
+        Poll::Ready(Some(match reply {
+            Err(RpcError::Lost(reason)) if state.overflow.remove(&id).is_some() => {
+                Err(RpcError::NotSent(reason))
+            }
+            reply => reply,
+        }))
     }
 
     /// Sends a small request directly if the writer task is idle. Returns whether it was sent.
@@ -228,7 +285,8 @@ impl Shared {
         }
     }
 
-    /// Fails each call when its deadline passes. Never returns.
+    /// Fails each call when its deadline passes, and tells its caller when it is late. Never
+    /// returns.
     async fn expire_calls(&self) {
         loop {
             let Some(alarm) = self.lock().alarm else {
@@ -238,14 +296,7 @@ impl Shared {
             if tokio::time::timeout_at(alarm, self.alarm_moved.notified()).await.is_ok() {
                 continue;
             }
-            let state = &mut *self.lock();
-            let next_check = state.watches.expire(alarm, &mut state.waiting);
-            let times = state.waiting.values().map(|waiting| waiting.limit.1);
-            state.alarm = times.filter(|until| *until > alarm).chain(next_check).min();
-            for waiting in state.waiting.values_mut().filter(|waiting| waiting.limit.1 <= alarm) {
-                let reason = format!("no response within {}", rounded(waiting.limit.0));
-                waiting.reply(Err(RpcError::Lost(reason)));
-            }
+            self.lock().expire(Instant::now());
         }
     }
 
@@ -305,6 +356,7 @@ impl RpcClient {
         };
         let mut channel = opened?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
+        client.shared.lock().traffic.upload = connection.upload();
         // The closure below must hold `shared` weakly, to avoid a reference cycle: the connection's
         // task owns the closure, `shared` holds a handle to this channel, and that handle keeps the
         // connection's task running.
@@ -391,14 +443,33 @@ impl RpcClient {
     /// An [`RpcError`]. Only [`RpcError::NotSent`] and certain errors from the cluster guarantee
     /// that nothing was applied.
     pub(crate) async fn send(&self, call: &ClientRequest, timeout: Duration) -> RpcResult {
-        let (request, mut call) = (&call.request, Cow::Borrowed(call));
-        if self.dialect == Dialect::First && !call.request.note().is_empty() {
+        let in_flight = InFlight::start(self, call, timeout, None).await?;
+        poll_fn(|context| in_flight.poll_response(&call.request, context)).await
+    }
+}
+
+/// A call that has been sent. Dropping it cancels the call, although the node may still serve it.
+pub(crate) struct InFlight<C: Borrow<RpcClient>> {
+    client: C,
+    id: u64,
+}
+
+impl<C: Borrow<RpcClient>> InFlight<C> {
+    /// Sends a request. With `patience`, which must be less than `timeout`, the call can be late.
+    pub(crate) async fn start(
+        owner: C,
+        call: &ClientRequest,
+        timeout: Duration,
+        patience: Option<Duration>,
+    ) -> Result<InFlight<C>, RpcError> {
+        let (client, request, mut call) = (owner.borrow(), &call.request, Cow::Borrowed(call));
+        if client.dialect == Dialect::First && !call.request.note().is_empty() {
             call.to_mut().request.drop_note();
         }
-        let mut unknown = too_new(&call.request).filter(|_| self.dialect == Dialect::First);
+        let mut unknown = too_new(&call.request).filter(|_| client.dialect == Dialect::First);
         let version = call.request.properties().cluster_version;
         if version > rpc::EMPTY_GREETING_VERSION
-            && !Box::pin(self.supports_version(version, timeout)).await?
+            && !Box::pin(client.supports_version(version, patience.unwrap_or(timeout))).await?
         {
             unknown.get_or_insert("such requests");
         }
@@ -407,31 +478,60 @@ impl RpcClient {
             let hint = ctl_hint!("upgrade the nodes: see {}", "upgrade --help");
             return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
         }
-        let (id, is_alone) = self.shared.enter(timeout)?;
-        // This guard unregisters the call on every exit path, including cancellation.
-        let _entry = Entry { shared: &self.shared, id };
-        let reply = poll_fn(|context| self.shared.poll_reply(id, request, context));
-        let Source::Request(credit) = self.shared.source(id, request, timeout) else {
-            return reply.await;
+        let (id, is_alone) = client.shared.enter(timeout, patience)?;
+        let in_flight = InFlight { client: owner, id };
+        let RpcClient { shared, queue, .. } = in_flight.client();
+        let Source::Request(credit) = shared.source(id, request, timeout) else {
+            return Ok(in_flight);
         };
-        if is_alone && self.shared.send_directly(id, timeout, &call, credit) {
-            return reply.await;
+        if is_alone && shared.send_directly(id, timeout, &call, credit) {
+            return Ok(in_flight);
         }
         let client_request = call.into_owned();
-        match self.queue.try_send(RequestFrame { id, timeout, client_request, credit }) {
-            Ok(()) => reply.await,
+        match queue.try_send(RequestFrame { id, timeout, client_request, credit }) {
+            Ok(()) => {}
             Err(TrySendError::Closed(_)) => {
-                Err(RpcError::NotSent("the channel is closed".to_owned()))
+                return Err(RpcError::NotSent("the channel is closed".to_owned()));
             }
             Err(TrySendError::Full(request)) => {
-                self.shared.lock().overflow.insert(id, request);
-                self.shared.refill(&self.queue);
-                match (reply.await, self.shared.lock().overflow.remove(&id)) {
-                    (Err(RpcError::Lost(reason)), Some(_)) => Err(RpcError::NotSent(reason)),
-                    (reply, _) => reply,
-                }
+                shared.lock().overflow.insert(id, request);
+                shared.refill(queue);
             }
         }
+        Ok(in_flight)
+    }
+
+    pub(crate) fn client(&self) -> &RpcClient {
+        self.client.borrow()
+    }
+
+    /// Like `poll_response`, but also returns `None` once, when the call has become late.
+    pub(crate) fn poll_unless_late(
+        &self,
+        request: &Request,
+        context: &Context<'_>,
+    ) -> Poll<Option<RpcResult>> {
+        self.client().shared.poll_reply(self.id, request, context)
+    }
+
+    /// Polls for the response to `request`, which must be the request of this call.
+    pub(crate) fn poll_response(
+        &self,
+        request: &Request,
+        context: &Context<'_>,
+    ) -> Poll<RpcResult> {
+        match self.poll_unless_late(request, context) {
+            Poll::Ready(Some(result)) => Poll::Ready(result),
+            _ => Poll::Pending,
+        }
+    }
+}
+
+impl<C: Borrow<RpcClient>> Drop for InFlight<C> {
+    fn drop(&mut self) {
+        let mut state = self.client().shared.lock();
+        state.waiting.remove(&self.id);
+        state.overflow.remove(&self.id);
     }
 }
 
@@ -444,143 +544,6 @@ fn too_new(request: &Request) -> Option<&'static str> {
         Request::ImportStep(_) => Some("--add and --etcd-await-import"),
         _ => None,
     }
-}
-
-struct Entry<'a> {
-    shared: &'a Shared,
-    id: u64,
-}
-
-impl Drop for Entry<'_> {
-    fn drop(&mut self) {
-        let mut state = self.shared.lock();
-        state.waiting.remove(&self.id);
-        state.overflow.remove(&self.id);
-    }
-}
-
-async fn write(
-    sender: &mut impl Sends,
-    (queue, mut requests): (mpsc::Sender<RequestFrame>, mpsc::Receiver<RequestFrame>),
-    shared: &Shared,
-) {
-    let writing = async {
-        while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
-            // Yield so that other callers can add their requests to this packet. tokio runs this
-            // task immediately after the first caller wakes it. Without the yield, each packet
-            // would therefore hold only one request.
-            tokio::task::yield_now().await;
-            let (mut out, mut next) = (Vec::new(), Some(first));
-            while let Some(RequestFrame { id, timeout, client_request: call, credit }) = next.take()
-            {
-                // Skip the request if its caller has been cancelled.
-                if shared.lock().waiting.contains_key(&id) {
-                    rpc::put_request(id, timeout, &call, credit, &mut out);
-                }
-                if out.len() < WRITE_BYTES {
-                    next = requests.try_recv().ok();
-                }
-            }
-            shared.refill(&queue);
-            if out.is_empty() {
-                continue;
-            }
-            if let Some(shortcut) = &shared.shortcut {
-                shortcut.hold(1);
-                shortcut.finish().await;
-            }
-            if !sender.send(out.into()).await {
-                return;
-            }
-            shared.shortcut.iter().for_each(|shortcut| shortcut.release(1));
-        }
-    };
-    tokio::select! {
-        () = when_woken(shared.closed.cancelled()) => {}
-        () = writing => {}
-    }
-    // Close the queue, but do not fail the pending calls here. The reader task detects the broken
-    // channel too, and can report the cause to the callers.
-    requests.close();
-}
-
-/// Fails all calls when the reader task is dropped, as happens at runtime shutdown. That task
-/// enforces the timeouts, so without it the calls would wait forever.
-struct ReaderGuard(Arc<Shared>);
-
-impl Drop for ReaderGuard {
-    fn drop(&mut self) {
-        self.0.finish("the client was closed");
-    }
-}
-
-async fn read(receiver: impl Receives, reading: ReaderGuard) {
-    tokio::select! {
-        () = read_to_end(receiver, &reading.0) => {}
-        () = when_woken(reading.0.expire_calls()) => {}
-    }
-}
-
-async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
-    let mut decoder = FrameDecoder::new();
-    // Collect standard error, where the node explains why it closes the channel.
-    let mut stderr = String::new();
-    let mut closed = when_woken(shared.closed.cancelled());
-    let reason = loop {
-        let event = tokio::select! {
-            biased;
-            () = &mut closed => break "the client was closed".to_owned(),
-            event = receiver.next() => event,
-        };
-        match event {
-            ChannelEvent::Stdout(bytes) => {
-                if let Err(reason) = dispatch_responses(&mut decoder, &bytes, shared) {
-                    break reason;
-                }
-            }
-            ChannelEvent::Stderr(bytes) => {
-                const STDERR_BYTES_MAX: usize = 1024;
-                let space = STDERR_BYTES_MAX.saturating_sub(stderr.len()).min(bytes.len());
-                stderr.push_str(&String::from_utf8_lossy(&bytes[..space]));
-            }
-            ChannelEvent::Exit(exit) => {
-                break format!("the node closed the channel with status {exit} {stderr}");
-            }
-            ChannelEvent::Closed(reason) => break format!("{reason} {stderr}"),
-        }
-    };
-    shared.finish(reason.trim_end());
-}
-
-/// Decodes the responses in `bytes` and delivers them to their callers.
-fn dispatch_responses(
-    decoder: &mut FrameDecoder,
-    bytes: &Bytes,
-    shared: &Shared,
-) -> Result<(), String> {
-    let mut input = &bytes[..];
-    while let Some(frame) = decoder.next(&mut input).map_err(|error| error.to_string())? {
-        match frame.kind {
-            FrameKind::Answer => {}
-            FrameKind::Hello => {
-                shared.lock().cluster_id = rpc::greeted_cluster(&frame.body);
-                shared.lock().watches.is_offered = rpc::offers_push(&frame.body);
-                shared.greeted.send_replace(Some(rpc::greeted_version(&frame.body)));
-                continue;
-            }
-            other => return Err(format!("the node sent a frame of kind {other:?}")),
-        }
-        let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
-        let result = result.map_err(|failure| RpcError::Failed(failure.received()));
-        let state = &mut *shared.lock();
-        // The call is missing from `waiting` if it has timed out or was cancelled.
-        if let Some(watcher) = state.watches.watcher_of(id) {
-            state.watches.receive(watcher, result, &frame.body, &mut state.waiting);
-        } else if let Some(waiting) = state.waiting.get_mut(&id) {
-            waiting.reply(result);
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

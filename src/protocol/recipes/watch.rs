@@ -19,11 +19,6 @@ use std::time::{Duration, Instant};
 /// tell an idle node from a hung node. Failover from a hung node therefore takes about this long.
 const POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// A poll's timeout, as a multiple of its wait time. The client tries another node once a third of
-/// a request's timeout has passed without a response. With a factor of 3, that happens only after
-/// the poll's full wait time.
-const POLL_TIMEOUT_IN_WAITS: u32 = 3;
-
 /// How often an idle watch checks whether it now talks to a different cluster, such as one restored
 /// from a backup. The check is needed only with older nodes, whose responses do not include the
 /// cluster ID.
@@ -75,7 +70,7 @@ impl WatchCursor {
         wait: Duration,
     ) -> Result<Vec<Event>, Failure> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
-        let timeout = cluster.timeout().max(wait * POLL_TIMEOUT_IN_WAITS);
+        let timeout = wait + cluster.timeout();
         let response = retry_request(cluster, Request::Watch(poll), timeout).await;
         let Response::Events(page) = self.origin.check(cluster, response)? else {
             return Err(mismatch());

@@ -29,9 +29,9 @@ use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
@@ -64,6 +64,22 @@ thread_local! {
     static FREE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
+/// Shows whether a connection is sending data as fast as its link allows.
+#[derive(Debug, Clone, Default)]
+pub struct Upload(Arc<Mutex<Option<Instant>>>);
+
+impl Upload {
+    /// Returns whether the kernel has accepted data within `period` that it had to refuse at first.
+    pub fn has_advanced_within(&self, period: Duration) -> bool {
+        let advanced = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        advanced.is_some_and(|at| at.elapsed() < period)
+    }
+
+    fn advance(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+}
+
 /// A handle for throttling, aborting and metering a connection from outside russh.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SocketControl {
@@ -72,6 +88,7 @@ pub(crate) struct SocketControl {
     abort: CancellationToken,
     traffic: Arc<OnceLock<Traffic>>,
     holder: Arc<OnceLock<ConnectionBudget>>,
+    pub(super) upload: Upload,
 }
 
 impl SocketControl {
@@ -185,6 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.control.sent(written);
+            self.control.upload.advance();
             self.unsent_from += written;
         }
         (self.unsent_from, self.held) = (0, None);
@@ -424,7 +442,7 @@ mod tests {
         let control = SocketControl::default();
         control.throttle(THROTTLE_PAUSE);
         let mut socket = Socket::new(near, 0, control);
-        let started = std::time::Instant::now();
+        let started = Instant::now();
         for n in 0..5 {
             far.write_all(&[n]).await.unwrap();
             let mut byte = [0];

@@ -196,6 +196,13 @@ impl FrameDecoder {
         if self.header_bytes < HEADER_BYTES { 0 } else { self.body_bytes }
     }
 
+    /// Returns the part of the current body that has arrived.
+    #[doc(hidden)] // Internal.
+    #[inline]
+    pub fn partial_body(&self) -> &[u8] {
+        &self.body
+    }
+
     fn advance(&mut self, input: &mut &[u8]) -> Result<Option<Frame>, FrameError> {
         if self.header_bytes < HEADER_BYTES {
             let taken = input.len().min(HEADER_BYTES - self.header_bytes);

@@ -42,6 +42,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)] // Internal.
+pub use super::socket::Upload;
 pub use channel::DirectChannel;
 pub use channel::{
     ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
@@ -449,6 +451,12 @@ impl Connection {
     pub async fn receipt(&self, padding: &[u8]) -> bool {
         let response = self.handle.send_global_request(RECEIPT_REQUEST, padding, true).await;
         matches!(response, Ok(_) | Err(russh::Error::RequestDenied))
+    }
+
+    /// Returns a handle that shows whether a large amount of data is being sent.
+    #[doc(hidden)] // Internal.
+    pub fn upload(&self) -> Upload {
+        self.control.upload.clone()
     }
 
     /// Returns the host certificate that was accepted during the handshake.

@@ -28,8 +28,7 @@ use std::time::{Duration, Instant};
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(4);
 
 /// The total timeout of a poll, including retries. The sidecar tries another node once a third of
-/// this time has passed without a response. That third equals `POLL_WAIT`, which is how long a
-/// healthy node may take to respond.
+/// this time has passed without a response, but not before the poll's wait has ended.
 const POLL_TIMEOUT: Duration = POLL_WAIT.saturating_mul(3);
 
 /// How long a watch with `progress_notify` stays idle before it gets a progress notification.

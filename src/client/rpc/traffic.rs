@@ -1,0 +1,79 @@
+//! Concludes from a channel's traffic why a response has not arrived yet: the link may be slow, the
+//! node may be busy, or it may have gone silent.
+
+use super::{GRACE, RpcClient};
+use crate::transport::client::{Connection, Upload};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The calls that wonder whether a node is silent share at most one ping in this time.
+const PING_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What has recently moved on a channel.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) upload: Upload,
+    /// Increases whenever bytes arrive.
+    arrivals: u64,
+    /// The highest id that has had a response.
+    newest_answered: u64,
+    /// The id of the last response that arrived in parts, and when its latest part arrived.
+    arriving: Option<(u64, Instant)>,
+    pinged: Option<Instant>,
+    ping_answered: Option<Instant>,
+}
+
+impl Traffic {
+    pub(super) fn on_response(&mut self, id: u64) {
+        self.arrivals += 1;
+        self.newest_answered = self.newest_answered.max(id);
+    }
+
+    pub(super) fn on_partial_response(&mut self, id: Option<u64>) {
+        self.arrivals += 1;
+        self.arriving = id.map(|id| (id, Instant::now()));
+    }
+
+    /// Returns the id of the response that is being received.
+    pub(super) fn arriving(&self, now: Instant) -> Option<u64> {
+        self.arriving.filter(|(_, at)| now < *at + GRACE).map(|(id, _)| id)
+    }
+
+    /// Returns whether the link is busy with the bytes of the call `id`, or with bytes ahead of
+    /// them. Of the responses to later calls, only `ahead` counts, because a stalled node still
+    /// serves local reads.
+    pub(super) fn delays(&self, id: u64, ahead: u64, now: Instant) -> bool {
+        self.arriving(now).is_some_and(|arriving| arriving <= id || arriving == ahead)
+            || (self.newest_answered < id && self.upload.has_advanced_within(GRACE))
+    }
+}
+
+impl RpcClient {
+    /// Waits for `GRACE`, and returns whether the node has sent nothing in that time, although it
+    /// was pinged over `connection`.
+    pub(crate) async fn is_silent(&self, connection: Option<&Arc<Connection>>) -> bool {
+        let started = Instant::now();
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at + PING_INTERVAL > started);
+        let (arrivals, must_ping) = {
+            let traffic = &mut self.shared.lock().traffic;
+            let must_ping = !is_recent(traffic.pinged);
+            if must_ping {
+                traffic.pinged = Some(started);
+            }
+            (traffic.arrivals, must_ping)
+        };
+        if let Some(connection) = connection.filter(|_| must_ping).cloned() {
+            let shared = Arc::clone(&self.shared);
+            // Other calls rely on this ping, so it must outlast a cancellation of this one.
+            tokio::spawn(async move {
+                if tokio::time::timeout(2 * GRACE, connection.receipt(&[])).await == Ok(true) {
+                    shared.lock().traffic.ping_answered = Some(Instant::now());
+                }
+            });
+        }
+        tokio::time::sleep(GRACE).await;
+        let traffic = &self.shared.lock().traffic;
+        traffic.arrivals == arrivals && !is_recent(traffic.ping_answered)
+    }
+}

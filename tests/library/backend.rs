@@ -401,6 +401,7 @@ impl Backend for Fake {
             relay: None,
             placement: None,
             health,
+            fails_with_leader: false,
             is_ailing: false,
             why: "node3 cannot be reached".into(),
             next: "start node3".into(),

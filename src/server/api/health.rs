@@ -17,7 +17,7 @@
 
 use crate::node::health::readiness::Unready;
 use crate::node::observe::node_status::NodeStatus;
-use crate::node::observe::status::{Health as Word, NODE_LOOP, RUNTIME_LOOP, RoleName};
+use crate::node::observe::status::{NODE_LOOP, RUNTIME_LOOP, RoleName};
 use crate::node::runtime::handle::NodeHandle;
 use crate::paxos::message::DiskHealth;
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
@@ -152,12 +152,12 @@ fn leader(status: &NodeStatus) -> Check {
     if let Some(
         cause @ (Unready::Stuck | Unready::LeaderStuck | Unready::NoStore | Unready::ReadsFail(_)),
     ) = status.unready
-        && status.health != Word::NoQuorum
+        && status.has_quorum()
     {
         return Check::new("leader", Some(cause.to_string()));
     }
     match &status.leader {
-        Some((_, name)) if status.health != Word::NoQuorum => {
+        Some((_, name)) if status.has_quorum() => {
             Check { why: name.clone(), ..Check::new("leader", None) }
         }
         _ => Check::new("leader", Some(status.why.clone())),
@@ -167,7 +167,7 @@ fn leader(status: &NodeStatus) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::observe::status::{MemberStatus, TransferStatus};
+    use crate::node::observe::status::{Health as Word, MemberStatus, TransferStatus};
     use crate::paxos::ballot::{NodeId, Slot};
     use crate::telemetry::watchdog::{Stall, Work};
     use std::time::Duration;

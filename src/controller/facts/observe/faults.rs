@@ -5,7 +5,7 @@ use super::client::{NodeResponse, leader};
 use super::membership::Membership;
 use crate::paxos::members::margin::{Availability, Estimate, Impairment};
 use crate::wire::show::margin::{Cause, MarginReport, MemberFault};
-use crate::wire::show::report::StatusReport;
+use crate::wire::show::report::{MemberReport, StatusReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The members of a cluster, and what is wrong with them.
@@ -16,9 +16,18 @@ pub(crate) struct ClusterFaults {
     pub(crate) faults: BTreeSet<MemberFault>,
 }
 
-/// Returns whether a node reports a leader and a quorum.
+/// Returns whether a node is a member that knows a leader and can reach a learner.
+///
+/// Such a node still reports `no_quorum` while its reads fail. Guards and recovery advice must not
+/// depend on that, because a restart or a recovery could then destroy a quorum that exists.
 pub(crate) fn has_quorum(status: &StatusReport) -> bool {
-    status.leader.is_some() && status.health != "no_quorum"
+    let may_serve = |member: &MemberReport| {
+        member.roles.iter().any(|role| role == "learner")
+            && matches!(&*member.state, "up" | "unknown")
+    };
+    let is_member = || status.members.iter().any(|member| member.name == status.node);
+    status.leader.is_some()
+        && (status.health != "no_quorum" || (is_member() && status.members.iter().any(may_serve)))
 }
 
 impl ClusterFaults {

@@ -42,7 +42,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     // Inspecting the surviving nodes shows more precisely whether a recovery is needed. Do so only
     // if all of them are running. Inspecting a stopped node means reading its log, which is too
     // slow for `status`.
-    if all_run && unreached.is_empty() && (!wiped.is_empty() || overview.health == "no_quorum") {
+    if all_run && unreached.is_empty() && (!wiped.is_empty() || !seen.has_quorum()) {
         let recovery = Recovery { cluster, lost: &wiped, state, revision: None };
         let Ok(survivors) = recovery.inspect() else { return };
         if let Err(failure) = survivors.must_have_data() {

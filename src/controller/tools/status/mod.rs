@@ -92,7 +92,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         Err(failure) => seen.failure = Some(failure),
     }
     let mut overview = overview(&cluster.topology, &seen);
-    if overview.health == "no_quorum" && has_moved(cluster, &seen) {
+    if !seen.has_quorum() && has_moved(cluster, &seen) {
         overview.next = ctl_hint!("{} moves the nodes to the addresses in the inventory", "deploy");
     }
     if overview.health != "healthy" {

@@ -4,6 +4,7 @@
 
 use crate::desired::{NodeSpec, Topology};
 use crate::facts::observe::client::{NodeResponse, leader};
+use crate::facts::observe::faults::has_quorum;
 use crate::facts::placement::homes::Elsewhere;
 use crate::host::HostState;
 use crate::plan::Blocker;
@@ -104,6 +105,11 @@ enum Condition {
 }
 
 impl Observed {
+    /// Returns whether any node has a quorum, even if its requests fail.
+    pub(super) fn has_quorum(&self) -> bool {
+        self.responses.values().flatten().any(has_quorum)
+    }
+
     fn on_host(&self, node: &str) -> Option<&HostState> {
         self.found.get(node)?.as_ref().ok()
     }
@@ -175,6 +181,10 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
             link_advice(seen).unwrap_or_else(|| "see the nodes' errors".to_owned()),
         ),
         (true, false) => ("degraded", why.join("; "), advice(&nodes, seen)),
+        (false, _) if seen.has_quorum() => {
+            why.insert(0, "there is a leader, but requests fail at every node".to_owned());
+            ("no_quorum", why.join("; "), "see the nodes' errors".to_owned())
+        }
         (false, true) => (
             "no_quorum",
             "no leader: an election is in progress, or nodes cannot reach each other".to_owned(),
@@ -186,7 +196,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
             advice(&nodes, seen),
         ),
     };
-    let leader = if serving { leader(&seen.responses) } else { None };
+    let leader = if serving || seen.has_quorum() { leader(&seen.responses) } else { None };
     let (cluster, health, exists) = (topology.cluster.clone(), health.to_owned(), seen.exists);
     Overview { cluster, leader, health, why, next, exists, nodes }
 }
@@ -399,12 +409,26 @@ mod tests {
     fn response(health: &str) -> NodeResponse {
         let mut status = sample();
         status.health = health.to_owned();
+        status.leader.take_if(|_| health == "no_quorum");
         status.why = if health == "healthy" { String::new() } else { "n3 is gone".to_owned() };
         Ok(status)
     }
 
     fn all_healthy() -> [(String, NodeResponse); 3] {
         ["n1", "n2", "n3"].map(|name| (name.to_owned(), response("healthy")))
+    }
+
+    #[test]
+    fn failing_requests_are_an_outage_but_not_a_lost_quorum() {
+        let failing = StatusReport { health: "no_quorum".to_owned(), ..sample() };
+        let seen = seen(&["n1"], [("n1".to_owned(), Ok(failing.clone()))]);
+        let overview = overview(&three_nodes(), &seen);
+        assert_eq!((overview.exit(), seen.has_quorum()), (69, true));
+        assert!(overview.why.starts_with("there is a leader, but"), "{}", overview.why);
+        let mut without_learner = failing.clone();
+        without_learner.members.iter_mut().for_each(|it| it.roles.retain(|it| it != "learner"));
+        assert!(!has_quorum(&without_learner));
+        assert!(!has_quorum(&StatusReport { node: "removed".to_owned(), ..failing }));
     }
 
     #[test]

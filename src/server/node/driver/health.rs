@@ -28,6 +28,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             );
         }
         self.evidence().report_slow_service(&mut status);
+        if self.readiness.reads_fail().is_some() {
+            status.stop_serving();
+        }
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
         let (unready, placement) = (self.readiness.unready(), self.reasons.report.clone());
         NodeStatus { durable, autopilot, unready, placement, ..status }
@@ -44,6 +47,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
         status.applied == self.applied()
             && status.unready == self.readiness.unready()
+            && (status.fails_with_leader == self.readiness.reads_fail().is_some()
+                || !status.has_quorum())
             && status.placement == self.reasons.report
     }
 

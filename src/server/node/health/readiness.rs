@@ -71,6 +71,8 @@ pub(crate) struct Readiness {
     has_caught_up: bool,
     /// When the lag reached [`LAGS_AFTER`], if it is still that high.
     late_since: Option<Duration>,
+    /// Set while reads fail, even if `unready` names another cause.
+    reads_fail: Option<Unready>,
     unready: Option<Unready>,
 }
 
@@ -81,12 +83,18 @@ impl Readiness {
             first_target: None,
             has_caught_up: false,
             late_since: None,
+            reads_fail: None,
             unready: Some(Unready::Starting),
         }
     }
 
     pub(crate) fn unready(&self) -> Option<Unready> {
         self.unready
+    }
+
+    /// Returns how reads fail, if they do. The node then does not serve, even if it has a leader.
+    pub(crate) fn reads_fail(&self) -> Option<Unready> {
+        self.reads_fail
     }
 
     pub(crate) fn tick(
@@ -118,8 +126,8 @@ impl Readiness {
             .outage(now)
             .or(service.late_read(was_failing, now))
             .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
-        let reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
-        self.unready = obstacle(node, network).or_else(|| self.evaluate(now)).or(reads_fail);
+        self.reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
+        self.unready = obstacle(node, network).or_else(|| self.evaluate(now)).or(self.reads_fail);
     }
 
     fn update(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {

@@ -95,6 +95,8 @@ pub struct NodeStatus {
     pub placement: Option<PlacementReport>,
     /// The overall health.
     pub health: Health,
+    /// Whether the health is `NoQuorum` only because requests fail, although there is a leader.
+    pub fails_with_leader: bool,
     /// Whether this node itself has a problem, as opposed to only reporting other nodes' problems.
     pub is_ailing: bool,
     /// The reason for an unhealthy status. Empty if the status is healthy.
@@ -122,6 +124,10 @@ pub struct NodeStatus {
 /// The status warns about a certificate with less than this time left. Certificates are normally
 /// renewed much earlier.
 const CERTIFICATE_LEFT_MIN_SECONDS: i64 = 7 * 24 * 3600;
+
+/// A node serves no request while its event loop is blocked. It reports that after this time, which
+/// is the default timeout of a request.
+const BLOCKED_MAX: Duration = Duration::from_secs(5);
 
 impl NodeStatus {
     /// Creates the status of a node that knows nothing but its own identity.
@@ -158,6 +164,7 @@ impl NodeStatus {
             unready: None,
             placement: None,
             health: Health::NoQuorum,
+            fails_with_leader: false,
             is_ailing: false,
             why: String::new(),
             next: String::new(),
@@ -167,6 +174,25 @@ impl NodeStatus {
             keys: None,
             version: &Build::own().version,
             cluster_version: None,
+        }
+    }
+
+    /// Returns whether this node is a member that knows a leader and can reach a learner.
+    pub fn has_quorum(&self) -> bool {
+        self.health != Health::NoQuorum || self.fails_with_leader
+    }
+
+    /// Reports that this node serves no requests, although it may have a leader.
+    pub(crate) fn stop_serving(&mut self) {
+        if self.health != Health::NoQuorum {
+            (self.health, self.fails_with_leader, self.is_ailing) = (Health::NoQuorum, true, true);
+            let causes = std::mem::replace(&mut self.why, "requests fail at this node".to_owned());
+            if !causes.is_empty() {
+                join(&mut self.why, &causes);
+            }
+            if self.next.is_empty() {
+                self.next = "use another node, and compare them with `paxos-ctl status`".to_owned();
+            }
         }
     }
 
@@ -220,6 +246,9 @@ impl NodeStatus {
                 why.push_str(&format!("; the data about the cluster is {age:.1} s old"));
             }
             self.add_problem(&why, stall.next);
+            if *name == NODE_LOOP && stall.lasts >= BLOCKED_MAX {
+                self.stop_serving();
+            }
         }
         self.stalled = stalled;
         self
@@ -437,6 +466,7 @@ mod tests {
         let stuck = vec![stall(NODE_LOOP, Work::Message)];
         let seen = status(Health::Healthy, "", "").seen(now, stuck);
         assert_eq!((seen.age, seen.uptime), (Duration::from_secs(7), now));
+        assert_eq!((seen.health, seen.has_quorum()), (Health::NoQuorum, true));
         assert!(seen.why.ends_with("; the data about the cluster is 7.0 s old"), "{}", seen.why);
     }
 }

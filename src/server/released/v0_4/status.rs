@@ -119,8 +119,8 @@ macro_rules! convert_status {
 
         impl From<NodeStatus> for new::NodeStatus {
             fn from(it: NodeStatus) -> Self {
-                let (relay, unready, placement, margin) = Default::default();
-                Self { $($field: it.$field,)* relay, unready, placement, margin }
+                let (relay, unready, placement, margin, fails_with_leader) = Default::default();
+                Self { $($field: it.$field,)* relay, unready, placement, margin, fails_with_leader }
             }
         }
     };

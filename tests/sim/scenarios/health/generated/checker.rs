@@ -8,7 +8,6 @@ use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
 use super::plan::{END, Fault, Plan, STEP, seconds};
 use crate::scenarios::health::clients::TTL;
-use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::ops::Range;
 
@@ -184,7 +183,7 @@ impl Checker<'_> {
             };
             self.history.window(sample.at, REPORTED_WITHIN).iter().all(|it| {
                 it.leader == Some(leader)
-                    && it.report(node).is_none_or(|report| report.health != Health::NoQuorum)
+                    && it.report(node).is_none_or(|report| report.has_leader)
                     && (is_read || self.oracle(it.at).fastest_write(leader) > SLOW + STEP)
             })
         };

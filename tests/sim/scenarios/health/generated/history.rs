@@ -18,7 +18,7 @@ pub struct History {
     pub samples: Vec<Sample>,
     /// The finished requests, in the order in which they finished.
     pub requests: Vec<Request>,
-    /// The verdicts of interfaces that only real processes have, in the order in which they ended.
+    /// The verdicts of exit codes, readiness pages and metrics, in the order in which they ended.
     pub claims: Vec<Claim>,
     /// What the real clients experienced. `requests` is the reference for them.
     pub clients: Vec<ClientHistory>,

@@ -1,7 +1,7 @@
 //! Executes a plan in the simulator, and records its history.
 
 use super::checker::HEALTHY_WITHIN;
-use super::history::{History, Operation, Outcome, Report, Request, Sample};
+use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
 use super::plan::{END, Plan, STEP};
 use crate::scenarios::health::clients::{Clients, TTL};
 use crate::tape::Tape;
@@ -213,6 +213,19 @@ fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
     Sample { at, leader, ballot, is_replicating, reports: world.nodes.keys().map(report).collect() }
 }
 
+/// Returns what the exit code of `paxos health` would say, once a second.
+fn claim(sample: &Sample, node: NodeId) -> Option<Claim> {
+    let report = sample.report(node).filter(|_| sample.at.is_multiple_of(1_000))?;
+    Some(Claim {
+        name: format!("paxos health at {node}"),
+        source: Source::Node(node),
+        began: sample.at,
+        ended: sample.at,
+        serves: report.health != Health::NoQuorum,
+        is_healthy: false,
+    })
+}
+
 /// Returns whether every node with a log serves again, and is as healthy as it can be.
 fn has_recovered(plan: &Plan, history: &History) -> bool {
     let is_damaged = plan.cluster.nodes().any(|node| plan.deletes_log_of(node));
@@ -238,7 +251,9 @@ pub fn run(seed: u64, plan: &mut Plan) -> History {
     let mut clients = clients(plan);
     let mut history = History { started: world.micros() / 1_000, ..History::default() };
     for now in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {
-        history.samples.push(observe(&world, &holders, now));
+        let sample = observe(&world, &holders, now);
+        history.claims.extend(plan.cluster.nodes().filter_map(|node| claim(&sample, node)));
+        history.samples.push(sample);
         for client in &mut clients {
             client.work(&mut world, now, &mut history.requests);
         }

@@ -4,6 +4,7 @@
 //! node's behaviour: the consensus code uses the number of bytes received from a peer to monitor
 //! the link to that peer.
 
+use super::login_faults::LoginFaults;
 use super::pki::refusal::Refusal;
 use crate::telemetry::labelled::Labelled;
 use crate::telemetry::metrics::Metrics;
@@ -38,6 +39,8 @@ macro_rules! counters {
             $($(#[doc = $help])+ pub $name: Counter,)+
             /// The counters that have a Prometheus label.
             pub(super) labelled: LabelledCounters,
+            #[doc(hidden)] // Internal.
+            pub login_faults: LoginFaults,
         }
 
         impl Counters {

@@ -39,6 +39,7 @@ mod call_backs;
 pub mod client;
 pub mod client_threads;
 pub mod counters;
+mod login_faults;
 
 pub mod peers;
 pub mod pki;

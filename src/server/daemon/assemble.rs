@@ -159,7 +159,6 @@ pub(super) async fn assemble(
         watchdog: watchdog.clone(),
     };
     let links = start_links(settings, options, &arrivals);
-
     let world = SystemWorld::start();
     let parts = Parts {
         id: settings.node_id(),
@@ -188,6 +187,7 @@ pub(super) async fn assemble(
         world.started(),
     )
     .with_keyring(Arc::clone(&keyring))
+    .with_counters(Arc::clone(&counters))
     .with_http(http)
     .with_gossip(gossip.view());
     let (log_path, samples) = (settings.data_dir.join("paxos.log"), Some(links.sample_links()));

@@ -320,6 +320,13 @@ impl Keyring {
         }
     }
 
+    /// Returns the Unix time from which both of the node's certificates are valid.
+    #[doc(hidden)] // Internal.
+    pub fn valid_from(&self) -> u64 {
+        let keys = self.keys.load();
+        keys.host_certificate.valid_after().max(keys.peer_certificate.valid_after())
+    }
+
     /// Registers the keyring's metrics.
     pub fn show_in(self: &Arc<Keyring>, metrics: &Metrics) {
         let (totals, levels) = (Arc::clone(self), Arc::clone(self));

@@ -291,6 +291,9 @@ impl Handler for SshHandler {
         let now = SystemTime::now();
         let proof = Credential::Certificate(Box::new(certificate.clone()));
         let decision = proof.verify(&trust, self.source.ip(), now);
+        if decision.is_ok() {
+            self.context.counters.login_faults.certificate_accepted(certificate.valid_after());
+        }
         let presented = format!(
             "certificate {:?} serial {} for key {} by CA {}",
             loggable(certificate.key_id()),

@@ -337,8 +337,15 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
                 }
                 Err(error) => {
                     beat.busy(Work::Pausing);
-                    shared.context.counters.accept_errors.increment();
-                    warn!(%error, ?pause, "cannot accept a connection; retrying after a pause");
+                    let counters = &shared.context.counters;
+                    counters.accept_errors.increment();
+                    counters.login_faults.accept_failed(&error, std::time::Instant::now());
+                    throttled!(
+                        warn,
+                        %error,
+                        ?pause,
+                        "cannot accept a connection; retrying after a pause"
+                    );
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(longest_pause);
                 }

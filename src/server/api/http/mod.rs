@@ -16,7 +16,7 @@ pub(crate) mod peer;
 pub(crate) mod preferences;
 
 use super::connections::Connections;
-use crate::telemetry::log::warn;
+use crate::telemetry::throttle::throttled;
 use crate::tenants::memory::Account;
 use body::DeferredBody;
 use bytes::Bytes;
@@ -195,7 +195,7 @@ pub(crate) async fn serve_within<L: Listener>(
                 }));
             }
             Err(error) => {
-                warn!(%error, "cannot accept an HTTP connection; trying again");
+                throttled!(warn, %error, "cannot accept an HTTP connection; trying again");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

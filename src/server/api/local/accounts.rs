@@ -15,7 +15,8 @@ use crate::api::http::Listener;
 use crate::api::node::Backend;
 use crate::api::server::Api;
 use crate::api::socket::{self, Socket, SocketError};
-use crate::telemetry::log::{info, warn};
+use crate::telemetry::log::info;
+use crate::telemetry::throttle::throttled;
 use crate::tenants::buffers::{BufferBudget, ConnectionBudget};
 use crate::transport::pki::identity::{Principal, Trust};
 use crate::transport::pki::live::{LiveTrust, Login};
@@ -106,15 +107,16 @@ impl AccountSocket {
         let mut of_accounts: BTreeMap<u32, Weak<Semaphore>> = BTreeMap::new();
         loop {
             let accepted = self.socket.accept().await;
-            let (credentials, stream) =
-                match accepted.and_then(|it| Ok((Credentials::of(&it)?, it))) {
-                    Ok(both) => both,
-                    Err(error) => {
-                        warn!(%error, "cannot accept a connection on the accounts socket");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                        continue;
-                    }
-                };
+            let (credentials, stream) = match accepted
+                .and_then(|it| Ok((Credentials::of(&it)?, it)))
+            {
+                Ok(both) => both,
+                Err(error) => {
+                    throttled!(warn, %error, "cannot accept a connection on the accounts socket");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
             let take = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let taken = if socket::is_owner(credentials.user) {
                 take(&of_owners).map(|permit| (permit, None))

@@ -16,7 +16,8 @@ use super::connections::Connections;
 use super::http::Listener;
 use super::socket::{Access, Socket, SocketError};
 use crate::store::leases::scope::LoginName;
-use crate::telemetry::log::{debug, warn};
+use crate::telemetry::log::debug;
+use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::identity::Principal;
@@ -143,7 +144,7 @@ impl LocalSocket {
                 }
                 Err(error) => {
                     beat.busy(Work::Pausing);
-                    warn!(%error, "cannot accept on the local socket; trying again");
+                    throttled!(warn, %error, "cannot accept on the local socket; trying again");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

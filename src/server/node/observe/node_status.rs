@@ -24,7 +24,7 @@ use crate::wire::show::placement::PlacementReport;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Everything that `paxos status` shows.
 #[derive(Debug, Clone)]
@@ -277,6 +277,20 @@ impl NodeStatus {
         self
     }
 
+    /// Reports a clock that is before the start of the node's own certificates, or of a certificate
+    /// that the node has accepted. Both are Unix times.
+    pub(crate) fn with_clock(mut self, now: SystemTime, own: u64, accepted: u64) -> NodeStatus {
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let whose = if own > now { "its own certificate" } else { "a client's certificate" };
+        if let Some(seconds) = own.max(accepted).checked_sub(now).filter(|it| *it > 0) {
+            let why = format!(
+                "the clock of this node is {seconds} s before the start of {whose}, so logins fail"
+            );
+            self.add_problem(&why, "correct the clock of this node's host");
+        }
+        self
+    }
+
     /// Adds problems with the settings.
     pub(crate) fn with_settings_problems(mut self, settings: &live::Standing) -> NodeStatus {
         if let Some(error) = &settings.refused {
@@ -436,6 +450,18 @@ mod tests {
         let lost = status(Health::NoQuorum, "no leader", "").with_keys(standing(day, None));
         assert_eq!(lost.health, Health::NoQuorum);
         assert!(lost.why.starts_with("no leader; a certificate"), "{}", lost.why);
+    }
+
+    #[test]
+    fn a_clock_that_was_set_back_is_reported() {
+        let now = UNIX_EPOCH + Duration::from_secs(1_000);
+        let with = |own, accepted| status(Health::Healthy, "", "").with_clock(now, own, accepted);
+        assert_eq!(with(1_000, 1_000).health, Health::Healthy);
+        for (own, accepted, whose) in [(1_060, 0, "its own"), (900, 1_060, "a client's")] {
+            let NodeStatus { health, why, .. } = with(own, accepted);
+            assert_eq!(health, Health::Degraded);
+            assert!(why.contains(&format!("60 s before the start of {whose}")), "{why}");
+        }
     }
 
     #[test]

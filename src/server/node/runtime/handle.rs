@@ -38,6 +38,7 @@ use crate::store::outcome::Outcome;
 use crate::store::request::Consistency;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::watchdog::Watchdog;
+use crate::transport::counters::Counters;
 use crate::transport::pki::keyring::{Keyring, SignedBundle};
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
@@ -68,6 +69,7 @@ pub struct NodeHandle {
     /// The instant at which the node's clock read zero.
     started: Instant,
     keyring: Option<Arc<Keyring>>,
+    counters: Arc<Counters>,
     stopping: Arc<AtomicBool>,
     http: Arc<ArcSwapOption<HttpStatus>>,
     gossip: Arc<GossipView>,
@@ -96,6 +98,7 @@ impl NodeHandle {
             watchdog,
             started,
             keyring: None,
+            counters: Arc::default(),
             stopping: Arc::default(),
             http: Arc::default(),
             gossip: Arc::default(),
@@ -106,6 +109,11 @@ impl NodeHandle {
     /// Adds the keyring, so that the status can report on the node's certificates.
     pub fn with_keyring(self, keyring: Arc<Keyring>) -> NodeHandle {
         NodeHandle { keyring: Some(keyring), ..self }
+    }
+
+    /// Adds the SSH server's counters, so that the status can report why logins fail.
+    pub(crate) fn with_counters(self, counters: Arc<Counters>) -> NodeHandle {
+        NodeHandle { counters, ..self }
     }
 
     /// Adds the state of the HTTP listener to the status.
@@ -348,8 +356,17 @@ impl NodeHandle {
                 "find the user with `paxos users`, and reduce its concurrent requests",
             );
         }
+        let (faults, wall) = (&self.counters.login_faults, SystemTime::now());
+        if let Some(error) = faults.accept_error(Instant::now()) {
+            status.add_problem(
+                &format!("this node cannot accept connections: {error}"),
+                "close idle clients, or raise the node's limit of open files and restart it",
+            );
+        }
         let status = match &self.keyring {
-            Some(keyring) => status.with_keys(keyring.standing(SystemTime::now())),
+            Some(keyring) => status
+                .with_clock(wall, keyring.valid_from(), faults.newest_start())
+                .with_keys(keyring.standing(wall)),
             None => status,
         };
         Arc::new(match self.settings.get() {

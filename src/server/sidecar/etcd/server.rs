@@ -11,7 +11,8 @@ use crate::api::http::peer::{Filler, Peer};
 use crate::api::http::{Grace, UNBUFFERED, with_header};
 use crate::etcd::status::Status;
 use crate::sidecar::waits::WaitPermits;
-use crate::telemetry::log::{debug, warn};
+use crate::telemetry::log::debug;
+use crate::telemetry::throttle::throttled;
 use crate::tenants::Resource;
 use crate::tenants::revocable::RevocablePool;
 use crate::transport::when_woken::when_woken;
@@ -185,7 +186,7 @@ pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerSt
         let stream = match stop.run_until_cancelled(accepting).await {
             Some(Ok(stream)) => stream,
             Some(Err(error)) => {
-                warn!(%error, "cannot accept a client of etcd's API; trying again");
+                throttled!(warn, %error, "cannot accept a client of etcd's API; trying again");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }

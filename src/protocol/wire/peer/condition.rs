@@ -96,7 +96,8 @@ pub struct Condition {
     /// be a better leader.
     #[doc(hidden)] // Internal.
     pub has_moving_batches: bool,
-    /// Whether the node is the leader, and has more writes queued than in flight.
+    /// Whether the node is the leader and has more writes queued than in flight, or has many
+    /// requests of its clients waiting.
     #[doc(hidden)] // Internal.
     pub has_queued_writes: bool,
 }

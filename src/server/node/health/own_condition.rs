@@ -30,11 +30,16 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// nodes can then compare the speed of their disks.
 pub(super) const SYNC_REPORTED_MIN: Duration = Duration::from_millis(50);
 
+/// If this many requests wait at a node whose probes are slow, load is the likely cause.
+const QUEUED_REQUESTS_MIN: usize = 100;
+
 #[derive(Default)]
 pub(crate) struct OwnCondition {
     vitals: Vitals,
     /// Whether a file of the log is damaged or missing. The driver sets this on each tick.
     pub(crate) is_log_damaged: bool,
+    /// The number of requests that await a response. The driver sets this on each tick.
+    pub(crate) pending_requests: usize,
     condition: Condition,
     checked_at: Duration,
     reported_at: Duration,
@@ -98,7 +103,9 @@ impl OwnCondition {
             relay: replica.relay(),
             applies_large_slot: is_slow && node.applied.is_paused(),
             has_moving_batches: is_slow && replica.has_moving_batches(),
-            has_queued_writes: is_slow && status.queued > status.in_flight,
+            has_queued_writes: is_slow
+                && (status.queued > status.in_flight
+                    || self.pending_requests >= QUEUED_REQUESTS_MIN),
         };
         let is_repeated =
             condition != Condition::default() && now >= self.reported_at + REPORT_INTERVAL;

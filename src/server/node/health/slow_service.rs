@@ -90,16 +90,19 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         } else if let Some(distance) = distance.filter(|it| *it >= step && !is_saturated) {
             let why = format!("a round trip between the nodes takes {} ms", distance.as_millis());
             (why, "check the network; if the sites are this far apart, raise probe_slow_after")
-        } else if let Some(rate) = self.condition(leader)?.link_rate.filter(|rate| *rate > 0) {
+        } else if let Some(rate @ 1..) = self.condition(leader).and_then(|it| it.link_rate) {
             let why = format!(
                 "the links of the leader {name} carry at most {} KB/s, too little for the load",
                 rate.div_ceil(1_000)
             );
             (why, "check the leader's links, or find the busiest client with `paxos users`")
-        } else {
-            self.condition(leader).filter(|it| it.has_queued_writes)?;
+        } else if self.condition(leader).is_some_and(|it| it.has_queued_writes) {
             let why = format!("writes are queued at the leader {name}, probably because of load");
             (why, "find the busiest client with `paxos users`, or test the leader's links")
+        } else {
+            let name = node.name(self.conditions().find(|(_, it)| it.has_queued_writes)?.0);
+            let why = format!("requests are queued at {name}, probably because of load");
+            (why, "find the busiest client with `paxos users` on that node")
         };
         Some((why, next.to_owned()))
     }

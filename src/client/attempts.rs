@@ -394,6 +394,11 @@ impl Results {
         match failure.code {
             // The request id belongs to an expired client session, so no node will accept it.
             Code::SessionExpired if is_in_session(task.call) => self.refusal = Some(failure),
+            // Reconnecting to the only node would not help. The caller reports this, and polls
+            // again.
+            _ if failure.reason == Some(Reason::Behind) && task.cluster.node_count() == 1 => {
+                return Some(Err(failure));
+            }
             // Nothing was applied, and another node may be able to serve the request.
             Code::NoQuorum | Code::SessionExpired => {
                 task.cluster.fail_over(generation);

@@ -59,6 +59,7 @@ pub const SCENARIOS: &[Scenario] = named![
     health::generated::generated_faults,
     links::laggard::a_lagging_node_catches_up_while_others_write,
     links::large_packets::a_lane_that_delivers_nothing_is_reported,
+    links::large_packets::a_stalled_node_refuses_polls_only_while_another_serves,
     links::large_packets::a_leader_that_gets_nothing_chosen_gives_way,
     links::large_packets::large_writes_go_around_a_lane_that_delivers_nothing,
     links::large_packets::a_stuck_leader_is_replaced_although_all_lanes_are_stalled,

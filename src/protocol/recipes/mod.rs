@@ -41,7 +41,7 @@ mod undo;
 pub mod watch;
 
 use crate::wire::client_request::{Request, Response, Txn, TxnResult};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, Reason};
 use crate::wire::rpc::{ClusterId, mismatch};
 use deployment::DeploymentWait;
 use futures::future::BoxFuture;
@@ -135,7 +135,8 @@ pub async fn retry_request(
     loop {
         match cluster.send(request.clone(), each).await {
             Err(failure) if is_transient(&failure) => {
-                if cluster.is_one_node() && started.elapsed() >= cluster.timeout() {
+                let is_behind = failure.reason == Some(Reason::Behind);
+                if cluster.is_one_node() && (is_behind || started.elapsed() >= cluster.timeout()) {
                     return Err(failure);
                 }
                 cluster.on_retry(&failure);
@@ -147,6 +148,7 @@ pub async fn retry_request(
     }
 }
 
-async fn pause() {
+/// Waits for a short random time before a retry.
+pub async fn pause() {
     tokio::time::sleep(RETRY_PAUSE_MAX.mul_f64(rand::random_range(0.5..1.0))).await;
 }

@@ -202,7 +202,7 @@ async fn serve_one<B: Backend>(
     drop(stdin);
     let started = Instant::now();
     let deadline = started + timeout;
-    let node = RecipeClient { executor, access, timeout, output: None };
+    let node = RecipeClient::new(executor, access, timeout);
     if let Verb::Data(DataCommand { client_request: call, .. }) = &verb
         && matches!((&call.request, format), (Request::Get { .. }, Format::Json))
     {

@@ -54,13 +54,13 @@ impl<B: Backend> Executor<B> {
             }
             Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
-                let node = RecipeClient { executor: self, access, timeout, output: None };
+                let node = RecipeClient::new(self, access, timeout);
                 let taken = Box::pin(take(&node, &plan, lease, std::future::pending())).await?;
                 Ok(taken.expect("the stop future never completes"))
             }
             Verb::Recipe(Recipe::Show { name, is_election }, _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
-                let node = RecipeClient { executor: self, access, timeout, output: None };
+                let node = RecipeClient::new(self, access, timeout);
                 Ok(Box::pin(Queue::read(&node, &name, is_election)).await?.shown())
             }
             Verb::Recipe(..) | Verb::Top(..) => {

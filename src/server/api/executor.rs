@@ -169,6 +169,9 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
         RequestError::RateLimited => {
             Failure::because(Reason::RateLimited, error.to_string(), TRY_LATER)
         }
+        RequestError::Behind => {
+            Failure::because(Reason::Behind, error.to_string(), "continue on another node")
+        }
         RequestError::NoSpace { message, hint } => {
             let hint = hint.as_deref().unwrap_or("delete keys, and try again");
             Failure::new(Code::NoSpace, message, hint)

@@ -8,13 +8,13 @@ use super::load::size::Size;
 use super::node::Backend;
 use super::{send, send_stderr};
 use crate::recipes::command::{self, Console, Style};
-use crate::recipes::{KvClient, PendingResponse};
-use crate::store::request::Request;
+use crate::recipes::{KvClient, PendingResponse, pause};
+use crate::store::request::{Request, Response};
 use crate::tenants::Tenant;
 use crate::tenants::buffers::Reservation;
 use crate::tenants::pool::{Permit, Pool};
 use crate::transport::server::session::{Output, Stdin};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, Reason};
 use crate::wire::rpc::ClusterId;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
@@ -35,14 +35,46 @@ const IMPORT_GROWTH: usize = 4;
 /// finishes well within this time, unless a rate limit slows it down.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
+/// A stream is warned again only if the node has refused no poll for this long, and thus had caught
+/// up in between.
+const WARNING_GAP: Duration = Duration::from_secs(30);
+
 /// Sends requests to this node with one client's permissions.
 pub(super) struct RecipeClient<'a, B> {
     pub(super) executor: &'a Executor<B>,
     pub(super) access: &'a Access,
-    pub(super) timeout: Duration,
+    timeout: Duration,
     /// The client's output channel, used for notices and for checking that the client is still
     /// alive.
-    pub(super) output: Option<&'a Output>,
+    output: Option<&'a Output>,
+    /// When the node last refused a poll because it had fallen behind.
+    refused: Mutex<Option<Instant>>,
+}
+
+impl<'a, B: Backend> RecipeClient<'a, B> {
+    pub(super) fn new(executor: &'a Executor<B>, access: &'a Access, timeout: Duration) -> Self {
+        RecipeClient { executor, access, timeout, output: None, refused: Mutex::default() }
+    }
+
+    /// Sends a poll. If the node has fallen behind, a client that can fail over gets that error.
+    /// Any other client gets a warning, and the events that the node has.
+    async fn poll(&self, poll: Request, timeout: Duration) -> Result<Response, Failure> {
+        let is_tied = self.output.is_some_and(|output| !output.can_fail_over());
+        loop {
+            let deadline = Instant::now() + timeout;
+            match self.executor.request(self.access, poll.clone().into(), deadline).await {
+                Err(failure) if is_tied && failure.reason == Some(Reason::Behind) => {
+                    let before = self.refused.lock().await.replace(Instant::now());
+                    if before.is_none_or(|at| at.elapsed() >= WARNING_GAP) {
+                        let advice = "events may be late; another node has them sooner";
+                        self.warn(&format!("{}, so {advice}", failure.message)).await;
+                    }
+                    pause().await;
+                }
+                result => return result,
+            }
+        }
+    }
 }
 
 impl<B: Backend> KvClient for RecipeClient<'_, B> {
@@ -51,10 +83,11 @@ impl<B: Backend> KvClient for RecipeClient<'_, B> {
             // Yield occasionally. Requests can complete without blocking, so a long recipe could
             // otherwise starve the node's event loop, which may share this thread.
             tokio::task::coop::consume_budget().await;
-            let response = self
-                .executor
-                .request(self.access, request.into(), Instant::now() + timeout)
-                .await?;
+            let deadline = Instant::now() + timeout;
+            let response = match request {
+                Request::Watch(_) => self.poll(request, timeout).await?,
+                _ => self.executor.request(self.access, request.into(), deadline).await?,
+            };
             let size = Size::of(&response);
             if let Some(output) = self.output.filter(|_| size.is_large()) {
                 // Wait until the client's memory budget has room for the response. Release the
@@ -181,7 +214,8 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Failure> {
-    let node = RecipeClient { executor, access, timeout, output: Some(output) };
+    let node =
+        RecipeClient { output: Some(output), ..RecipeClient::new(executor, access, timeout) };
     let import = matches!(recipe, Recipe::Import { .. } | Recipe::Undo(_)).then(|| Import {
         permits: &executor.imports,
         user: access.tenant(),

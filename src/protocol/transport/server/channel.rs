@@ -16,6 +16,7 @@
 //! input may be slowed too. The buffered input never exceeds twice the full window size.
 
 use super::session::Lifecycle;
+use super::session::Variables;
 use super::stdin::StdinFeed;
 use super::terminal::{Keyboard, Terminal};
 use crate::transport::peers::inbound::Link;
@@ -37,8 +38,7 @@ pub(super) const TRICKLE_WINDOW: u32 = 2;
 pub(super) struct ServerChannel {
     pub write: Option<ChannelWriteHalf<Msg>>,
     pub terminal: Option<Terminal>,
-    /// Whether the client has sent the variable `NO_COLOR`.
-    pub no_color: bool,
+    pub variables: Variables,
     /// Wakes the writer when the client extends the window. See [`super::window_reserve`].
     pub granted: Option<Arc<Notify>>,
     pub purpose: Purpose,

@@ -152,7 +152,7 @@ impl SshHandler {
         let shortcut = terminal.is_none().then(|| shortcut_to(&write, has_reserve));
         let (mut opened, far) =
             ExecSession::open(principal, self.source, request, pty, self.control.holder());
-        opened.output.no_color = channel.no_color;
+        opened.output.variables = channel.variables;
         opened.output.set_shortcut(shortcut.clone());
         opened.output.set_probe(Probe(session.handle()));
         let TransportEnds { stdin, output, life } = far;
@@ -287,8 +287,7 @@ impl Handler for SshHandler {
         user: &str,
         certificate: &Certificate,
     ) -> Result<Auth, russh::Error> {
-        let trust = self.context.trust.load();
-        let now = SystemTime::now();
+        let (trust, now) = (self.context.trust.load(), SystemTime::now());
         let proof = Credential::Certificate(Box::new(certificate.clone()));
         let decision = proof.verify(&trust, self.source.ip(), now);
         if decision.is_ok() {
@@ -347,9 +346,8 @@ impl Handler for SshHandler {
         let id = channel.id();
         // Drop the read half, so that russh neither queues data nor waits for a reader.
         let (_unused, write) = channel.split();
-        let (write, purpose) = (Some(write), Purpose::Idle);
-        let channel =
-            ServerChannel { write, terminal: None, no_color: false, granted: None, purpose };
+        let (write, purpose, variables) = (Some(write), Purpose::Idle, Default::default());
+        let channel = ServerChannel { write, terminal: None, variables, granted: None, purpose };
         self.channels.insert(id, channel);
         reply.accept().await;
         Ok(())
@@ -495,8 +493,8 @@ impl Handler for SshHandler {
         value: &str,
         session: &mut Session,
     ) -> Result<(), russh::Error> {
-        if let Some(channel) = self.channels.get_mut(&id).filter(|_| name == "NO_COLOR") {
-            channel.no_color = !value.is_empty();
+        if let Some(flag) = self.channels.get_mut(&id).and_then(|it| it.variables.flag(name)) {
+            *flag = !value.is_empty();
             return session.channel_success(id);
         }
         // Do not log this rejection, because OpenSSH clients send their locale with every command.

@@ -93,7 +93,25 @@ pub struct Output {
     shortcut: Option<Arc<Shortcut>>,
     /// Checks that the SSH client is responsive. `None` for the local socket.
     probe: Option<Probe>,
-    pub(super) no_color: bool,
+    pub(super) variables: Variables,
+}
+
+/// The environment variables that a client has set to a non-empty value.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Variables {
+    pub no_color: bool,
+    pub failover: bool,
+}
+
+impl Variables {
+    /// Returns the flag of a variable, or `None` if the server does not accept the variable.
+    pub fn flag(&mut self, name: &str) -> Option<&mut bool> {
+        match name {
+            "NO_COLOR" => Some(&mut self.no_color),
+            "PAXOS_FAILOVER" => Some(&mut self.failover),
+            _ => None,
+        }
+    }
 }
 
 /// The exit status sent when a handler fails and drops its session without setting a status.
@@ -156,7 +174,14 @@ impl Output {
     /// Returns whether the client has sent the environment variable `NO_COLOR`.
     #[doc(hidden)] // Internal.
     pub fn wants_no_color(&self) -> bool {
-        self.no_color
+        self.variables.no_color
+    }
+
+    /// Returns whether the client has sent the environment variable `PAXOS_FAILOVER`. Such a client
+    /// resumes a failed stream on another node.
+    #[doc(hidden)] // Internal.
+    pub fn can_fail_over(&self) -> bool {
+        self.variables.failover
     }
 
     pub(super) fn set_probe(&mut self, probe: Probe) {
@@ -283,8 +308,13 @@ impl ExecSession {
         let (feed, stdin) = stdin(&holder);
         let (queue, output) = mpsc::channel(OUTPUT_CHUNKS_MAX);
         let life = Lifecycle { holder, ..Lifecycle::default() };
-        let near =
-            Output { queue, life: life.clone(), shortcut: None, probe: None, no_color: false };
+        let near = Output {
+            queue,
+            life: life.clone(),
+            shortcut: None,
+            probe: None,
+            variables: Variables::default(),
+        };
         let session = ExecSession { principal, source, request, pty, stdin, output: near };
         (session, TransportEnds { stdin: feed, output, life })
     }

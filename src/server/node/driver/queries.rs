@@ -5,6 +5,7 @@ use crate::disk::Log;
 use crate::node::requests::compaction::HistoryBudget;
 use crate::node::requests::job::Job;
 use crate::node::requests::queries::{FollowUp, needs_check};
+use crate::node::requests::stale_polls::has_better_peer;
 use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
@@ -105,7 +106,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.proposals.requests.begin_clearing() {
             self.queries.clear_window(now);
         }
-        let Driver { node, queries, .. } = self;
+        let Driver { node, network, queries, readiness, .. } = self;
+        queries.watches.stale.update(readiness.is_stale() && has_better_peer(node, network), now);
         if queries.renewals.expire(now, || node.timeout_reason()) {
             self.proposals.requests.latencies.write_timeout.get_or_insert_default();
         }

@@ -97,6 +97,11 @@ impl Readiness {
         self.reads_fail
     }
 
+    /// Returns whether this node lags or its reads fail, so that its watches may miss changes.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.reads_fail.is_some() || matches!(self.unready, Some(Unready::Behind(_)))
+    }
+
     pub(crate) fn tick(
         &mut self,
         node: &Node<impl World>,

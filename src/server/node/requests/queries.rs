@@ -377,14 +377,7 @@ impl Queries {
                 let reply = Box::new(move |response: Result<CallResult, _>| {
                     reply(response.map(watch_response))
                 });
-                self.watches.poll(
-                    poll,
-                    job.caller.tenant(),
-                    job.deadline,
-                    reply,
-                    store,
-                    node.now(),
-                );
+                self.watches.poll(poll, job.caller.lane(), job.deadline, reply, store, node.now());
             }
             (Effect::Renew(id), Purpose::Respond) => self.renewals.push(id, job, store),
             _ => self.reads.push(job, &store.view(), node),
@@ -393,6 +386,9 @@ impl Queries {
 
     fn forward(&mut self, mut job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         if let Request::Watch(poll) = &mut job.query.request {
+            if self.watches.stale.refuses(job.caller.lane(), node.now()) {
+                return (job.reply)(Err(RequestError::Behind));
+            }
             let wait = FORWARDED_WAIT_MAX.min(job.deadline.saturating_sub(node.now()) / 2);
             poll.wait_millis = poll.wait_millis.min(wait.as_millis() as u64);
         }

@@ -553,7 +553,7 @@ impl Upstream {
                 let error = match (page > 0, busy) {
                     (_, true) => RequestError::Busy(why),
                     (true, false) => list_lost(),
-                    (false, false) => RequestError::NoQuorum(why),
+                    (false, false) => RequestError::parse_no_quorum(why),
                 };
                 if let Some(waiting) = self.lookups.remove(&token) {
                     waiting.fail(error);

@@ -12,6 +12,7 @@
 //! turn. The queues are served round-robin by tenant (client identity).
 
 use super::pools::WATCHES_MAX;
+use super::stale_polls::{StalePolls, behind};
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, ITERATION_WORK, Matcher, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
@@ -21,7 +22,7 @@ use crate::store::Store;
 use crate::store::events::{EventQuery, Events, Poll, Position, key_work};
 use crate::store::history::History;
 use crate::store::request::Response;
-use crate::tenants::fair_queue::FairQueue;
+use crate::tenants::fair_queue::{ConnectionKey, FairQueue};
 use crate::tenants::pool::{Permit, Pool, with_reserve};
 use crate::tenants::{Resource, Tenant};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,6 +113,8 @@ enum Progress {
 struct Cursor {
     span: Arc<Span>,
     tenant: Tenant,
+    /// The number of the connection that has polled last.
+    connection: u64,
     _permits: [Permit; 2],
     previous: bool,
     /// The position up to which the client has received events.
@@ -141,6 +144,7 @@ impl Cursor {
         Cursor {
             span: Arc::new(span),
             tenant,
+            connection: 0,
             _permits: permits,
             previous: false,
             given,
@@ -264,6 +268,7 @@ pub(crate) struct Watches {
     next_expiry: Duration,
     /// When this node last knew a leader.
     led: Duration,
+    pub(crate) stale: StalePolls,
     lagging: usize,
 }
 
@@ -286,12 +291,15 @@ impl Watches {
     pub(crate) fn poll(
         &mut self,
         poll: &Poll,
-        user: &Tenant,
+        (user, connection): ConnectionKey<'_>,
         deadline: Duration,
         reply: Reply<CallResult>,
         store: &Store<MemoryEngine>,
         now: Duration,
     ) {
+        if self.stale.refuses((user, connection), now) {
+            return reply(Err(behind()));
+        }
         self.follow(store);
         if self.cursors.get(&poll.watcher).is_none_or(|cursor| cursor.span.keys != poll.keys)
             && let Err(error) = self.open(poll, user, now)
@@ -304,7 +312,8 @@ impl Watches {
             cursor.rewind(poll.from, &mut self.matcher);
         }
         cursor.until = deadline.min(now.saturating_add(Duration::from_millis(poll.wait_millis)));
-        (cursor.previous, cursor.reply) = (poll.previous, Some(reply));
+        (cursor.previous, cursor.reply, cursor.connection) =
+            (poll.previous, Some(reply), connection);
         let is_first = self.ready.ids.is_empty();
         cursor.enqueue(&mut self.ready);
         if is_first {
@@ -423,7 +432,8 @@ impl Watches {
             self.cursors.keys().copied().take(ITERATION_WORK / WATCH_WORK).collect();
         ids.into_iter().for_each(|id| self.remove(id, now));
         if self.cursors.is_empty() {
-            *self = Watches { led: self.led, ..Watches::default() };
+            let stale = std::mem::take(&mut self.stale);
+            *self = Watches { led: self.led, stale, ..Watches::default() };
         }
     }
 
@@ -487,7 +497,12 @@ impl Watches {
         let newest_old = old.checked_sub(1).and_then(|index| history.get(index));
         self.lagging = 0;
         for cursor in self.cursors.values_mut() {
-            if cursor.until <= now {
+            if cursor.reply.is_some()
+                && self.stale.refuses((&cursor.tenant, cursor.connection), now)
+            {
+                cursor.refusal = Some(behind);
+                cursor.enqueue(&mut self.ready);
+            } else if cursor.until <= now {
                 cursor.enqueue(&mut self.ready);
             }
             let next = cursor.behind().zip(newest_old);
@@ -580,7 +595,14 @@ mod tests {
                 responses.lock().unwrap().push((watcher, page));
             });
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
-            self.watches.poll(&poll, &self.tenant, Duration::MAX, reply, &self.store, self.now);
+            self.watches.poll(
+                &poll,
+                (&self.tenant, 0),
+                Duration::MAX,
+                reply,
+                &self.store,
+                self.now,
+            );
         }
 
         /// Advances time by one millisecond, and returns the number of responses.
@@ -771,7 +793,7 @@ mod tests {
                 *refused.lock().unwrap() +=
                     usize::from(matches!(response, Err(RequestError::Busy(_))));
             });
-            rig.watches.poll(&poll, &Tenant::default(), Duration::MAX, reply, &rig.store, rig.now);
+            rig.watches.poll(&poll, (&rig.tenant, 0), Duration::MAX, reply, &rig.store, rig.now);
         }
         assert_eq!((*refused.lock().unwrap(), buffer.is_unique()), (4200 - 4096, true));
     }

@@ -50,6 +50,8 @@ pub enum RequestError {
     Busy(String),
     /// The user's rate limit refused the write. It was definitely not applied.
     RateLimited,
+    /// The node refuses a poll, because another node is more current.
+    Behind,
     /// There is no space for the data that the request adds. It was definitely not applied.
     NoSpace {
         /// Describes which resource is full.
@@ -79,6 +81,15 @@ impl RequestError {
         let hint = text[end..].strip_prefix("; ").filter(|hint| !hint.is_empty());
         let message = if hint.is_some() { &text[..end] } else { text };
         RequestError::NoSpace { message: message.to_owned(), hint: hint.map(str::to_owned) }
+    }
+
+    /// Parses the reason why another node could not serve a query.
+    pub(crate) fn parse_no_quorum(why: String) -> RequestError {
+        if why == Reason::Behind.words() {
+            RequestError::Behind
+        } else {
+            RequestError::NoQuorum(why)
+        }
     }
 
     /// Builds the error for when two stores have diverged and no majority shows which is correct.
@@ -125,6 +136,7 @@ impl fmt::Display for RequestError {
                 let words = Reason::RateLimited.words();
                 write!(f, "{words}; nothing was written: write less, or raise --timeout")
             }
+            RequestError::Behind => f.write_str(Reason::Behind.words()),
             RequestError::NoSpace { message, hint: Some(hint) } => write!(f, "{message}; {hint}"),
         }
     }

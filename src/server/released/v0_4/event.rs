@@ -298,6 +298,7 @@ impl From<new::RequestError> for RequestError {
             new::RequestError::UnknownOutcome(text) => Self::UnknownOutcome(text),
             new::RequestError::Busy(text) => Self::Busy(text),
             new::RequestError::RateLimited => Self::Busy(error.to_string()),
+            new::RequestError::Behind => Self::NoQuorum(error.to_string()),
             new::RequestError::Internal(text) => Self::Internal(text),
             new::RequestError::NoSpace { .. } => Self::NoSpace(error.to_string()),
         }

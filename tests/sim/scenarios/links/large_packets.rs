@@ -6,8 +6,12 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{TIMEOUT, put};
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
+use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::store::events::{Poll, Position};
+use paxos_ssh::store::range::KeyRange;
+use paxos_ssh::store::request::Request;
 use std::time::Duration;
 
 /// 1 Gbit/s.
@@ -52,6 +56,37 @@ pub fn a_lane_that_delivers_nothing_is_reported(runner: &Runner) {
             assert_eq!(world.status_at(at).expect("it runs").health, Health::Healthy);
         }
         assert_eq!(world.newest_leader(), Some(leader));
+    });
+}
+
+/// Polls for a key that never changes. Returns whether the node refuses that within 15 s.
+fn refuses_polls(world: &mut World, at: NodeId) -> bool {
+    let (bound, keys) = (world.now() + REPORTED_WITHIN, KeyRange::key("idle"));
+    let from = Position::at(world.status_at(at).and_then(|it| it.revision).expect("a learner") + 1);
+    let poll = Poll { watcher: 1, keys, from, previous: false, wait_millis: 2_000 };
+    while world.now() < bound {
+        if let Err(RequestError::Behind) =
+            world.send_request(at, Request::Watch(poll.clone())).wait(world)
+        {
+            return true;
+        }
+        world.rest(Duration::from_millis(10));
+    }
+    false
+}
+
+pub fn a_stalled_node_refuses_polls_only_while_another_serves(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, [leader, sound, faulty]) = cluster(seed, tape);
+        world.rest(Duration::from_secs(2));
+        world.network.loses_large_packets.extend([(leader, faulty), (sound, faulty)]);
+        world.write_at(leader, put("large", vec![0; LARGE_BYTES])).expect("a quorum works");
+        assert_eq!([faulty, sound].map(|at| refuses_polls(&mut world, at)), [true, false]);
+        assert_eq!(world.status_at(faulty).expect("it runs").health, Health::NoQuorum);
+        world.freeze(sound);
+        world.send_write(leader, put("large", vec![1; LARGE_BYTES]), None, TIMEOUT);
+        world.rest(REPORTED_WITHIN);
+        assert!(!refuses_polls(&mut world, faulty), "no node is better: {:?}", world.statuses());
     });
 }
 

@@ -97,6 +97,8 @@ pub struct History {
     /// The first revision whose changes are retained. This is `oldest`, or `oldest + 1` if the
     /// state at `oldest` is readable but the changes that produced it are not in the history.
     first: u64,
+    /// The changes from this revision on have not been freed, even if they are compacted.
+    intact: u64,
 }
 
 impl History {
@@ -111,6 +113,7 @@ impl History {
             bytes_since_free: 0,
             oldest: revision,
             first: revision.saturating_add(1),
+            intact: revision.saturating_add(1),
         }
     }
 
@@ -237,6 +240,26 @@ impl History {
         rest
     }
 
+    /// Copies the compacted changes from revision `first` on. The copy starts later if some of them
+    /// are already freed, or if they would use more than `bytes_max`. Returns it with its size.
+    pub fn copy_compacted(&self, first: u64, bytes_max: u64) -> (History, u64) {
+        let change = |at: usize| &self.chunks[at / CHUNK_CHANGES][at % CHUNK_CHANGES].1;
+        let (mut first, mut bytes, mut start) = (first.max(self.intact), 0, self.compacted);
+        while start > self.freed && change(start - 1).revision >= first {
+            let older = change(start - 1);
+            let value = older.after.as_ref().map_or(0, |row| row.len() as u64);
+            bytes += older.bytes() + value + CHANGE_OVERHEAD;
+            if bytes > bytes_max {
+                (first, bytes) = (older.revision + 1, bytes_max);
+            }
+            start -= 1;
+        }
+        let mut copy = History::after(first.saturating_sub(1));
+        let copied = (start..self.compacted).map(change).filter(|it| it.revision >= first);
+        copied.for_each(|change| copy.push(change.clone()));
+        (copy, bytes)
+    }
+
     /// Returns the memory that compacted changes still hold.
     pub(crate) fn garbage(&self) -> u64 {
         let appended_before = |at: usize| {
@@ -256,6 +279,7 @@ impl History {
     /// Frees up to `chunks_max` whole chunks of compacted changes. If the remaining compacted
     /// changes fill only part of a chunk, frees them too.
     pub(super) fn free(&mut self, chunks_max: usize) {
+        self.intact = self.first;
         let whole = (self.compacted / CHUNK_CHANGES).min(chunks_max);
         if whole > 0 {
             Arc::make_mut(&mut self.chunks).drain(..whole);
@@ -379,7 +403,7 @@ impl HistoryLoader {
             }
             *after = written;
         }
-        let mut history = History { oldest, first, ..History::after(0) };
+        let mut history = History { oldest, first, intact: first, ..History::after(0) };
         self.changes.into_iter().for_each(|change| history.push(change));
         Ok(history)
     }

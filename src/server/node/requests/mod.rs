@@ -31,6 +31,7 @@ pub(crate) mod table;
 pub(crate) mod upkeep;
 pub(crate) mod upstream;
 pub(super) mod waiting;
+mod watch_compactions;
 mod watch_index;
 mod watch_matcher;
 mod watches;

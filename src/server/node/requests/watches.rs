@@ -13,6 +13,7 @@
 
 use super::pools::WATCHES_MAX;
 use super::stale_polls::{StalePolls, behind};
+use super::watch_compactions::CompactedChanges;
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, ITERATION_WORK, Matcher, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
@@ -120,6 +121,9 @@ struct Cursor {
     /// The position up to which the client has received events.
     given: Position,
     progress: Progress,
+    /// Whether the position that the client last chose was in the history at that time. Only then
+    /// may the watch read changes that were compacted since.
+    began_in_history: bool,
     /// The callback of the pending poll, if any.
     reply: Option<Reply<CallResult>>,
     /// If set, the pending poll fails with this error when the cursor is next served.
@@ -149,6 +153,7 @@ impl Cursor {
             previous: false,
             given,
             progress: Progress::Behind(given),
+            began_in_history: false,
             reply: None,
             refusal: None,
             until: now,
@@ -194,7 +199,7 @@ impl Cursor {
     /// Responds to the poll if there are events or it has timed out. Returns the work done.
     fn serve(
         &mut self,
-        history: &History,
+        (history, compacted): (&History, &CompactedChanges),
         matcher: &mut Matcher,
         throttle: &mut WatchThrottle,
         now: Duration,
@@ -204,7 +209,9 @@ impl Cursor {
         let (mut page, mut work) = (Events { events: Vec::new(), next: self.given.max(end) }, 0);
         if let Some(from) = self.behind() {
             let reading = EventQuery { keys, previous: self.previous, from, last };
-            (page, work) = match history.events(&reading, &matcher.runs, &mut matcher.order) {
+            let kept = self.began_in_history.then(|| compacted.events(&reading)).flatten();
+            let read = || history.events(&reading, &matcher.runs, &mut matcher.order);
+            (page, work) = match kept.map_or_else(read, Ok) {
                 Ok(read) => read,
                 Err(refusal) => {
                     self.respond(Ok(Err(refusal.into())), now);
@@ -253,6 +260,7 @@ pub(crate) struct Watches {
     cursors: BTreeMap<u64, Box<Cursor>>,
     pools: WatchPools,
     matcher: Matcher,
+    compacted: CompactedChanges,
     /// The cursors that have new events or have timed out.
     ready: Queue,
     /// The ready cursors that are more than `NEAR_CHANGES_MAX` changes behind.
@@ -310,7 +318,9 @@ impl Watches {
         cursor.release(now);
         if cursor.given != poll.from {
             cursor.rewind(poll.from, &mut self.matcher);
+            cursor.began_in_history = false;
         }
+        cursor.began_in_history |= poll.from.revision >= store.history().first();
         cursor.until = deadline.min(now.saturating_add(Duration::from_millis(poll.wait_millis)));
         (cursor.previous, cursor.reply, cursor.connection) =
             (poll.previous, Some(reply), connection);
@@ -363,6 +373,11 @@ impl Watches {
     /// Passes new changes to the matcher.
     fn follow(&mut self, store: &Store<MemoryEngine>) {
         let (history, revision, seen) = (store.history(), store.revision(), self.matcher.seen());
+        self.compacted.follow(history, || {
+            let behind = self.cursors.values().filter_map(|it| Some(it.behind()?.revision));
+            let unmatched = self.cursors.first_key_value().map(|_| self.matcher.matched() + 1);
+            behind.chain(unmatched).min().unwrap_or(u64::MAX)
+        });
         if revision == seen {
             return;
         }
@@ -469,7 +484,12 @@ impl Watches {
         } else if now < cursor.cooldown_end.min(cursor.until) {
             self.throttle.cooling.extend(cursor.behind().map(|_| (cursor.cooldown_end, id)));
         } else {
-            let work = cursor.serve(history, &mut self.matcher, &mut self.throttle, now);
+            let work = cursor.serve(
+                (history, &self.compacted),
+                &mut self.matcher,
+                &mut self.throttle,
+                now,
+            );
             if cursor.reply.is_some() && cursor.behind().is_some() {
                 cursor.is_queued = true;
                 self.early.push(id);
@@ -489,6 +509,7 @@ impl Watches {
         }
         self.next_expiry = now + EXPIRY_INTERVAL;
         self.follow(store);
+        self.compacted.expire(now);
         if now > self.led + LEADERLESS_MAX {
             self.refuse(no_leader, now);
         }
@@ -635,6 +656,50 @@ mod tests {
         assert!(responses < 100 * 200 / 10, "{responses}");
         (0..COOLDOWN_MAX.as_millis()).for_each(|_| _ = rig.step(false));
         assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
+    }
+
+    fn compact(rig: &mut Rig) {
+        let upkeep = Some(Upkeep::Compact(rig.store.revision() + 1));
+        let (slot, contents) =
+            (rig.store.applied().next(), Contents { upkeep, ..Default::default() });
+        rig.store.apply_slot(slot, ClusterTime(0), &contents);
+        rig.watches.follow_slot(&rig.store);
+        rig.store.free_history();
+    }
+
+    #[test]
+    fn events_that_are_held_back_survive_compactions() {
+        for every in [1, 2, 7, 50] {
+            let mut rig = Rig::new(100);
+            for write in 1..=200 {
+                rig.step(true);
+                if write % every == 0 {
+                    compact(&mut rig);
+                }
+            }
+            (0..200).for_each(|_| _ = rig.step(false));
+            assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)), "{every}");
+        }
+    }
+
+    #[test]
+    fn compacted_events_are_neither_for_new_watches_nor_for_slow_clients() {
+        let mut rig = Rig::new(2);
+        rig.apply(SessionId(1), Operation::put("k".into(), Bytes::new(), Condition::Always));
+        rig.watches.serve(Some(&rig.store), rig.now);
+        rig.apply(SessionId(1), Operation::put("k".into(), Bytes::new(), Condition::Always));
+        rig.watches.follow_slot(&rig.store);
+        compact(&mut rig);
+        let mut is_served = |watcher, seconds| {
+            let (now, (reply, result)) = (Duration::from_secs(seconds), std::sync::mpsc::channel());
+            let (keys, from) = (KeyRange::key("k"), Position::at(2));
+            let poll = Poll { watcher, keys, from, previous: false, wait_millis: 0 };
+            let reply = Box::new(move |it| reply.send(matches!(it, Ok(Ok(_)))).unwrap());
+            rig.watches.tick(&rig.store, true, now);
+            rig.watches.poll(&poll, (&rig.tenant, 0), Duration::MAX, reply, &rig.store, now);
+            result.try_recv().unwrap()
+        };
+        assert_eq!([is_served(0, 1), is_served(9, 1), is_served(1, 3)], [true, false, false]);
     }
 
     /// A fixture with watches on arbitrary ranges, which poll again after each turn.

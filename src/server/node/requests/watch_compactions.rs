@@ -1,0 +1,70 @@
+//! Briefly keeps compacted changes that open watches have not read yet.
+//!
+//! A node holds events back to batch them, and a client needs a round trip to poll again. A
+//! compaction at the current revision would otherwise cancel watches whose clients keep up.
+
+use crate::store::events::{EventQuery, Events, SortedRuns};
+use crate::store::history::History;
+use crate::store::history::key_order::KeyOrder;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How long compacted changes are kept. A client that needs longer to poll does not keep up.
+const KEPT_FOR: Duration = Duration::from_secs(1);
+
+/// The limit on the memory of all kept changes. Copying this much takes about a millisecond.
+const BYTES_MAX: u64 = 2 << 20;
+
+/// Each copy counts as at least this large, because it allocates room for many changes.
+const COPY_BYTES_MIN: u64 = 16 << 10;
+
+/// The unread changes that one compaction has removed.
+struct Removed {
+    changes: History,
+    /// The first revision that the compaction has left.
+    end: u64,
+    bytes: u64,
+    /// When the changes are dropped. It is set on the next tick.
+    until: Option<Duration>,
+}
+
+#[derive(Default)]
+pub(super) struct CompactedChanges {
+    removed: VecDeque<Removed>,
+    /// The first revision of the history when it was last seen.
+    first: u64,
+}
+
+impl CompactedChanges {
+    /// If `history` was compacted, keeps its changes from the revision that `unread` returns.
+    #[inline]
+    pub(super) fn follow(&mut self, history: &History, unread: impl FnOnce() -> u64) {
+        let (before, end) = (std::mem::replace(&mut self.first, history.first()), history.first());
+        if end <= before {
+            return;
+        }
+        let first = unread().max(before);
+        if first < end {
+            let (changes, bytes) = history.copy_compacted(first, BYTES_MAX);
+            let bytes = bytes.max(COPY_BYTES_MIN);
+            self.removed.push_back(Removed { changes, end, bytes, until: None });
+            while self.removed.iter().map(|it| it.bytes).sum::<u64>() > BYTES_MAX {
+                self.removed.pop_front();
+            }
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.removed.retain_mut(|it| now < *it.until.get_or_insert(now + KEPT_FOR));
+    }
+
+    /// Reads a page of events, if the changes at the query's position are kept here.
+    pub(super) fn events(&self, query: &EventQuery<'_>) -> Option<(Events, usize)> {
+        let Removed { changes, end, .. } =
+            self.removed.iter().find(|it| query.from.revision < it.end)?;
+        let query = EventQuery { last: query.last.min(end - 1), ..*query };
+        let is_kept = query.from.revision >= changes.first();
+        let (runs, mut order) = (SortedRuns::default(), KeyOrder::default());
+        is_kept.then(|| changes.events(&query, &runs, &mut order).ok())?
+    }
+}

@@ -14,7 +14,7 @@ use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
 use super::floor::Floor;
 use super::metrics::Metrics;
-use super::node_query::query_node;
+use super::node_query::{Verdict, query_node};
 use crate::client::Client;
 use crate::client::command::Command;
 use crate::client::endpoint::AskError;
@@ -80,6 +80,8 @@ pub struct Cluster {
     /// The member list that a node last reported. It is kept when the credentials change.
     members: ArcSwap<Vec<Member>>,
     state: Mutex<ClusterHealth>,
+    /// Whether a node has served a request, or was too busy for it, since the last check began.
+    has_response: AtomicBool,
     metrics: Arc<Metrics>,
     reload: Notify,
     queries: Arc<Pool>,
@@ -261,9 +263,20 @@ impl Cluster {
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
         let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
-        let (id, members, reload) = Default::default();
+        let (id, members, reload, has_response) = Default::default();
         let queries = Pool::new(Resource::Questions, QUERIES_MAX);
-        Ok(Cluster { ssh_config, login, floor, id, members, state, metrics, reload, queries })
+        Ok(Cluster {
+            ssh_config,
+            login,
+            floor,
+            id,
+            members,
+            state,
+            has_response,
+            metrics,
+            reload,
+            queries,
+        })
     }
 
     /// Makes [`Cluster::keep`] read the files at once, even if they look unchanged.
@@ -313,6 +326,13 @@ impl Cluster {
                 && !matches!(call.request, Request::RenewLease(_))
             {
                 *self.id.lock().unwrap_or_else(PoisonError::into_inner) = client.cluster_id();
+            }
+            if outcome
+                .as_ref()
+                .err()
+                .is_none_or(|it| matches!(it.code, Code::Busy | Code::NotFound))
+            {
+                self.has_response.store(true, Ordering::Relaxed);
             }
             let failure = match outcome {
                 Err(failure) if !matches!(failure.code, Code::ConditionFailed | Code::NotFound) => {
@@ -492,20 +512,23 @@ impl Cluster {
 
     /// Queries a node for the cluster's health, connecting first if necessary.
     async fn check_health(&self) {
-        let result = query_node(&self.client(), Verb::Health, QUERY_TIMEOUT).await;
-        let trouble = match &result {
-            Ok(reply) if reply.json["health"] == "no_quorum" => {
-                let why = reply.json["why"].as_str().unwrap_or("it has no quorum");
-                Some(format!("the cluster is not serving requests: {why}"))
-            }
-            Ok(_) => None,
-            Err(failure) => Some(failure.message.clone()),
-        };
+        let (login, before) = (self.login.load_full(), self.state().trouble);
+        self.has_response.store(false, Ordering::Relaxed);
+        let mut verdict = Verdict::of(&login.client, QUERY_TIMEOUT).await;
+        if before.is_none() {
+            verdict = Box::pin(verdict.confirmed(&login.client, &login.nodes)).await;
+        }
+        // The sidecar's own traffic may delay the query, and must not make the sidecar unready.
+        if before.is_none() && !verdict.is_from_node() && self.has_response.load(Ordering::Relaxed)
+        {
+            return;
+        }
+        let (is_connected, trouble) = (verdict.is_from_node(), verdict.trouble());
         // Fetch the cluster's id before reporting readiness, because the etcd API may need it.
         if trouble.is_none() && self.floor().cluster.get().is_none() {
             Box::pin(self.learn_cluster()).await;
         }
-        self.metrics.connected.set(result.is_ok().into());
+        self.metrics.connected.set(is_connected.into());
         self.metrics.cluster_serves.set(trouble.is_none().into());
         let mut state = self.lock();
         if state.trouble != trouble {
@@ -514,7 +537,7 @@ impl Cluster {
                 Some(trouble) => warn!("{trouble}"),
             }
         }
-        state.has_connected |= result.is_ok();
+        state.has_connected |= is_connected;
         state.trouble = trouble;
     }
 }

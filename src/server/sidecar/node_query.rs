@@ -1,18 +1,92 @@
-//! Runs a short command such as `status` on a node, and parses its JSON response.
+//! Runs a short command such as `status` or `health` on a node, and interprets its JSON response.
 
 use crate::client::Client;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
+use crate::client::ssh_config::Node;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Format, Verb};
 use bytes::{Bytes, BytesMut};
+use futures::stream::{FuturesUnordered, StreamExt};
 use serde_json::Value;
 use std::time::Duration;
 
 /// The size limit for a node's response to a cluster query. It is large enough for `members` with
 /// thousands of nodes.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// How long a ready sidecar looks for another node that serves before it becomes unready. This is
+/// longer than an election, and a request survives it.
+const CONFIRM_TIME: Duration = Duration::from_secs(3);
+
+/// The interval at which each node is queried during that time.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How many of the configured nodes are queried. A cluster has no more acceptors than this.
+const CONFIRM_NODES_MAX: usize = 9;
+
+/// What a health query shows.
+pub(super) enum Verdict {
+    Serves,
+    /// A node reports that it does not serve, for this reason.
+    Fails(String),
+    Unreachable(Failure),
+}
+
+impl Verdict {
+    pub(super) async fn of(client: &Client, timeout: Duration) -> Verdict {
+        match query_node(client, Verb::Health, timeout).await {
+            Ok(reply) if reply.json["health"] == "no_quorum" => {
+                Verdict::Fails(reply.json["why"].as_str().unwrap_or("it has no quorum").to_owned())
+            }
+            Ok(_) => Verdict::Serves,
+            Err(failure) => Verdict::Unreachable(failure),
+        }
+    }
+
+    /// Returns `Serves` if any node soon reports that it serves. `client` also knows the discovered
+    /// nodes, but tries only one node at a time.
+    pub(super) async fn confirmed(mut self, client: &Client, nodes: &[Node]) -> Verdict {
+        if matches!(self, Verdict::Serves) {
+            return self;
+        }
+        let each = nodes.iter().take(CONFIRM_NODES_MAX).map(|node| Client::of(vec![node.clone()]));
+        let query = |client: Client, delay| async move {
+            tokio::time::sleep(delay).await;
+            (Verdict::of(&client, CONFIRM_TIME).await, client)
+        };
+        let mut queries: FuturesUnordered<_> =
+            each.chain([client.clone()]).map(|client| query(client, Duration::ZERO)).collect();
+        let deadline = tokio::time::Instant::now() + CONFIRM_TIME;
+        while let Ok(Some((verdict, client))) =
+            tokio::time::timeout_at(deadline, queries.next()).await
+        {
+            match verdict {
+                Verdict::Serves => return verdict,
+                // Further logins would be refused too, and a bastion may ban the address for them.
+                Verdict::Unreachable(Failure { code: Code::Denied, .. }) => continue,
+                Verdict::Fails(_) if !self.is_from_node() => self = verdict,
+                _ => {}
+            }
+            queries.push(query(client, CONFIRM_INTERVAL));
+        }
+        self
+    }
+
+    pub(super) fn is_from_node(&self) -> bool {
+        !matches!(self, Verdict::Unreachable(_))
+    }
+
+    /// Returns why the sidecar is not ready.
+    pub(super) fn trouble(self) -> Option<String> {
+        match self {
+            Verdict::Serves => None,
+            Verdict::Fails(why) => Some(format!("the cluster is not serving requests: {why}")),
+            Verdict::Unreachable(failure) => Some(failure.message),
+        }
+    }
+}
 
 /// A node's JSON response.
 pub struct Told {

@@ -173,10 +173,10 @@ fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
             let asked = HealthRequest { service: service.to_owned() };
             client.call::<HealthResponse>(Method::HealthCheck, &asked).await.map(|it| it.status)
         };
-        assert_eq!(check("").await, Ok(1));
-        assert_eq!(check("other").await.unwrap_err().code, NOT_FOUND);
         let mut changes = Stream::open(&client, Method::HealthWatch, &Empty {}).await;
         while changes.next::<HealthResponse>().await.status != 1 {}
+        assert_eq!(check("").await, Ok(1));
+        assert_eq!(check("other").await.unwrap_err().code, NOT_FOUND);
 
         let shows = async |text: &str| {
             let (status, page) = sidecar.gateway().await.open("/metrics", "").await;

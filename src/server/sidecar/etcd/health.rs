@@ -26,7 +26,8 @@ const SERVICE_UNKNOWN: i32 = 3;
 impl Etcd {
     async fn is_ready(&self, consistency: Consistency) -> Result<(), Failure> {
         self.run(Arc::default(), consistency).await?;
-        if let Some(message) = self.unready_reason() {
+        let trouble = self.cluster.state().trouble.filter(|_| consistency != Consistency::Local);
+        if let Some(message) = self.unready_reason().or(trouble.as_deref()) {
             return Err(Failure::new(Code::NoQuorum, message, "try again"));
         }
         Ok(())

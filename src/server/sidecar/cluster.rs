@@ -13,6 +13,7 @@
 use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
 use super::floor::Floor;
+use super::keys::send_detached;
 use super::metrics::Metrics;
 use super::node_query::{Verdict, query_node};
 use crate::client::Client;
@@ -318,7 +319,11 @@ impl Cluster {
         loop {
             let (login, had_id) = (self.login.load_full(), call.request_id.is_some());
             let client = self.client_of(&login, user);
-            let outcome = client.send(call, left).await;
+            let outcome = if call.request.is_release() {
+                Box::pin(send_detached(&client, call, left, &self.metrics)).await
+            } else {
+                client.send(call, left).await
+            };
             // Record the ID of the cluster that responded. Only a success or a failed condition
             // proves that there was a response. Skip lease renewals, because the client does not
             // update its cluster ID for them.
@@ -529,6 +534,12 @@ impl Cluster {
             Box::pin(self.learn_cluster()).await;
         }
         self.metrics.connected.set(is_connected.into());
+        self.lock().has_connected |= is_connected;
+        self.set_trouble(trouble);
+    }
+
+    /// Sets the reason why the sidecar is not ready.
+    pub(super) fn set_trouble(&self, trouble: Option<String>) {
         self.metrics.cluster_serves.set(trouble.is_none().into());
         let mut state = self.lock();
         if state.trouble != trouble {
@@ -537,7 +548,6 @@ impl Cluster {
                 Some(trouble) => warn!("{trouble}"),
             }
         }
-        state.has_connected |= is_connected;
         state.trouble = trouble;
     }
 }

@@ -3,7 +3,8 @@
 
 use super::cluster::Cluster;
 use super::delegate::Delegate;
-use crate::client::TIMEOUT_MAX;
+use super::metrics::Metrics;
+use crate::client::{Client, TIMEOUT_MAX};
 use crate::recipes::{KvClient, PendingResponse};
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
@@ -15,6 +16,7 @@ use crate::wire::words::verb::Verb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 
 /// Returns whether a command from the sidecar's Unix socket can run as a single RPC call. Two kinds
 /// of data commands cannot:
@@ -65,6 +67,30 @@ pub(super) async fn send_as(
         outcome = cluster.request(user, request, timeout.saturating_sub(started.elapsed())).await;
     }
     outcome.inspect(|response| floor.raise(response))
+}
+
+/// Sends a request in a task of its own, which continues if this future is dropped. The release of
+/// a lock is sent in this way, because its client may exit without waiting for the response.
+pub(super) async fn send_detached(
+    client: &Client,
+    call: &mut ClientRequest,
+    timeout: Duration,
+    metrics: &Metrics,
+) -> Result<Response, Failure> {
+    let (client, mut sent) = (client.clone(), call.clone());
+    // A shutdown waits until this gauge is zero.
+    let in_progress = metrics.requests_in_progress.clone();
+    let (reply, result) = oneshot::channel();
+    in_progress.inc();
+    tokio::spawn(async move {
+        let outcome = client.send(&mut sent, timeout).await;
+        in_progress.dec();
+        let _client_is_gone = reply.send((sent.request_id, outcome));
+    });
+    // The task is dropped only if the process exits.
+    let Ok((request_id, outcome)) = result.await else { return std::future::pending().await };
+    call.request_id = request_id;
+    outcome
 }
 
 /// Keeps reads monotonic for commands that the sidecar forwards to a node as command lines. The

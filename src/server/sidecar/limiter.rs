@@ -3,7 +3,7 @@
 //!
 //! Lease renewals need no permit. Requests that release a lock or a lease have a separate pool of
 //! permits. Other traffic therefore cannot make a client lose its lease or prevent it from
-//! releasing a lock.
+//! releasing a lock. During a shutdown, only these two kinds of requests are admitted.
 
 use super::budget::Budget;
 use crate::tenants::pool::{Permit, Pool};
@@ -13,6 +13,7 @@ use crate::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// The number of permits reserved for requests that release a lock or a lease. It equals a
 /// listener's default connection limit, so that every connection can get one.
@@ -29,6 +30,8 @@ pub struct RequestLimiter {
     taken: Gauge,
     /// The memory limits for requests and responses. The etcd API has separate limits.
     pub(super) budget: Budget,
+    /// Cancelled when the shutdown begins. Streams end at that moment.
+    pub(super) closing: CancellationToken,
 }
 
 /// A permit for one request, released on drop.
@@ -45,16 +48,22 @@ impl RequestLimiter {
     pub fn new(count: usize, taken: Gauge) -> RequestLimiter {
         let [permits, releases] =
             [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
-        RequestLimiter { permits, releases, taken, budget: Budget::default() }
+        let (budget, closing) = Default::default();
+        RequestLimiter { permits, releases, taken, budget, closing }
     }
 
     /// Acquires a permit for a client that has no user identity of its own, and so uses the
     /// sidecar's permissions.
     ///
     /// # Errors
-    /// Fails with `busy` if no permit is free.
+    /// Fails with `busy` if no permit is free, and with `no_quorum` during a shutdown.
     pub fn enter(&self) -> Result<RequestPermit<'_>, Failure> {
         self.or_busy(self.permits.take(&Tenant::default(), 1))
+    }
+
+    /// Counts work that a shutdown must wait for, but that is limited in another way.
+    pub(super) fn enter_unlimited(&self) -> Result<RequestPermit<'_>, Failure> {
+        if self.closing.is_cancelled() { Err(shutting_down()) } else { Ok(self.permit(None)) }
     }
 
     /// Like `enter`, with two exceptions. A lease renewal is always admitted. A request that
@@ -91,6 +100,9 @@ impl RequestLimiter {
     }
 
     fn or_busy(&self, permit: Option<Permit>) -> Result<RequestPermit<'_>, Failure> {
+        if self.closing.is_cancelled() {
+            return Err(shutting_down());
+        }
         permit.map(|permit| self.permit(Some(permit))).ok_or_else(|| {
             let count = self.permits.limit();
             Failure::new(
@@ -109,6 +121,11 @@ impl RequestLimiter {
     }
 }
 
+pub(super) fn shutting_down() -> Failure {
+    let hint = "nothing was changed; try again when it has restarted";
+    Failure::new(Code::NoQuorum, "the sidecar is shutting down", hint)
+}
+
 impl Drop for RequestPermit<'_> {
     fn drop(&mut self) {
         self.taken.dec();
@@ -118,6 +135,7 @@ impl Drop for RequestPermit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::client_request::LeaseId;
 
     #[tokio::test]
     async fn a_full_limiter_rejects_requests_and_can_be_drained() {
@@ -130,5 +148,15 @@ mod tests {
         drop(second);
         limiter.emptied().await;
         assert_eq!(limiter.taken.get(), 0);
+    }
+
+    #[test]
+    fn only_renewals_and_releases_are_admitted_during_a_shutdown() {
+        let (limiter, lease) = (RequestLimiter::new(2, Gauge::default()), LeaseId(7));
+        limiter.closing.cancel();
+        let requests =
+            [Request::RenewLease(lease), Request::RevokeLease(lease), Request::ListLeases];
+        let errors = requests.map(|request| limiter.enter_for(&request).err().map(|it| it.code));
+        assert_eq!(errors, [None, None, Some(Code::NoQuorum)]);
     }
 }

@@ -4,8 +4,8 @@
 //! * [`settings`] reads the configuration from flags, environment variables and a file.
 //! * [`cluster`] maintains the connection and reloads changed credentials. [`hangup`] forces a
 //!   reload on SIGHUP, and [`credentials`] detects a change of permissions.
-//! * [`verbs`] serves the `paxos` command on a local socket. It uses [`lists`] for paginated lists
-//!   and [`calls`] for RPC channels.
+//! * [`verbs`] serves the `paxos` command on a local socket. It uses [`lists`] for paginated lists,
+//!   [`calls`] for RPC channels, and [`streams`] for watches and locks.
 //! * [`http`](mod@http) serves the HTTP API. [`target`] parses the path and query, [`key_routes`]
 //!   builds the cluster request, and [`conditions`] handles conditional headers. [`token`]
 //!   authenticates TCP clients, and [`pages`] serves probes and metrics.
@@ -78,7 +78,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use verbs::Verbs;
 use waits::WaitPermits;
@@ -86,6 +86,10 @@ use waits::WaitPermits;
 /// How long requests in progress may take to finish at shutdown. This is longer than the usual
 /// request timeout, and shorter than Kubernetes' termination grace period.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the last responses may take to be written after the listeners have closed. Clients
+/// cannot renew their leases during this time.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listen backlog, which must be large enough for a burst of connections. Linux caps it at
 /// `net.core.somaxconn`.
@@ -150,23 +154,34 @@ pub(crate) async fn run_until(
         () = cluster.keep() => {}
         () = hangup::handle(hangups, &cluster, (token_file.as_deref(), token_cache)) => {}
     }
-    stop.cancel();
-    if let Some(verbs) = verbs {
-        verbs.abort();
-    }
-    finish(serving, &limiter).await;
+    let close_listeners = || {
+        stop.cancel();
+        verbs.iter().for_each(JoinHandle::abort);
+    };
+    shut_down(&cluster, &limiter, close_listeners, serving).await;
     Ok(())
 }
 
-/// Waits for the requests in progress.
-async fn finish(mut serving: JoinSet<()>, limiter: &RequestLimiter) {
-    let ended = async {
+/// Ends the streams, and waits for the requests in progress. The listeners stay open meanwhile, so
+/// that clients can renew and release their leases.
+async fn shut_down(
+    cluster: &Cluster,
+    limiter: &RequestLimiter,
+    close_listeners: impl FnOnce(),
+    mut serving: JoinSet<()>,
+) {
+    cluster.set_trouble(Some(limiter::shutting_down().message));
+    limiter.closing.cancel();
+    let is_idle = tokio::time::timeout(SHUTDOWN_TIMEOUT, limiter.emptied()).await.is_ok();
+    close_listeners();
+    let flushed = async {
         while serving.join_next().await.is_some() {}
         limiter.emptied().await;
     };
-    match tokio::time::timeout(SHUTDOWN_TIMEOUT, ended).await {
-        Ok(()) => info!("stopped"),
-        Err(_elapsed) => warn!("stopped with requests still in progress"),
+    if is_idle && tokio::time::timeout(FLUSH_TIMEOUT, flushed).await.is_ok() {
+        info!("stopped");
+    } else {
+        warn!("stopped with requests still in progress");
     }
 }
 

@@ -1,15 +1,20 @@
-//! Runs recipes for HTTP clients. A recipe is an operation that takes several cluster requests.
-//! Watches, election observers and exports stream their output; locks and imports return a single
-//! response.
+//! Runs recipes for clients of the HTTP API and of the socket. A recipe is an operation that takes
+//! several cluster requests. Watches, election observers and exports stream their output; locks and
+//! imports return a single response.
+//!
+//! A recipe that may wait indefinitely ends as soon as a shutdown begins. It does not clean up, so
+//! a client that waits for a lock keeps its place in the queue, and resumes after the restart.
 
 use super::budget::RequestLimits;
 use super::cluster::Cluster;
-use super::limiter::RequestLimiter;
+use super::limiter::{RequestLimiter, shutting_down};
 use crate::api::http::{self, EVENT_STREAM, Response};
+use crate::api::{send_all, send_stderr};
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::{KvClient, PendingResponse};
 use crate::tenants::memory::{Account, Charge};
 use crate::tenants::revocable::RevocablePermit;
+use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
@@ -38,29 +43,58 @@ pub(super) struct Context {
     pub(super) _permit: Option<RevocablePermit>,
 }
 
-/// Connects a running recipe to the cluster, the HTTP request body and the HTTP response body.
-struct Running {
-    context: Context,
+/// Connects a running recipe to the cluster.
+struct Requests<'a> {
+    context: &'a Context,
+    /// The output of a client of the socket. Such a client gets the same messages and errors as
+    /// from a node.
+    socket: Option<&'a Output>,
+    /// The memory reserved for the latest response from the cluster. It is released when the recipe
+    /// writes its output for that response, or sends its next request.
+    unprinted: Mutex<Option<Charge>>,
+}
+
+/// Connects a running recipe to the bodies of an HTTP request and its response.
+struct HttpConsole<'a> {
+    requests: &'a Requests<'a>,
     input: Mutex<Option<Bytes>>,
     output: mpsc::Sender<Vec<Bytes>>,
     /// Tells `respond` which HTTP status to send. It carries `Ok` when the recipe produces its
     /// first output, or the error if the recipe fails before that.
     begun: Mutex<Option<oneshot::Sender<Result<(), Failure>>>>,
-    /// The memory reserved for the latest response from the cluster. It is released when the recipe
-    /// writes its output for that response, or sends its next request.
-    unprinted: Mutex<Option<Charge>>,
+}
+
+struct SocketConsole<'a> {
+    requests: &'a Requests<'a>,
+    stdin: tokio::sync::Mutex<Stdin>,
+    output: &'a Output,
+}
+
+/// Returns whether a recipe may wait indefinitely.
+pub(super) fn is_endless(recipe: &Recipe) -> bool {
+    use Recipe::{Hold, Keep, Observe, Take, Watch};
+    matches!(recipe, Watch(_) | Observe { .. } | Hold(_) | Take(..) | Keep(_))
 }
 
 fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl KvClient for Running {
-    /// Sends a request to the cluster. If the HTTP client has too much unread output, first waits
+impl Requests<'_> {
+    /// Counts output against the client's memory, in place of the response that it came from.
+    fn hold(&self, output: Bytes) -> Vec<Bytes> {
+        let chunks = self.context.unread.hold_in_chunks(&output);
+        drop((output, lock(&self.unprinted).take()));
+        chunks
+    }
+}
+
+impl KvClient for Requests<'_> {
+    /// Sends a request to the cluster. If the client has too much unread output, first waits
     /// for the client to read some of it.
     fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
         Box::pin(async move {
-            let Context { cluster, limiter, unread, .. } = &self.context;
+            let Context { cluster, limiter, unread, .. } = self.context;
             *lock(&self.unprinted) = None;
             tokio::time::timeout(STALL_MAX, unread.wait_for_capacity()).await.map_err(|_| {
                 let hint = "reconnect, and read events as they arrive";
@@ -80,9 +114,40 @@ impl KvClient for Running {
     fn timeout(&self) -> Duration {
         self.context.timeout
     }
+
+    fn is_one_node(&self) -> bool {
+        self.socket.is_some()
+    }
+
+    fn notify<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(output) = self.socket {
+                let _gone = send_stderr(output, format!("paxos: {text}\n").into()).await;
+            }
+        })
+    }
 }
 
-impl Console for Running {
+impl Console for SocketConsole<'_> {
+    /// Imports on the socket are forwarded to a node.
+    fn import_bytes_max(&self) -> usize {
+        0
+    }
+
+    fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
+        Box::pin(async move { send_all(self.output, self.requests.hold(bytes)).await.is_ok() })
+    }
+
+    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move { self.stdin.lock().await.next().await })
+    }
+
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.output.gone())
+    }
+}
+
+impl Console for HttpConsole<'_> {
     /// No limit is needed here, because the HTTP server already limits the body size.
     fn import_bytes_max(&self) -> usize {
         usize::MAX
@@ -91,8 +156,7 @@ impl Console for Running {
     fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             lock(&self.begun).take().map(|begun| begun.send(Ok(())));
-            let chunks = self.context.unread.hold_in_chunks(&bytes);
-            drop((bytes, lock(&self.unprinted).take()));
+            let chunks = self.requests.hold(bytes);
             chunks.is_empty() || self.output.send_timeout(chunks, STALL_MAX).await.is_ok()
         })
     }
@@ -106,6 +170,18 @@ impl Console for Running {
     }
 }
 
+/// Runs a recipe for a client of the socket, and returns the exit status.
+pub(super) async fn serve(
+    context: &Context,
+    (recipe, format): (&Recipe, Format),
+    stdin: Stdin,
+    output: &Output,
+) -> Result<u8, Failure> {
+    let requests = &Requests { context, socket: Some(output), unprinted: Mutex::default() };
+    let console = SocketConsole { requests, stdin: stdin.into(), output };
+    command::run(requests, recipe, Style::Lines(format), &console).await
+}
+
 /// Starts a recipe and returns its HTTP response. An error before the first output sets the HTTP
 /// status. A later error is sent as the last line of the stream.
 pub(super) async fn respond(
@@ -116,18 +192,25 @@ pub(super) async fn respond(
 ) -> Result<Response, Failure> {
     let ((output, mut messages), (begun, has_begun)) = (mpsc::channel(1), oneshot::channel());
     let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
-    let running = Running { context, input, output, begun, unprinted: Mutex::default() };
     let is_single_response = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
     // This future is dropped if the client disconnects. Run the recipe in a separate task, so that
     // a recipe that is waiting for a lock can still remove its entry from the lock's queue.
     tokio::spawn(async move {
-        let Err(failure) = command::run(&running, &recipe, style, &running).await else { return };
-        if let Some(begun) = lock(&running.begun).take() {
-            return drop(begun.send(Err(failure)));
+        let requests = &Requests { context: &context, socket: None, unprinted: Mutex::default() };
+        let (console, limiter) = (HttpConsole { requests, input, output, begun }, &context.limiter);
+        let running = command::run(requests, &recipe, style, &console);
+        let ended = match (!is_endless(&recipe)).then(|| limiter.enter_unlimited()) {
+            None => limiter.closing.run_until_cancelled(running).await,
+            Some(Ok(_in_progress)) => Some(running.await),
+            Some(Err(refusal)) => Some(Err(refusal)),
+        };
+        if let Some(begun) = lock(&console.begun).take() {
+            return drop(begun.send(ended.unwrap_or_else(|| Err(shutting_down())).map(drop)));
         }
+        let Some(Err(failure)) = ended else { return };
         let line = render_failure(&failure, Format::Json);
         let event = || [b"event: error\ndata: ", &line[..], b"\n"].concat().into();
-        running.print(if style == Style::Events { event() } else { line }).await;
+        console.print(if style == Style::Events { event() } else { line }).await;
     });
     has_begun.await.unwrap_or(Ok(()))?;
     Ok(match style {

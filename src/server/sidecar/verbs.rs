@@ -2,13 +2,15 @@
 //! interrupts behave as they do on a node's own socket.
 //!
 //! - Reads and writes are sent to a node as RPC calls, if their timeout is at most `TIMEOUT_MAX`.
+//! - Watches, locks, elections and `lease keep` run in the sidecar, and so share its failover.
 //! - Health probes report on the sidecar itself.
 //! - `config` commands are rejected.
 //! - Everything else is forwarded to a node unchanged, as a command line.
 //!
 //! If the connection to the node breaks during a forwarded command, the socket closes without an
 //! exit status, as it would if a local node crashed. The `paxos` command then retries if that is
-//! safe, or reports that the outcome is unknown.
+//! safe, or reports that the outcome is unknown. A command that may run indefinitely ends in the
+//! same way when a shutdown begins.
 
 use super::budget::{self, AS_TEXT, Budgeted, RequestLimits};
 use super::cluster::{Cluster, command_failure};
@@ -16,7 +18,7 @@ use super::limiter::{RequestLimiter, RequestPermit};
 use super::lists::Listing;
 use super::metrics::{Interface, Metrics};
 use super::waits::WaitPermits;
-use super::{calls, keys};
+use super::{calls, keys, streams};
 use crate::api::exec::dialect_of;
 use crate::api::exec::read_value;
 use crate::api::send_failure;
@@ -38,6 +40,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::line::{self, ParsedCommand};
+use crate::wire::words::recipe::ExitBehavior;
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -69,6 +72,17 @@ pub struct Verbs {
     waits: Arc<WaitPermits>,
 }
 
+type Permits<'a> = (Option<RequestPermit<'a>>, Option<RevocablePermit>);
+
+/// Returns whether a command may run, and be idle, for as long as its client wants.
+fn is_endless(verb: &Verb) -> bool {
+    match verb {
+        Verb::Recipe(recipe, _) => streams::is_endless(recipe),
+        Verb::Logs(query) => query.follow,
+        _ => verb.is_batch() || matches!(verb, Verb::Top(..)),
+    }
+}
+
 impl Sessions for Verbs {
     fn start(&self, session: ExecSession) {
         let verbs = self.clone();
@@ -94,18 +108,15 @@ impl Verbs {
         Verbs { cluster, metrics, limiter, waits: Arc::new(waits) }
     }
 
-    /// Acquires a request permit. A long-running command also gets one of the permits for
-    /// long-lived connections.
-    fn enter(&self, verb: &Verb) -> Result<(RequestPermit<'_>, Option<RevocablePermit>), Failure> {
-        if let Verb::Data(args) = verb {
-            return Ok((self.limiter.enter_for(&args.client_request.request)?, None));
+    /// Acquires the permits of a command. A long-running command needs one of the permits for
+    /// long-lived connections. If it may be idle indefinitely, it needs no request permit.
+    fn enter(&self, verb: &Verb) -> Result<Permits<'_>, Failure> {
+        let wait = || self.waits.try_enter(&Tenant::default());
+        match verb {
+            Verb::Data(it) => Ok((Some(self.limiter.enter_for(&it.client_request.request)?), None)),
+            _ if is_endless(verb) => Ok((None, Some(wait()?))),
+            _ => Ok((Some(self.limiter.enter()?), verb.ignores_timeout().then(wait).transpose()?)),
         }
-        let is_long_lived =
-            verb.is_batch() || verb.ignores_timeout() || matches!(verb, Verb::Top(..));
-        Ok((
-            self.limiter.enter()?,
-            is_long_lived.then(|| self.waits.try_enter(&Tenant::default())).transpose()?,
-        ))
     }
 
     /// Runs one command. Its output is charged to the memory account `unread` until the client has
@@ -114,21 +125,24 @@ impl Verbs {
         let ExecSession { request: ExecRequest::Exec(line), stdin, output, .. } = session else {
             return finish(session.output, Code::Usage.exit()).await;
         };
-        if let Some(dialect) = dialect_of(&line) {
-            let parts = (&*self.cluster, &*self.limiter, &*self.metrics);
-            let exit = calls::serve(
-                parts,
-                self.waits.try_enter(&Tenant::default()),
-                dialect,
-                stdin,
-                &output,
-                unread,
-            )
-            .await;
-            return finish(output, exit).await;
-        }
+        let Some(dialect) = dialect_of(&line) else {
+            return self.serve_command(&line, stdin, output, unread).await;
+        };
+        let parts = (&*self.cluster, &*self.limiter, &*self.metrics);
+        let permit = self.waits.try_enter(&Tenant::default());
+        let exit = calls::serve(parts, permit, dialect, stdin, &output, unread).await;
+        finish(output, exit).await;
+    }
+
+    async fn serve_command(
+        &self,
+        line: &[u8],
+        stdin: Stdin,
+        output: Output,
+        unread: &Arc<Account>,
+    ) {
         let started = Instant::now();
-        let (request, format) = match line::parse_command_line(&line) {
+        let (request, format) = match line::parse_command_line(line) {
             Ok(request) => {
                 let format = request.format.unwrap_or_default();
                 (Ok(request), format)
@@ -136,6 +150,7 @@ impl Verbs {
             Err((failure, format)) => (Err(failure), format),
         };
         let permit = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
+        let (closing, mut recipe_exit) = (&self.limiter.closing, None);
         let result = match (request, &permit) {
             (Err(failure), _) => Err(failure),
             // Serve health probes even if no permit is available. Otherwise a busy sidecar would
@@ -149,6 +164,18 @@ impl Verbs {
             (_, Err(busy)) => Err(busy.clone()),
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
                 self.call(request, stdin, &output, unread).await
+            }
+            (Ok(ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }), Ok(_))
+                if streams::is_endless(&recipe) =>
+            {
+                let context = self.context(timeout, unread);
+                let running = Box::pin(streams::serve(&context, (&recipe, format), stdin, &output));
+                let ended = closing.run_until_cancelled(running).await.transpose();
+                ended.inspect_err(|failure| recipe_exit = Some(recipe.exit_behavior(failure)))
+            }
+            (Ok(request), Ok(_)) if is_endless(&request.verb) => {
+                let running = Box::pin(self.forward(request, stdin, &output));
+                closing.run_until_cancelled(running).await.unwrap_or(Ok(None))
             }
             (Ok(request), Ok(_)) => match self.listing(&request, unread) {
                 Some(listing) => tokio::select! {
@@ -166,17 +193,14 @@ impl Verbs {
                 started.elapsed(),
             );
         }
-        let exit = match result {
-            Ok(exit) => exit,
-            Err(failure) => send_failure(&output, &failure, format).await.ok(),
-        };
-        // Closing the socket without an exit status tells the client that the connection broke.
-        if let Some(exit) = exit {
-            let client = output.clone();
-            finish(output, exit).await;
-            // Hold the permit until the client has received its response.
-            client.gone().await;
-        }
+        // Hold the permit until the client has received its response.
+        conclude(output, result, format, recipe_exit).await;
+    }
+
+    fn context(&self, timeout: Duration, unread: &Arc<Account>) -> streams::Context {
+        let (cluster, limiter) = (Arc::clone(&self.cluster), Arc::clone(&self.limiter));
+        let (unread, timeout) = (Arc::clone(unread), timeout.min(TIMEOUT_MAX));
+        streams::Context { cluster, limiter, unread, timeout, _permit: None }
     }
 
     /// Runs a read or write as an RPC call. Returns the exit status, or `None` if the client has
@@ -189,6 +213,7 @@ impl Verbs {
         unread: &Arc<Account>,
     ) -> Result<Option<u8>, Failure> {
         let ParsedCommand { mut verb, timeout, format } = request;
+        let is_release = matches!(&verb, Verb::Data(it) if it.client_request.request.is_release());
         let responding = async {
             let budget = &self.limiter.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
@@ -209,7 +234,7 @@ impl Verbs {
         };
         let (chunks, exit) = tokio::select! {
             biased;
-            () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
+            () = output.gone(), if !is_release => return Ok(Some(Code::Interrupted.exit())),
             answer = responding => answer?,
         };
         Ok(send_all(output, chunks).await.ok().map(|()| exit))
@@ -293,6 +318,30 @@ impl Verbs {
                 result => return result,
             }
         }
+    }
+}
+
+/// Sends a command's error and exit status, and waits until the client has received them. A recipe
+/// may have its own exit status for an error.
+async fn conclude(
+    output: Output,
+    result: Result<Option<u8>, Failure>,
+    format: Format,
+    recipe_exit: Option<ExitBehavior>,
+) {
+    let exit = match (result, recipe_exit) {
+        (Ok(exit), _) => exit,
+        (Err(_), Some(ExitBehavior { exit, is_quiet: true })) => Some(exit),
+        (Err(failure), behavior) => {
+            let usual = send_failure(&output, &failure, format).await.ok();
+            usual.map(|usual| behavior.map_or(usual, |it| it.exit))
+        }
+    };
+    // Closing the socket without an exit status tells the client that the connection broke.
+    if let Some(exit) = exit {
+        let client = output.clone();
+        finish(output, exit).await;
+        client.gone().await;
     }
 }
 

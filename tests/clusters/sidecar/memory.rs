@@ -96,7 +96,8 @@ fn unread_answers_take_little_memory_and_their_clients_make_way() {
 fn a_list_on_the_socket_is_that_of_a_node_and_waits_for_its_reader() {
     let _others = beside_others();
     let cluster = one_node();
-    let sidecar = Sidecar::start(&cluster, &[]);
+    let log = std::fs::File::create(cluster.path("sidecar.log")).unwrap();
+    let sidecar = Sidecar::start_logging(&cluster, &[], log.into());
     let small = (0..9000).map(|key| format!("{{\"key\":\"small/{key}\",\"value\":\"\\t\"}}\n"));
     sidecar.ask_with("POST /v1/import", "", small.collect::<String>().as_bytes()).expect(200);
     for key in 0..60 {
@@ -120,8 +121,8 @@ fn a_list_on_the_socket_is_that_of_a_node_and_waits_for_its_reader() {
     std::fs::write(cluster.path("batch"), "get large/0\n".repeat(200)).unwrap();
     let mut batch =
         sidecar.stalled(&["batch"], std::fs::File::open(cluster.path("batch")).unwrap().into());
-    let is_over = || sidecar.metric("paxos_sidecar_requests_in_progress") == "3";
-    poll_until("the batch is cut off", || is_over().then_some(()));
+    let log = || std::fs::read_to_string(cluster.path("sidecar.log")).unwrap();
+    poll_until("the batch is cut off", || log().contains("disconnected a client").then_some(()));
     std::io::copy(batch.0.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap();
     assert!(!batch.0.wait().unwrap().success());
     sidecar.ask("DELETE /v1/kv/large/9").expect(200);

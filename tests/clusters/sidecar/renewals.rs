@@ -1,10 +1,13 @@
 //! Tests that lease renewals and lock releases succeed while other clients exhaust a sidecar's
-//! limits.
+//! limits, and while the sidecar shuts down.
 
 use super::{Response, Sidecar, one_node};
 use crate::beside_others;
 use crate::harness::{Guarded, PATIENCE, poll_until};
-use std::io::{BufRead, BufReader, Write};
+use paxos_ssh::wire::local::{PieceKind, piece_header};
+use rustix::process::Signal;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 fn grant(sidecar: &Sidecar) -> String {
@@ -18,6 +21,24 @@ fn ask(sidecar: &Sidecar, target: &str) -> Response {
     let stream = sidecar.send(target, "", b"");
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     Response::read(stream)
+}
+
+/// Sends a command to the socket as text, as the Python client does, and leaves its input open.
+fn send_command(sidecar: &Sidecar, line: &str) -> UnixStream {
+    let mut stream = UnixStream::connect(sidecar.folder.join("paxos.sock")).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let header = piece_header(PieceKind::Command, line.len());
+    stream.write_all(&[&header, line.as_bytes()].concat()).unwrap();
+    stream
+}
+
+/// Starts a write that waits for its value, and holds a request permit meanwhile.
+fn unfinished_write(sidecar: &Sidecar) -> UnixStream {
+    let stream = send_command(sidecar, "paxos put k -");
+    poll_until("the write is in progress", || {
+        (sidecar.metric("paxos_sidecar_requests_in_progress") == "1").then_some(())
+    });
+    stream
 }
 
 /// Starts `paxos WORDS` on the socket, and waits for its first line.
@@ -95,12 +116,51 @@ fn renewals_and_releases_do_not_count_towards_requests_max() {
     let sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
     let [first, second] = [(); 2].map(|()| grant(&sidecar));
     let held = sidecar.ask(&format!("POST /v1/lock/job?lease={first}")).expect(200).json();
-    let _takes_the_place = running(&sidecar, "batch", b"get k\n");
+    let _takes_the_place = unfinished_write(&sidecar);
     assert_eq!(sidecar.ask("DELETE /v1/kv/k").expect(503).code(), "busy");
     sidecar.ask(&format!("PUT /v1/lease/{first}")).expect(200);
     sidecar.ask(&format!("DELETE /v1/kv/{}", held["key"].as_str().unwrap())).expect(200);
     sidecar.ask(&format!("DELETE /v1/lease/{first}")).expect(200);
     for verb in ["renew", "revoke"] {
         sidecar.paxos(&[b"lease", verb.as_bytes(), second.as_bytes()], b"").expect(0);
+    }
+}
+
+#[test]
+fn a_shutdown_ends_streams_at_once_and_serves_renewals_while_it_waits() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let mut sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
+    let [holder, waiter, other] = [(); 3].map(|()| grant(&sidecar));
+    sidecar.ask(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
+    let wait = format!("lock job --lease {waiter}");
+    let commands = ["watch k", "elect job --observe", &wait, "batch", "logs --follow"];
+    let streams = commands.map(|words| send_command(&sidecar, &format!("paxos {words}")));
+    let queued = || cluster.ssh("node1", "paxos list job/ --count").out();
+    poll_until("the waiter is in the queue", || (queued() == "2\n").then_some(()));
+    // None of the streams holds the only request permit.
+    let unfinished = unfinished_write(&sidecar);
+    sidecar.signal(Signal::TERM);
+    for mut stream in streams {
+        stream.read_to_end(&mut Vec::new()).unwrap();
+    }
+    ask(&sidecar, "GET /readyz").expect(503);
+    assert_eq!(ask(&sidecar, "GET /v1/kv/k").expect(503).code(), "no_quorum");
+    ask(&sidecar, &format!("PUT /v1/lease/{holder}")).expect(200);
+    ask(&sidecar, &format!("DELETE /v1/lease/{other}")).expect(200);
+    drop(unfinished);
+    assert!(poll_until("the sidecar exits", || sidecar.process.0.try_wait().unwrap()).success());
+    assert_eq!(queued(), "2\n", "the waiter keeps its place");
+}
+
+#[test]
+fn a_release_is_completed_although_its_client_has_gone() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Sidecar::start(&cluster, &[]);
+    for lease in [(); 10].map(|()| grant(&sidecar)) {
+        drop(send_command(&sidecar, &format!("paxos lease revoke {lease}")));
+        let is_gone = || sidecar.ask(&format!("GET /v1/lease/{lease}")).status == 404;
+        poll_until("the lease is revoked", || is_gone().then_some(()));
     }
 }

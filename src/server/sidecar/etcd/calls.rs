@@ -307,11 +307,12 @@ async fn stream(
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
     };
     let mut has_leader = etcd.has_leader.subscribe();
+    let shutdown = if method == Method::KeepAlive { &etcd.stop } else { &etcd.limiter.closing };
     let interrupted = async {
         tokio::select! {
             () = sink.closed() => Status::CANCELLED,
             _ = evicted.run_until_cancelled(losing) => EVICTED,
-            () = etcd.stop.cancelled() => Status::STOPPED,
+            () = shutdown.cancelled() => Status::STOPPED,
             () = etcd.revoked.cancelled() => USER_CHANGED,
             _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
         }

@@ -76,7 +76,7 @@ impl Etcd {
                     done.send(result.map(|()| (entry.key().clone(), entry.token)));
             }
         });
-        let taken = self.stop.run_until_cancelled(taken).await.and_then(Result::ok);
+        let taken = self.limiter.closing.run_until_cancelled(taken).await.and_then(Result::ok);
         let (key, token) = taken.ok_or(Status::STOPPED)?.map_err(refusal)?;
         Ok(LeaderKey { name, key, rev: token.cast_signed(), lease })
     }

@@ -16,7 +16,7 @@ use russh::client::{ChannelOpenHandle, DisconnectReason, Handler, Msg, Session};
 use russh::keys::PublicKeyOrCertificate;
 use russh::{ChannelId, ChannelOpenFailure, Names};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,9 @@ const DISCONNECT_WAIT: Duration = Duration::from_millis(200);
 /// The state shared between the callbacks and the `Connection`.
 #[derive(Default)]
 pub(crate) struct Shared {
-    inboxes: Mutex<HashMap<ChannelId, Arc<Inbox>>>,
+    /// The channels own their inboxes. russh does not report the end of a channel that this side
+    /// has closed first, so the entry of such a channel is removed when another channel opens.
+    inboxes: Mutex<HashMap<ChannelId, Weak<Inbox>>>,
     /// The host certificate that was accepted, the principal that it had to contain, and the time
     /// of the check.
     pub(crate) host: OnceLock<DialledHost>,
@@ -43,13 +45,14 @@ pub(crate) struct Shared {
 
 impl Shared {
     fn inbox(&self, id: ChannelId) -> Option<Arc<Inbox>> {
-        self.inboxes.lock().expect("no holder of this lock panics").get(&id).cloned()
+        self.inboxes.lock().expect("no holder of this lock panics").get(&id)?.upgrade()
     }
 
     pub(crate) fn register(&self, id: ChannelId) -> Arc<Inbox> {
         let inbox = Arc::new(Inbox::default());
         let mut inboxes = self.inboxes.lock().expect("no holder of this lock panics");
-        inboxes.insert(id, inbox.clone());
+        inboxes.retain(|_, inbox| inbox.strong_count() > 0);
+        inboxes.insert(id, Arc::downgrade(&inbox));
         drop(inboxes);
         if self.closed.is_cancelled() {
             inbox.close(&self.reason());
@@ -71,7 +74,7 @@ impl Shared {
     }
 
     fn forget(&self, id: ChannelId) -> Option<Arc<Inbox>> {
-        self.inboxes.lock().expect("no holder of this lock panics").remove(&id)
+        self.inboxes.lock().expect("no holder of this lock panics").remove(&id)?.upgrade()
     }
 
     pub(crate) fn reason(&self) -> String {
@@ -86,7 +89,7 @@ impl Shared {
         self.closed.cancel();
         let reason = self.reason();
         let mut inboxes = self.inboxes.lock().expect("no holder of this lock panics");
-        for (_, inbox) in inboxes.drain() {
+        for inbox in inboxes.drain().filter_map(|(_, inbox)| inbox.upgrade()) {
             inbox.close(&reason);
         }
     }

@@ -16,6 +16,7 @@ use russh::client::Msg;
 use russh::{ChannelReadHalf, ChannelWriteHalf, Sig};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -35,6 +36,10 @@ pub(super) const STREAMED_BYTES_MAX: usize = 256 << 10;
 
 /// The number of input chunks that can be queued for a channel's writer task.
 const SEND_QUEUE: usize = 16;
+
+/// How long the node has to close a channel after it has sent the exit status. If this side closes
+/// a channel first, russh keeps the channel's state until the connection ends.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// An event received on a channel. Events are delivered in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +70,7 @@ struct InboxState {
     /// Whether the server accepted the channel's exec or subsystem request. `None` until it
     /// responds.
     accepted: Option<bool>,
+    has_exited: bool,
     closed: Option<String>,
     /// If set, standard output is passed to this function instead of being queued in `events`.
     sink: Option<Sink>,
@@ -93,6 +99,7 @@ impl Inbox {
             return false;
         }
         state.bytes += bytes;
+        state.has_exited |= matches!(event, ChannelEvent::Exit(_));
         state.events.push_back(event);
         drop(state);
         self.arrived.notify_one();
@@ -326,6 +333,9 @@ async fn write_input(
         _ended = async { let _ended = writing.await; std::future::pending::<()>().await } => {}
         () = inbox.on_close.cancelled() => {}
         () = unread.cancelled() => {}
+    }
+    if inbox.lock().has_exited {
+        let _late = tokio::time::timeout(CLOSE_WAIT, inbox.on_close.cancelled()).await;
     }
     let _gone = write.close().await;
 }

@@ -177,9 +177,9 @@ impl Election {
 
     /// Records a message from a leader. Returns true if the leader is new or had timed out.
     pub(super) fn on_leader_message(&mut self, node: NodeId, ballot: Ballot) -> bool {
-        if let Some((_, current)) = self.leader()
-            && ballot < current
-        {
+        // Even if the last leader has timed out, a lower ballot can no longer get a quorum. Its
+        // message was delayed.
+        if self.leader.is_some_and(|last| ballot < last.ballot) {
             return false;
         }
         let known = self.leader.is_some_and(|l| l.node == node && l.ballot == ballot);

@@ -122,7 +122,10 @@ impl<P: Peers> Network<P> {
             // Repeat a heartbeat only if its sender is still the leader, and an acknowledgement
             // only if this node still leads. A former leader must not appear to be active again.
             let is_current = match statement {
-                Statement::Heartbeat { .. } => replica.status().leader == Some(from),
+                Statement::Heartbeat { ballot, .. } => {
+                    let status = replica.status();
+                    status.leader == Some(from) && ballot >= status.ballot
+                }
                 _ => replica.is_leading(),
             };
             if is_current {

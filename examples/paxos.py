@@ -1002,15 +1002,18 @@ class Channel(ProcessBound):
         self.lines: collections.deque[bytes] = collections.deque()
         self.ended = False
         self.errors = b""
-        self._partial = bytearray()
+        # When output last arrived. Before any output, it is when the command was started.
+        self.heard = time.monotonic()
+        self.partial = bytearray()
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
         """Returns the next output line, or None at the deadline or at the end of the output."""
+        left = math.inf
         while not self.lines:
-            left = deadline - time.monotonic()
             if self.ended or left <= 0:
                 return None
-            await self._wait(waiting, min(left, 3600))
+            left = deadline - time.monotonic()
+            await self._wait(waiting, min(max(left, 0), 3600))
             self.receive()
         return self.lines.popleft()
 
@@ -1022,6 +1025,7 @@ class Channel(ProcessBound):
         except OSError:
             data = b""
         if data:
+            self.heard = time.monotonic()
             self._take(data)
         else:
             self.ended = True
@@ -1052,10 +1056,10 @@ class Channel(ProcessBound):
 
     def _take(self, data: bytes) -> None:
         *whole, rest = data.split(b"\n")
-        if whole and self._partial:
-            whole[0] = bytes(self._partial) + whole[0]
-            self._partial.clear()
-        self._partial += rest
+        if whole and self.partial:
+            whole[0] = bytes(self.partial) + whole[0]
+            self.partial.clear()
+        self.partial += rest
         self.lines.extend(whole)
 
     def _close_descriptors(self) -> None:
@@ -1319,15 +1323,88 @@ def connect_unix(stream: socket.socket, path: str) -> None:
         os.close(folder)
 
 
+# ---- _attempt.py ----
+# One attempt of a request: a line on a shared connection, or a standalone command.
+
+# The extra time to wait for a response after the request's timeout has expired on the node.
+GRACE_SECONDS = 0.5
+
+
+class Attempt:
+    """A request in flight. `lost` is the exception to raise if it gets no response."""
+
+    def __init__(self, node: str, timeout: float, lost: type[Error]) -> None:
+        self.node, self.lost = node, lost
+        self.started = time.monotonic()
+        self._deadline = self.started + timeout + GRACE_SECONDS
+        # False as long as it is certain that the node has not received the request.
+        self.is_sent = True
+
+    async def wait(self, waiting: Waiting, seconds: float) -> Fields | None:
+        """Returns the response, or None after at most `seconds`. Raises the attempt's error."""
+        left = self._deadline - time.monotonic()
+        response = await self._wait(waiting, max(min(seconds, left), 0))
+        if response is None and left <= 0:
+            raise self.abandon()
+        return response
+
+    def abandon(self) -> Error:
+        """Returns the exception for an attempt that is given up."""
+        seconds = time.monotonic() - self.started
+        return self.lost(f"{self.node} did not respond within {seconds:.1f} s")
+
+    def is_delayed_by_link(self) -> bool:
+        """Returns whether this request's bytes, or bytes ahead of them, are being transferred."""
+        raise NotImplementedError
+
+    def has_sibling_response(self) -> bool:
+        """Returns whether the node has responded to another request since this one was sent."""
+        return False
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
+        raise NotImplementedError
+
+
+class CommandAttempt(Attempt):
+    """A standalone command. It returns its permit, if it has one, when it is closed."""
+
+    def __init__(self, channel: Channel, timeout: float, lost: type[Error],
+                 permits: FairSemaphore | None) -> None:
+        super().__init__(channel.node, timeout, lost)
+        self._channel, self._permits = channel, permits
+
+    def is_delayed_by_link(self) -> bool:
+        return time.monotonic() < self._channel.heard + GRACE_SECONDS
+
+    def close(self) -> None:
+        try:
+            self._channel.close()
+        finally:
+            if self._permits:
+                self._permits.release()
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
+        channel = self._channel
+        line = await channel.next_line(waiting, time.monotonic() + seconds)
+        if line is None and channel.ended:
+            await channel.succeeded(waiting)
+            raise channel.failure(self.lost)
+        try:
+            return None if line is None else parse_response(line)
+        except ValueError:
+            raise self.lost(f"incomplete response from {self.node}") from None
+
+
 # ---- _link.py ----
 # A long-lived `paxos batch` connection, on which the requests of all threads are pipelined.
 
 BATCH_COMMAND = b"paxos batch --raw --window=1024"
 BATCH_LINE_MAX = (2 << 20) + (60 << 10)
 ID_PREFIX = b'{"id":"'
-
-# The extra time to wait for a response after the request's timeout has expired on the node.
-GRACE_SECONDS = 0.5
+ID_BYTES_MAX = 32
 
 
 class Link:
@@ -1341,7 +1418,9 @@ class Link:
         self.node = channel.node
         self.is_usable = True
         self.is_open = self.was_asked = self._has_ended = False
-        self.started = self._active = time.monotonic()
+        self.started = time.monotonic()
+        # When a large upload last advanced, and when the last response arrived.
+        self._uploaded = self._responded = 0.0
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
         self._responses: dict[bytes, bytes] = {}
@@ -1355,38 +1434,6 @@ class Link:
         except BaseException:
             channel.close()
             raise
-
-    async def ask(self, waiting: Waiting, line: bytes, limit: float, deadline: float,
-                  lost: type[Error]) -> Fields:
-        """Sends a request and waits for its response.
-
-        Times out once the connection has been idle for `limit` seconds. Other traffic on the
-        connection extends the wait, but not beyond `deadline`.
-        """
-        name, started, is_sent = b"%d" % next(self._ids), time.monotonic(), False
-        try:
-            while True:
-                wakeup = self._callers[name] = waiting.wakeup()
-                has_ended = self._has_ended
-                if name in self._responses:
-                    return parse_response(self._responses[name])
-                if has_ended:
-                    raise self.channel.failure(lost if is_sent else NoQuorum, not self.is_open)
-                if self.is_open and not is_sent:
-                    is_sent = self.was_asked = True
-                    self._send(b"@%b %b\n" % (name, line))
-                end = min(max(started, self._active) + limit, max(deadline, started + limit))
-                left = end + GRACE_SECONDS - time.monotonic()
-                if left <= 0:
-                    self.is_usable = False
-                    kind = lost if is_sent else NoQuorum
-                    raise kind(f"{self.node} did not respond within {limit:.1f} s")
-                await wakeup.wait(left)
-        finally:
-            self._callers.pop(name, None)
-            self._responses.pop(name, None)
-            if not self.is_usable:
-                self.retire()
 
     def retire(self) -> None:
         """Stops accepting requests, and closes the connection once pending requests finish."""
@@ -1423,7 +1470,7 @@ class Link:
                 wait_until_ready(self.channel.stream, 1, to_write=True)
                 try:
                     rest = rest[self.channel.stream.send(rest, SEND_FLAGS):]
-                    self._active = time.monotonic()
+                    self._uploaded = time.monotonic()
                 except BlockingIOError:
                     pass
         except (OSError, ValueError):
@@ -1439,7 +1486,6 @@ class Link:
                 with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
                     wait_until_ready(channel.stream, 60)
                 channel.receive()
-                self._active = time.monotonic()
                 while channel.lines:
                     line = channel.lines.popleft()
                     if not line.startswith(ID_PREFIX):
@@ -1460,7 +1506,7 @@ class Link:
             self._wake_all()
 
     def _deliver(self, name: bytes, line: bytes) -> None:
-        self._responses[name] = line
+        self._responses[name], self._responded = line, self.channel.heard
         wakeup = self._callers.get(name)
         if wakeup:
             wakeup.set()
@@ -1470,6 +1516,50 @@ class Link:
     def _wake_all(self) -> None:
         for wakeup in self._callers.copy().values():
             wakeup.set()
+
+
+class LinkAttempt(Attempt):
+    """A request on a link. It is sent as soon as the link is open."""
+
+    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error]) -> None:
+        super().__init__(link.node, timeout, NoQuorum)
+        self._link, self._line, self._lost_if_sent = link, line, lost
+        self._name, self.is_sent = b"%d" % next(link._ids), False
+
+    def abandon(self) -> Error:
+        self._link.is_usable = False
+        return super().abandon()
+
+    def is_delayed_by_link(self) -> bool:
+        link, recent = self._link, time.monotonic() - GRACE_SECONDS
+        arriving = bytes(link.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
+        is_ahead = arriving.isdigit() and int(arriving) <= int(self._name)
+        return link._uploaded > recent or (is_ahead and link.channel.heard > recent)
+
+    def has_sibling_response(self) -> bool:
+        return self._link._responded > self.started
+
+    def close(self) -> None:
+        link = self._link
+        link._callers.pop(self._name, None)
+        link._responses.pop(self._name, None)
+        if not link.is_usable:
+            link.retire()
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
+        link, name = self._link, self._name
+        wakeup = link._callers[name] = waiting.wakeup()
+        has_ended = link._has_ended
+        if name not in link._responses:
+            if has_ended:
+                raise link.channel.failure(self.lost, not link.is_open)
+            if link.is_open and not self.is_sent:
+                self.is_sent, link.was_asked, self.lost = True, True, self._lost_if_sent
+                link._send(b"@%b %b\n" % (name, self._line))
+            if seconds > 0:
+                await wakeup.wait(seconds)
+        line = link._responses.get(name)
+        return None if line is None else parse_response(line)
 
 
 # ---- _probe.py ----
@@ -1484,6 +1574,8 @@ NEXT_PROBE_SECONDS = 0.04
 # Replaces SILENT_SECONDS if the responding node has failed before. The silent nodes get more time,
 # because they may only have high latency.
 DISTANT_SECONDS = 0.6
+# A node is silent if it has sent no banner after this time.
+BANNER_SECONDS = 0.5
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 
@@ -1496,23 +1588,27 @@ class Probe:
     """One TCP connection attempt.
 
     Any result except a timeout counts as a response. Reporting connection errors is left to ssh.
+    With `awaits_banner`, the probe also waits for the server's first line, which a frozen process
+    does not send.
     """
 
-    def __init__(self, address: tuple[str, int] | None) -> None:
+    def __init__(self, address: tuple[str, int] | None, awaits_banner: bool = False) -> None:
         self.has_answer = address is None
         self._started = time.monotonic()
         try:
             if address:
-                start_thread("probe", self._connect, address)
+                start_thread("probe", self._connect, address, awaits_banner)
         except LocalError:
             self.has_answer = True
 
     def age(self) -> float:
         return time.monotonic() - self._started
 
-    def _connect(self, address: tuple[str, int]) -> None:
+    def _connect(self, address: tuple[str, int], awaits_banner: bool) -> None:
         try:
-            socket.create_connection(address, PROBE_SECONDS_MAX).close()
+            with socket.create_connection(address, PROBE_SECONDS_MAX) as stream:
+                if awaits_banner:
+                    stream.recv(256)
         except socket.timeout:
             return
         except (OSError, ValueError, OverflowError):
@@ -1535,7 +1631,7 @@ CALLS, RENEWALS = "calls", "renewals"
 # running out of file descriptors.
 OWN_CONNECTIONS_MAX = 64
 
-# The minimum timeout for an attempt on one node.
+# The minimum time before a request is also sent to the next node.
 NODE_SECONDS_MIN = 2
 # The minimum connect timeout for an indirect node. It includes logging in to the jump host.
 INDIRECT_SECONDS_MIN = 10
@@ -1587,7 +1683,10 @@ class BaseClient(ProcessBound):
         self._session = Session()
         self._failed: set[str] = set()
         self._probes: dict[str, Probe] = {}
+        self._banners: dict[str, Probe] = {}
         self._chosen: str | None = None
+        # The number of responses that are owed for hedges, and the node that responded last.
+        self._hedge_debt, self._responding = 0, ""
         self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -1628,6 +1727,14 @@ class BaseClient(ProcessBound):
                     return None
             self._chosen, self._probes = self.nodes[0], {}
             return self._chosen
+
+    def _is_silent(self, node: str) -> bool:
+        """Returns whether a node may be dead or frozen. Call this repeatedly, to await a probe."""
+        address = self._config.address(node) if self._config else None
+        probe = self._banners.get(node)
+        if not probe or probe.age() > (BANNER_SECONDS if probe.has_answer else PROBE_SECONDS_MAX):
+            probe = self._banners[node] = Probe(address, awaits_banner=True)
+        return not address or (not probe.has_answer and probe.age() > BANNER_SECONDS)
 
     def _follow_config(self) -> None:
         """Reloads the ssh_config if it has changed, preserving the current order of `nodes`."""
@@ -1742,9 +1849,21 @@ class BaseClient(ProcessBound):
 # A request is sent either as one line on a shared `paxos batch` connection (a "link"), or as a
 # standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
 # have their own.
+#
+# Every attempt may use all of the remaining time. If it is late, the request is also sent to the next
+# node, and the first definite result wins. This is known as hedging.
 
 # The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
+
+# The pause after a failed attempt, which is also the shortest timeout of an attempt.
+RETRY_PAUSE_SECONDS = 0.1
+# How often late attempts are checked. A call can wait for only one connection at a time.
+LATE_POLL_SECONDS = 0.02
+
+# The number of responses that pay for one hedge, so that hedges add at most a fifth to the requests
+# of an overloaded cluster. A client may make HEDGES_OWED_MAX hedges before it has paid for them.
+RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 
 # A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
@@ -1883,52 +2002,40 @@ class Requests:
     async def call(self, request: Request, lost: type[Error] = NoQuorum,
                    lane: str | None = CALLS) -> Fields:
         """Sends a request with retries. Raises `lost` if it was sent but got no response."""
-        client = self.client
-        now = time.monotonic()
-        deadline = now + client.timeout
-        failover = unknown = None
-        while True:
-            node = ""
-            try:
-                node = await self.node(lane)
-                limit = max(min(client._seconds_per_node(), deadline - now), 0.1)
-                return await self.ask(node, request, limit, deadline, lost, lane)
-            except SessionExpired as error:
-                raise unknown or error
-            except RETRIED as error:
-                if isinstance(error, UnknownOutcome):
-                    unknown = error
-                failover = failover or Failover(client)
-                goes_on = failover.leave(node, error) and time.monotonic() + 0.1 < deadline
-                if not goes_on and not client._closed:
-                    raise unknown or error
-            except (Denied, LocalError, Closed) as error:
-                raise unknown or error
-            await self.waiting.sleep(0.1)
-            now = time.monotonic()
+        return await Call(self, request, lost, lane).run()
 
-    async def ask(self, node: str, request: Request, limit: float, deadline: float,
-                  lost: type[Error], lane: str | None) -> Fields:
-        """Makes one attempt, on the lane's link if possible, or else as a standalone command."""
-        line = None if self.client._is_local else request.line(limit)
-        link = self.client._link(lane, node) if lane and line else None
+    async def start(self, node: str, request: Request, deadline: float, lost: type[Error],
+                    lane: str | None) -> Attempt:
+        """Starts an attempt, on the lane's link if possible, or else as a standalone command."""
+        def left() -> float:
+            return max(deadline - time.monotonic(), RETRY_PAUSE_SECONDS)
+
+        client = self.client
+        line = None if client._is_local else request.line(left())
+        link = client._link(lane, node) if lane and line else None
         if lane and link and line:
-            if not link.was_asked and self.client._is_behind_sshd(node):
+            if not link.was_asked and client._is_behind_sshd(node):
+                limit = left() if lane == RENEWALS else min(left(), client._seconds_per_node())
                 link = await self._connected(lane, link, limit)
-                limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
-            return await link.ask(self.waiting, line, limit, deadline, lost)
-        if lane == RENEWALS:
-            return await self._run_standalone(node, request, limit, lost)
-        permits = self.client._permits
-        if not await permits.acquire(self.waiting, max(deadline - time.monotonic(), 0.1)):
+                line = request.line(left()) or line
+            return LinkAttempt(link, line, left(), lost)
+        permits = None if lane == RENEWALS else client._permits
+        if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            if self.client._is_indirect(node):
-                limit += INDIRECT_SECONDS_MIN
-            limit = max(min(limit, deadline - time.monotonic()), 0.1)
-            return await self._run_standalone(node, request, limit, lost)
-        finally:
-            permits.release()
+            return CommandAttempt(request.open(client, node, left()), left(), lost, permits)
+        except BaseException:
+            if permits:
+                permits.release()
+            raise
+
+    async def ask(self, node: str, request: Request, timeout: float, lane: str) -> Fields:
+        """Makes a single attempt of a request that may be repeated."""
+        attempt = await self.start(node, request, time.monotonic() + timeout, NoQuorum, lane)
+        with contextlib.closing(attempt):
+            while (response := await attempt.wait(self.waiting, math.inf)) is None:
+                pass
+            return response
 
     async def _connected(self, lane: str, link: Link, limit: float) -> Link:
         """Waits for `link` to open or fail, and returns it, unless another link opens first."""
@@ -1939,23 +2046,6 @@ class Requests:
                                "if the network is slow, increase the client's timeout")
             await self.waiting.sleep(0.01)
         return first or link
-
-    async def _run_standalone(self, node: str, request: Request, limit: float,
-                         lost: type[Error]) -> Fields:
-        channel = request.open(self.client, node, limit)
-        try:
-            line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)
-            if line is None and not channel.ended:
-                raise lost(f"{node} did not respond within {limit:.1f} s")
-            if line is None:
-                await channel.succeeded(self.waiting)
-                raise channel.failure(lost)
-            try:
-                return parse_response(line)
-            except ValueError:
-                raise lost(f"incomplete response from {node}") from None
-        finally:
-            channel.close()
 
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[Fields]:
@@ -1990,6 +2080,118 @@ class Requests:
                     raise unknown or error
             except (LocalError, Closed) as error:
                 raise unknown or error
+
+
+class Call:
+    """The attempts of one request."""
+
+    def __init__(self, requests: Requests, request: Request, lost: type[Error],
+                 lane: str | None) -> None:
+        self._requests, self._client = requests, requests.client
+        self._request, self._lost, self._lane = request, lost, lane
+        self._deadline = time.monotonic() + self._client.timeout
+        self._failover = Failover(self._client)
+        self._alive: list[Attempt] = []
+        # The attempt that is not late yet, if there is one, and when the next attempt is due.
+        self._current: Attempt | None = None
+        self._due = 0.0
+        self._error: Error | None = None
+        self._unknown: UnknownOutcome | None = None
+
+    async def run(self) -> Fields:
+        try:
+            while True:
+                if time.monotonic() >= self._due:
+                    await self._advance()
+                if not self._alive and self._error and self._due == math.inf:
+                    raise self._unknown or self._error
+                if (response := await self._wait()) is not None:
+                    return response
+        finally:
+            for attempt in self._alive:
+                attempt.close()
+
+    async def _advance(self) -> None:
+        """Starts the next attempt, unless the current one deserves more time."""
+        client, late, now = self._client, self._current, time.monotonic()
+        if late and not late.is_sent:
+            self._fail(late, late.abandon())
+            return
+        if late and now + RETRY_PAUSE_SECONDS >= self._deadline:
+            self._due = math.inf
+            return
+        if late and not self._may_hedge(late):
+            self._due = now + RETRY_PAUSE_SECONDS
+            return
+        if late:
+            client._fail_over(late.node)
+        node, self._current = "", None
+        try:
+            node = await self._requests.node(self._lane)
+            attempt = await self._requests.start(node, self._request, self._deadline, self._lost,
+                                                 self._lane)
+        except Error as error:
+            self._record(node, error, is_latest=True)
+            return
+        self._alive.append(attempt)
+        self._current, self._due = attempt, attempt.started + client._seconds_per_node()
+        if isinstance(attempt, CommandAttempt) and client._is_indirect(node):
+            self._due += INDIRECT_SECONDS_MIN
+
+    def _may_hedge(self, late: Attempt) -> bool:
+        """Hedges are limited, unless the node is silent, or serves nothing while another does."""
+        client = self._client
+        if late.is_delayed_by_link():
+            return False
+        if client._hedge_debt <= (HEDGES_OWED_MAX - 1) * RESPONSES_PER_HEDGE:
+            client._hedge_debt += RESPONSES_PER_HEDGE
+            return True
+        has_moved = client._responding != late.node and client._responding in list(client.nodes)[:1]
+        return (has_moved and not late.has_sibling_response()) or client._is_silent(late.node)
+
+    async def _wait(self) -> Fields | None:
+        """Waits for a response, but not beyond the time of the next attempt."""
+        client, waiting = self._client, self._requests.waiting
+        seconds = max(self._due - time.monotonic(), 0)
+        if not self._alive:
+            await waiting.sleep(seconds)
+        elif len(self._alive) > 1:
+            seconds = min(seconds, LATE_POLL_SECONDS)
+        for attempt in self._alive:
+            try:
+                response = await attempt.wait(waiting, seconds if attempt is self._alive[-1] else 0)
+            except Error as error:
+                self._fail(attempt, error)
+                return None
+            if response is not None:
+                client._hedge_debt = max(client._hedge_debt - 1, 0)
+                client._responding = attempt.node
+                return response
+        return None
+
+    def _fail(self, attempt: Attempt, error: Error) -> None:
+        self._alive.remove(attempt)
+        attempt.close()
+        if isinstance(error, (Busy, ConditionFailed, NotFound)):
+            self._client._hedge_debt = max(self._client._hedge_debt - 1, 0)
+        self._record(attempt.node, error, is_latest=attempt is self._current)
+
+    def _record(self, node: str, error: Error, is_latest: bool) -> None:
+        """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
+        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
+        if not (isinstance(error, RETRIED) or is_refusal or error.code == "no_space"):
+            raise error
+        self._error = error
+        if isinstance(error, UnknownOutcome):
+            self._unknown = error
+        if is_latest:
+            self._current, self._due = None, time.monotonic() + RETRY_PAUSE_SECONDS
+            if not (isinstance(error, RETRIED) and self._retries(node, error)):
+                self._due = math.inf
+
+    def _retries(self, node: str, error: Error) -> bool:
+        has_chance = self._failover.leave(node, error) and self._due < self._deadline
+        return has_chance or self._client._closed  # The next attempt then raises `Closed`.
 
 
 # ---- _calls.py ----
@@ -2897,7 +3099,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             first, node = node, run_blocking(calls.node())
             if self._renewal_node == first:
                 self._renewal_node = node
-            run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
+            run_blocking(calls.ask(node, request, limit, RENEWALS))
         except (NotFound, Denied, Closed):
             self._end()
             return

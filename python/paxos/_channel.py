@@ -6,6 +6,7 @@ import collections
 import contextlib
 import errno
 import fcntl
+import math
 import os
 import re
 import signal
@@ -71,15 +72,18 @@ class Channel(ProcessBound):
         self.lines: collections.deque[bytes] = collections.deque()
         self.ended = False
         self.errors = b""
-        self._partial = bytearray()
+        # When output last arrived. Before any output, it is when the command was started.
+        self.heard = time.monotonic()
+        self.partial = bytearray()
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
         """Returns the next output line, or None at the deadline or at the end of the output."""
+        left = math.inf
         while not self.lines:
-            left = deadline - time.monotonic()
             if self.ended or left <= 0:
                 return None
-            await self._wait(waiting, min(left, 3600))
+            left = deadline - time.monotonic()
+            await self._wait(waiting, min(max(left, 0), 3600))
             self.receive()
         return self.lines.popleft()
 
@@ -91,6 +95,7 @@ class Channel(ProcessBound):
         except OSError:
             data = b""
         if data:
+            self.heard = time.monotonic()
             self._take(data)
         else:
             self.ended = True
@@ -121,10 +126,10 @@ class Channel(ProcessBound):
 
     def _take(self, data: bytes) -> None:
         *whole, rest = data.split(b"\n")
-        if whole and self._partial:
-            whole[0] = bytes(self._partial) + whole[0]
-            self._partial.clear()
-        self._partial += rest
+        if whole and self.partial:
+            whole[0] = bytes(self.partial) + whole[0]
+            self.partial.clear()
+        self.partial += rest
         self.lines.extend(whole)
 
     def _close_descriptors(self) -> None:

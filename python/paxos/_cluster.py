@@ -21,7 +21,8 @@ from ._channel import LOGIN_SECONDS_MAX, Channel, SocketChannel, SshChannel
 from ._config import SshConfig
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
-from ._probe import DISTANT_SECONDS, NEXT_PROBE_SECONDS, SILENT_SECONDS, Probe
+from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_SECONDS_MAX,
+                     SILENT_SECONDS, Probe)
 from ._process import EXITING, ProcessBound
 from ._session import Session
 from ._waiting import FairSemaphore
@@ -38,7 +39,7 @@ CALLS, RENEWALS = "calls", "renewals"
 # running out of file descriptors.
 OWN_CONNECTIONS_MAX = 64
 
-# The minimum timeout for an attempt on one node.
+# The minimum time before a request is also sent to the next node.
 NODE_SECONDS_MIN = 2
 # The minimum connect timeout for an indirect node. It includes logging in to the jump host.
 INDIRECT_SECONDS_MIN = 10
@@ -90,7 +91,10 @@ class BaseClient(ProcessBound):
         self._session = Session()
         self._failed: set[str] = set()
         self._probes: dict[str, Probe] = {}
+        self._banners: dict[str, Probe] = {}
         self._chosen: str | None = None
+        # The number of responses that are owed for hedges, and the node that responded last.
+        self._hedge_debt, self._responding = 0, ""
         self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -131,6 +135,17 @@ class BaseClient(ProcessBound):
                     return None
             self._chosen, self._probes = self.nodes[0], {}
             return self._chosen
+
+    def _is_silent(self, node: str) -> bool:
+        """Returns whether a node may be dead or frozen, as any node may that cannot be probed.
+
+        Call this repeatedly, to await a probe.
+        """
+        address = self._config.address(node) if self._config else None
+        probe = self._banners.get(node)
+        if not probe or probe.age() > (BANNER_SECONDS if probe.has_answer else PROBE_SECONDS_MAX):
+            probe = self._banners[node] = Probe(address, awaits_banner=True)
+        return not address or (not probe.has_answer and probe.age() > BANNER_SECONDS)
 
     def _follow_config(self) -> None:
         """Reloads the ssh_config if it has changed, preserving the current order of `nodes`."""

@@ -296,7 +296,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             first, node = node, run_blocking(calls.node())
             if self._renewal_node == first:
                 self._renewal_node = node
-            run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
+            run_blocking(calls.ask(node, request, limit, RENEWALS))
         except (NotFound, Denied, Closed):
             self._end()
             return

@@ -8,6 +8,7 @@ import itertools
 import threading
 import time
 
+from ._attempt import GRACE_SECONDS, Attempt
 from ._channel import SEND_FLAGS, Channel
 from ._errors import Error, NoQuorum
 from ._values import Fields, parse_response
@@ -16,9 +17,7 @@ from ._waiting import Waiting, Wakeup, start_thread, wait_until_ready
 BATCH_COMMAND = b"paxos batch --raw --window=1024"
 BATCH_LINE_MAX = (2 << 20) + (60 << 10)
 ID_PREFIX = b'{"id":"'
-
-# The extra time to wait for a response after the request's timeout has expired on the node.
-GRACE_SECONDS = 0.5
+ID_BYTES_MAX = 32
 
 
 class Link:
@@ -32,7 +31,9 @@ class Link:
         self.node = channel.node
         self.is_usable = True
         self.is_open = self.was_asked = self._has_ended = False
-        self.started = self._active = time.monotonic()
+        self.started = time.monotonic()
+        # When a large upload last advanced, and when the last response arrived.
+        self._uploaded = self._responded = 0.0
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
         self._responses: dict[bytes, bytes] = {}
@@ -46,38 +47,6 @@ class Link:
         except BaseException:
             channel.close()
             raise
-
-    async def ask(self, waiting: Waiting, line: bytes, limit: float, deadline: float,
-                  lost: type[Error]) -> Fields:
-        """Sends a request and waits for its response.
-
-        Times out once the connection has been idle for `limit` seconds. Other traffic on the
-        connection extends the wait, but not beyond `deadline`.
-        """
-        name, started, is_sent = b"%d" % next(self._ids), time.monotonic(), False
-        try:
-            while True:
-                wakeup = self._callers[name] = waiting.wakeup()
-                has_ended = self._has_ended
-                if name in self._responses:
-                    return parse_response(self._responses[name])
-                if has_ended:
-                    raise self.channel.failure(lost if is_sent else NoQuorum, not self.is_open)
-                if self.is_open and not is_sent:
-                    is_sent = self.was_asked = True
-                    self._send(b"@%b %b\n" % (name, line))
-                end = min(max(started, self._active) + limit, max(deadline, started + limit))
-                left = end + GRACE_SECONDS - time.monotonic()
-                if left <= 0:
-                    self.is_usable = False
-                    kind = lost if is_sent else NoQuorum
-                    raise kind(f"{self.node} did not respond within {limit:.1f} s")
-                await wakeup.wait(left)
-        finally:
-            self._callers.pop(name, None)
-            self._responses.pop(name, None)
-            if not self.is_usable:
-                self.retire()
 
     def retire(self) -> None:
         """Stops accepting requests, and closes the connection once pending requests finish."""
@@ -114,7 +83,7 @@ class Link:
                 wait_until_ready(self.channel.stream, 1, to_write=True)
                 try:
                     rest = rest[self.channel.stream.send(rest, SEND_FLAGS):]
-                    self._active = time.monotonic()
+                    self._uploaded = time.monotonic()
                 except BlockingIOError:
                     pass
         except (OSError, ValueError):
@@ -130,7 +99,6 @@ class Link:
                 with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
                     wait_until_ready(channel.stream, 60)
                 channel.receive()
-                self._active = time.monotonic()
                 while channel.lines:
                     line = channel.lines.popleft()
                     if not line.startswith(ID_PREFIX):
@@ -151,7 +119,7 @@ class Link:
             self._wake_all()
 
     def _deliver(self, name: bytes, line: bytes) -> None:
-        self._responses[name] = line
+        self._responses[name], self._responded = line, self.channel.heard
         wakeup = self._callers.get(name)
         if wakeup:
             wakeup.set()
@@ -161,3 +129,47 @@ class Link:
     def _wake_all(self) -> None:
         for wakeup in self._callers.copy().values():
             wakeup.set()
+
+
+class LinkAttempt(Attempt):
+    """A request on a link. It is sent as soon as the link is open."""
+
+    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error]) -> None:
+        super().__init__(link.node, timeout, NoQuorum)
+        self._link, self._line, self._lost_if_sent = link, line, lost
+        self._name, self.is_sent = b"%d" % next(link._ids), False
+
+    def abandon(self) -> Error:
+        self._link.is_usable = False
+        return super().abandon()
+
+    def is_delayed_by_link(self) -> bool:
+        link, recent = self._link, time.monotonic() - GRACE_SECONDS
+        arriving = bytes(link.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
+        is_ahead = arriving.isdigit() and int(arriving) <= int(self._name)
+        return link._uploaded > recent or (is_ahead and link.channel.heard > recent)
+
+    def has_recent_sibling(self) -> bool:
+        return self._link._responded > time.monotonic() - 2 * GRACE_SECONDS
+
+    def close(self) -> None:
+        link = self._link
+        link._callers.pop(self._name, None)
+        link._responses.pop(self._name, None)
+        if not link.is_usable:
+            link.retire()
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
+        link, name = self._link, self._name
+        wakeup = link._callers[name] = waiting.wakeup()
+        has_ended = link._has_ended
+        if name not in link._responses:
+            if has_ended:
+                raise link.channel.failure(self.lost, not link.is_open)
+            if link.is_open and not self.is_sent:
+                self.is_sent, link.was_asked, self.lost = True, True, self._lost_if_sent
+                link._send(b"@%b %b\n" % (name, self._line))
+            if seconds > 0:
+                await wakeup.wait(seconds)
+        line = link._responses.get(name)
+        return None if line is None else parse_response(line)

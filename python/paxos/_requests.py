@@ -3,20 +3,25 @@
 A request is sent either as one line on a shared `paxos batch` connection (a "link"), or as a
 standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
 have their own.
+
+Every attempt may use all of the remaining time. If it is late, the request is also sent to the next
+node, and the first definite result wins. This is known as hedging.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import time
 from typing import Sequence
 
+from ._attempt import Attempt, CommandAttempt
 from ._channel import Channel
 from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
 from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoHost, NoListener,
                       NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
-from ._link import BATCH_LINE_MAX, GRACE_SECONDS, Link
+from ._link import BATCH_LINE_MAX, Link, LinkAttempt
 from ._probe import PROBE_POLL_SECONDS
 from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_response
@@ -24,6 +29,15 @@ from ._waiting import FLAG_SECONDS, Flag, Waiting, check_cancel
 
 # The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
+
+# The pause after a failed attempt, which is also the shortest timeout of an attempt.
+RETRY_PAUSE_SECONDS = 0.1
+# How often late attempts are checked. A call can wait for only one connection at a time.
+LATE_POLL_SECONDS = 0.02
+
+# The number of responses that pay for one hedge, so that hedges add at most a fifth to the requests
+# of an overloaded cluster. A client may make HEDGES_OWED_MAX hedges before it has paid for them.
+RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 
 # A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
@@ -162,52 +176,40 @@ class Requests:
     async def call(self, request: Request, lost: type[Error] = NoQuorum,
                    lane: str | None = CALLS) -> Fields:
         """Sends a request with retries. Raises `lost` if it was sent but got no response."""
-        client = self.client
-        now = time.monotonic()
-        deadline = now + client.timeout
-        failover = unknown = None
-        while True:
-            node = ""
-            try:
-                node = await self.node(lane)
-                limit = max(min(client._seconds_per_node(), deadline - now), 0.1)
-                return await self.ask(node, request, limit, deadline, lost, lane)
-            except SessionExpired as error:
-                raise unknown or error
-            except RETRIED as error:
-                if isinstance(error, UnknownOutcome):
-                    unknown = error
-                failover = failover or Failover(client)
-                goes_on = failover.leave(node, error) and time.monotonic() + 0.1 < deadline
-                if not goes_on and not client._closed:
-                    raise unknown or error
-            except (Denied, LocalError, Closed) as error:
-                raise unknown or error
-            await self.waiting.sleep(0.1)
-            now = time.monotonic()
+        return await Call(self, request, lost, lane).run()
 
-    async def ask(self, node: str, request: Request, limit: float, deadline: float,
-                  lost: type[Error], lane: str | None) -> Fields:
-        """Makes one attempt, on the lane's link if possible, or else as a standalone command."""
-        line = None if self.client._is_local else request.line(limit)
-        link = self.client._link(lane, node) if lane and line else None
+    async def start(self, node: str, request: Request, deadline: float, lost: type[Error],
+                    lane: str | None) -> Attempt:
+        """Starts an attempt, on the lane's link if possible, or else as a standalone command."""
+        def left() -> float:
+            return max(deadline - time.monotonic(), RETRY_PAUSE_SECONDS)
+
+        client = self.client
+        line = None if client._is_local else request.line(left())
+        link = client._link(lane, node) if lane and line else None
         if lane and link and line:
-            if not link.was_asked and self.client._is_behind_sshd(node):
+            if not link.was_asked and client._is_behind_sshd(node):
+                limit = left() if lane == RENEWALS else min(left(), client._seconds_per_node())
                 link = await self._connected(lane, link, limit)
-                limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
-            return await link.ask(self.waiting, line, limit, deadline, lost)
-        if lane == RENEWALS:
-            return await self._run_standalone(node, request, limit, lost)
-        permits = self.client._permits
-        if not await permits.acquire(self.waiting, max(deadline - time.monotonic(), 0.1)):
+                line = request.line(left()) or line
+            return LinkAttempt(link, line, left(), lost)
+        permits = None if lane == RENEWALS else client._permits
+        if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            if self.client._is_indirect(node):
-                limit += INDIRECT_SECONDS_MIN
-            limit = max(min(limit, deadline - time.monotonic()), 0.1)
-            return await self._run_standalone(node, request, limit, lost)
-        finally:
-            permits.release()
+            return CommandAttempt(request.open(client, node, left()), left(), lost, permits)
+        except BaseException:
+            if permits:
+                permits.release()
+            raise
+
+    async def ask(self, node: str, request: Request, timeout: float, lane: str) -> Fields:
+        """Makes a single attempt of a request that may be repeated."""
+        attempt = await self.start(node, request, time.monotonic() + timeout, NoQuorum, lane)
+        with contextlib.closing(attempt):
+            while (response := await attempt.wait(self.waiting, math.inf)) is None:
+                pass
+            return response
 
     async def _connected(self, lane: str, link: Link, limit: float) -> Link:
         """Waits for `link` to open or fail, and returns it, unless another link opens first."""
@@ -218,23 +220,6 @@ class Requests:
                                "if the network is slow, increase the client's timeout")
             await self.waiting.sleep(0.01)
         return first or link
-
-    async def _run_standalone(self, node: str, request: Request, limit: float,
-                         lost: type[Error]) -> Fields:
-        channel = request.open(self.client, node, limit)
-        try:
-            line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)
-            if line is None and not channel.ended:
-                raise lost(f"{node} did not respond within {limit:.1f} s")
-            if line is None:
-                await channel.succeeded(self.waiting)
-                raise channel.failure(lost)
-            try:
-                return parse_response(line)
-            except ValueError:
-                raise lost(f"incomplete response from {node}") from None
-        finally:
-            channel.close()
 
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[Fields]:
@@ -269,3 +254,115 @@ class Requests:
                     raise unknown or error
             except (LocalError, Closed) as error:
                 raise unknown or error
+
+
+class Call:
+    """The attempts of one request."""
+
+    def __init__(self, requests: Requests, request: Request, lost: type[Error],
+                 lane: str | None) -> None:
+        self._requests, self._client = requests, requests.client
+        self._request, self._lost, self._lane = request, lost, lane
+        self._deadline = time.monotonic() + self._client.timeout
+        self._failover = Failover(self._client)
+        self._alive: list[Attempt] = []
+        # The attempt that is not late yet, if there is one, and when the next attempt is due.
+        self._current: Attempt | None = None
+        self._due = 0.0
+        self._error: Error | None = None
+        self._unknown: UnknownOutcome | None = None
+
+    async def run(self) -> Fields:
+        try:
+            while True:
+                if time.monotonic() >= self._due:
+                    await self._advance()
+                if not self._alive and self._error and self._due == math.inf:
+                    raise self._unknown or self._error
+                if (response := await self._wait()) is not None:
+                    return response
+        finally:
+            for attempt in self._alive:
+                attempt.close()
+
+    async def _advance(self) -> None:
+        """Starts the next attempt, unless the current one deserves more time."""
+        client, late, now = self._client, self._current, time.monotonic()
+        if late and not late.is_sent:
+            self._fail(late, late.abandon())
+            return
+        if late and now + RETRY_PAUSE_SECONDS >= self._deadline:
+            self._due = math.inf
+            return
+        if late and not self._may_hedge(late):
+            self._due = now + RETRY_PAUSE_SECONDS
+            return
+        if late:
+            client._fail_over(late.node)
+        node, self._current = "", None
+        try:
+            node = await self._requests.node(self._lane)
+            attempt = await self._requests.start(node, self._request, self._deadline, self._lost,
+                                                 self._lane)
+        except Error as error:
+            self._record(node, error, is_latest=True)
+            return
+        self._alive.append(attempt)
+        self._current, self._due = attempt, attempt.started + client._seconds_per_node()
+        if isinstance(attempt, CommandAttempt) and client._is_indirect(node):
+            self._due += INDIRECT_SECONDS_MIN
+
+    def _may_hedge(self, late: Attempt) -> bool:
+        """Hedges are limited, unless the node is silent, or serves nothing while another does."""
+        client = self._client
+        if late.is_delayed_by_link():
+            return False
+        if client._hedge_debt <= (HEDGES_OWED_MAX - 1) * RESPONSES_PER_HEDGE:
+            client._hedge_debt += RESPONSES_PER_HEDGE
+            return True
+        has_moved = client._responding != late.node and client._responding in list(client.nodes)[:1]
+        return (has_moved and not late.has_sibling_response()) or client._is_silent(late.node)
+
+    async def _wait(self) -> Fields | None:
+        """Waits for a response, but not beyond the time of the next attempt."""
+        client, waiting = self._client, self._requests.waiting
+        seconds = max(self._due - time.monotonic(), 0)
+        if not self._alive:
+            await waiting.sleep(seconds)
+        elif len(self._alive) > 1:
+            seconds = min(seconds, LATE_POLL_SECONDS)
+        for attempt in self._alive:
+            try:
+                response = await attempt.wait(waiting, seconds if attempt is self._alive[-1] else 0)
+            except Error as error:
+                self._fail(attempt, error)
+                return None
+            if response is not None:
+                client._hedge_debt = max(client._hedge_debt - 1, 0)
+                client._responding = attempt.node
+                return response
+        return None
+
+    def _fail(self, attempt: Attempt, error: Error) -> None:
+        self._alive.remove(attempt)
+        attempt.close()
+        if isinstance(error, (Busy, ConditionFailed, NotFound)):
+            self._client._hedge_debt = max(self._client._hedge_debt - 1, 0)
+        self._record(attempt.node, error, is_latest=attempt is self._current)
+
+    def _record(self, node: str, error: Error, is_latest: bool) -> None:
+        """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
+        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
+        if not (isinstance(error, RETRIED) or is_refusal or error.code == "no_space"):
+            raise error
+        self._error = error
+        if isinstance(error, UnknownOutcome):
+            self._unknown = error
+        if is_latest:
+            self._current, self._due = None, time.monotonic() + RETRY_PAUSE_SECONDS
+            if not (isinstance(error, RETRIED) and self._retries(node, error)):
+                self._due = math.inf
+
+    def _retries(self, node: str, error: Error) -> bool:
+        has_chance = self._failover.leave(node, error) and self._due < self._deadline
+        return has_chance or self._client._closed  # The next attempt then raises `Closed`.

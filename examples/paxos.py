@@ -22,6 +22,7 @@ import glob
 import io
 import itertools
 import json
+import logging
 import math
 import os
 import re
@@ -72,6 +73,8 @@ class Error(Exception):
     """
 
     code = "internal"
+    # A special case of the code, such as "rate_limited", if the node has named one.
+    reason: str | None = None
 
     def __init__(self, message: str, hint: str = "see docs/use/python.md",
                  revision: int | None = None) -> None:
@@ -194,10 +197,9 @@ def failure(code: str, *details: Any, reason: str | None = None) -> Error:
         return SessionExpired(*details)
     if not reason and code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
         reason = "deploying"
-    if reason == "deploying":
-        return Deploying(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
-    error = kinds.get(code, Error)(*details)
+    error = Deploying(*details) if reason == "deploying" else kinds.get(code, Error)(*details)
+    error.reason = reason
     error.code = code
     return error
 
@@ -967,7 +969,7 @@ SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -sig
 
 # ssh uses the first value given for an option, so these override the ssh_config.
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
-               "-o", "LogLevel=INFO"]
+               "-o", "LogLevel=INFO", "-o", "SendEnv=PAXOS_FAILOVER"]
 
 # Since OpenSSH 9.8, sshd blocks addresses whose connections close before authentication, so a login
 # that has become unnecessary is allowed to finish. Its command must not run, however. ssh runs this
@@ -1003,7 +1005,7 @@ class Channel(ProcessBound):
         self.ended = False
         self.errors = b""
         # When output last arrived. Before any output, it is when the command was started.
-        self.heard = time.monotonic()
+        self.started = self.heard = time.monotonic()
         self.partial = bytearray()
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
@@ -1094,7 +1096,7 @@ class SshChannel(Channel):
                     ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
                     stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
                     cwd=folder if folder and os.access(folder, os.X_OK) else None,
-                    env=environment_with_shell() if behind_sshd else None)
+                    env=ssh_environment(behind_sshd))
                 if not behind_sshd:
                     kill_at_hangup(stderr, self._ssh.pid)
                 self._bind()
@@ -1227,11 +1229,16 @@ class SocketChannel(Channel):
             raise Busy(f"too many pending connections to {path}", "try again") from error
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
+        self._send()
 
     async def succeeded(self, waiting: Waiting) -> bool:
         return self._status == 0
 
     async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        self._send()
+        await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
+
+    def _send(self) -> None:
         if self._unsent:
             try:
                 self._unsent = self._unsent[self.stream.send(self._unsent, SEND_FLAGS):]
@@ -1240,7 +1247,6 @@ class SocketChannel(Channel):
             except OSError:
                 # Stop sending, but keep reading: the server may have sent an error.
                 self._unsent = memoryview(b"")
-        await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
 
     def _take(self, data: bytes) -> None:
         self._unread += data
@@ -1271,14 +1277,17 @@ def socket_pair(ours: contextlib.ExitStack,
     return near, far
 
 
-def environment_with_shell() -> dict[str, str] | None:
-    """Returns an environment in which ssh can run local commands, or None to keep the current one.
+def ssh_environment(runs_commands: bool) -> dict[str, str]:
+    """Returns the environment of ssh.
 
-    ssh runs them with $SHELL, and the shell of a service account often refuses all commands.
+    PAXOS_FAILOVER tells a node that has fallen behind to end a stream, so that it can move.
+    ssh runs local commands with $SHELL, and the shell of a service account often refuses them all.
     """
-    shell = os.environ.get("SHELL", "/bin/sh")
-    is_shell = os.path.basename(shell) in SHELLS and os.access(shell, os.X_OK)
-    return None if is_shell else {**os.environ, "SHELL": "/bin/sh"}
+    environment = {**os.environ, "PAXOS_FAILOVER": "1"}
+    shell = environment.get("SHELL", "/bin/sh")
+    if runs_commands and not (os.path.basename(shell) in SHELLS and os.access(shell, os.X_OK)):
+        environment["SHELL"] = "/bin/sh"
+    return environment
 
 
 def input_file(data: bytes) -> IO[bytes]:
@@ -1357,8 +1366,8 @@ class Attempt:
         """Returns whether this request's bytes, or bytes ahead of them, are being transferred."""
         raise NotImplementedError
 
-    def has_sibling_response(self) -> bool:
-        """Returns whether the node has responded to another request since this one was sent."""
+    def has_recent_sibling(self) -> bool:
+        """Returns whether the node has just responded to another request."""
         return False
 
     def close(self) -> None:
@@ -1536,8 +1545,8 @@ class LinkAttempt(Attempt):
         is_ahead = arriving.isdigit() and int(arriving) <= int(self._name)
         return link._uploaded > recent or (is_ahead and link.channel.heard > recent)
 
-    def has_sibling_response(self) -> bool:
-        return self._link._responded > self.started
+    def has_recent_sibling(self) -> bool:
+        return self._link._responded > time.monotonic() - 2 * GRACE_SECONDS
 
     def close(self) -> None:
         link = self._link
@@ -1729,7 +1738,10 @@ class BaseClient(ProcessBound):
             return self._chosen
 
     def _is_silent(self, node: str) -> bool:
-        """Returns whether a node may be dead or frozen. Call this repeatedly, to await a probe."""
+        """Returns whether a node may be dead or frozen, as any node may that cannot be probed.
+
+        Call this repeatedly, to await a probe.
+        """
         address = self._config.address(node) if self._config else None
         probe = self._banners.get(node)
         if not probe or probe.age() > (BANNER_SECONDS if probe.has_answer else PROBE_SECONDS_MAX):
@@ -1850,8 +1862,8 @@ class BaseClient(ProcessBound):
 # standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
 # have their own.
 #
-# Every attempt may use all of the remaining time. If it is late, the request is also sent to the next
-# node, and the first definite result wins. This is known as hedging.
+# Every attempt may use all of the remaining time. If it is late, the request is also sent to the
+# next node, and the first definite result wins. This is known as hedging.
 
 # The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
@@ -1924,11 +1936,31 @@ class StreamFailover(Failover):
     def __init__(self, client: BaseClient) -> None:
         super().__init__(client)
         self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
+        self._was_served = self._has_warned = False
+        # When the stream began to fail, if it has not been served since.
+        self._failing_since: float | None = None
+
+    def served(self) -> None:
+        self._was_served, self._failing_since = True, None
+
+    def lasted(self, started: float) -> None:
+        """A stream without output counts as served if it lasted longer than any failing attempt."""
+        if time.monotonic() > started + self._client.timeout + GRACE_SECONDS:
+            self.served()
 
     def leave(self, node: str, error: Error) -> bool:
+        """Also returns False if the stream has been refused as busy from its start."""
         now, pause = time.monotonic(), RECONNECT_SECONDS
         if now > self._retry_at + STABLE_SECONDS:
-            self._failures, self._pause = 0, RECONNECT_SECONDS
+            self._failures, self._pause, self._has_warned = 0, RECONNECT_SECONDS, False
+        self._failing_since = self._failing_since or now
+        is_lasting = now >= self._failing_since + self._client.timeout
+        if is_lasting and isinstance(error, Busy) and not self._was_served:
+            return False
+        cannot_move = error.reason == "behind" and len(self._client.nodes) == 1
+        if (is_lasting or cannot_move) and not self._has_warned and not self._client._closed:
+            self._has_warned = True
+            logging.getLogger("paxos").warning("a stream is interrupted, and retries: %s", error)
         self._failures += 1
         if self._failures >= len(self._client.nodes):
             self._failures, self._pause = 0, min(2 * self._pause, RECONNECT_SECONDS_MAX)
@@ -2147,7 +2179,7 @@ class Call:
             client._hedge_debt += RESPONSES_PER_HEDGE
             return True
         has_moved = client._responding != late.node and client._responding in list(client.nodes)[:1]
-        return (has_moved and not late.has_sibling_response()) or client._is_silent(late.node)
+        return not late.has_recent_sibling() and (has_moved or client._is_silent(late.node))
 
     async def _wait(self) -> Fields | None:
         """Waits for a response, but not beyond the time of the next attempt."""
@@ -2178,7 +2210,7 @@ class Call:
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
-        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
+        is_refusal = isinstance(error, (SessionExpired, Denied, Deploying, LocalError, Closed))
         if not (isinstance(error, RETRIED) or is_refusal or error.code == "no_space"):
             raise error
         self._error = error
@@ -2310,11 +2342,15 @@ class Calls(Requests):
 # ---- _watch.py ----
 # Watches for key changes and election leaders, which resume on another node after a failure.
 
+# A watch with progress messages reconnects after this much silence. A node sends one every 10 s.
+SILENCE_SECONDS_MAX = 14
+
 
 class Cursor(Generic[T]):
     """Tracks the position in a stream, so that the stream can resume on a new connection."""
 
     gives_none = False
+    has_progress = True
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
@@ -2365,6 +2401,8 @@ class EventCursor(Cursor[Event]):
 
 
 class LeaderCursor(Cursor[Optional[Entry]]):
+    has_progress = False
+
     def __init__(self, name: Text, vacancies: bool) -> None:
         self._name, self.gives_none = name, vacancies
         self._last: tuple[Entry | None] | None = None
@@ -2382,15 +2420,22 @@ class LeaderCursor(Cursor[Optional[Entry]]):
 class BaseWatch(ProcessBound, Generic[T]):
     """The base class of the blocking watch and the asyncio watch."""
 
-    def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
+    def __init__(self, client: BaseClient, cursor: Cursor[T],
+                 failover: StreamFailover | None = None) -> None:
         self._client, self._cursor = client, cursor
-        self._failover = StreamFailover(client)
+        self._failover = failover or StreamFailover(client)
         self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
         self._reading = threading.Lock()
         self._cancelled = False
+        self._silence_max = math.inf
         self._bind()
+        if cursor.has_progress and not failover:
+            # Connect now, because the first line names the cluster that the position belongs to.
+            with contextlib.suppress(Error):  # The first read tries again.
+                if node := client._reachable_node():
+                    self._connect(node)
 
     @property
     def closed(self) -> bool:
@@ -2419,6 +2464,13 @@ class BaseWatch(ProcessBound, Generic[T]):
         channel, self._channel = self._channel, None
         if channel:
             channel.close()
+
+    def _connect(self, node: str) -> None:
+        client = self._client
+        self._channel = self._cursor.request().open(client, node, client.timeout)
+        if self._cursor.has_progress:
+            start_seconds = client.timeout + client._seconds_to_connect(node)
+            self._silence_max = SILENCE_SECONDS_MAX + start_seconds
 
     async def _poll(self, waiting: Waiting, timeout: float | None) -> T | None:
         if found := await self._next(waiting, timeout):
@@ -2464,19 +2516,27 @@ class BaseWatch(ProcessBound, Generic[T]):
             return None
         try:
             if not channel:
-                self._channel = self._cursor.request().open(client, node, client.timeout)
+                self._connect(node)
                 return None
-            line = await channel.next_line(waiting, deadline)
+            until = min(deadline, channel.heard + self._silence_max)
+            line = await channel.next_line(waiting, until)
             if line is not None:
                 fields = parse_response(line)
                 self._cursor.check_cluster(fields)
                 self._deployment.reset()
+                self._failover.served()
                 self._has_started = True
+                if self._cursor.has_progress:
+                    self._silence_max = SILENCE_SECONDS_MAX
                 return self._cursor.advance(fields)
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
                 raise channel.failure(NoQuorum)
+            if time.monotonic() >= channel.heard + self._silence_max:
+                raise NoQuorum(f"{node} has sent nothing for {self._silence_max:.0f} s")
         except RETRIED as error:
+            if channel and not self._cursor.has_progress:
+                self._failover.lasted(channel.started)
             self._hang_up()
             self._cursor.disconnected()
             if not self._failover.leave(node, error):
@@ -2595,9 +2655,6 @@ class SortedEntries(Mapping[bytes, Entry]):
 #
 # All changes of one revision become visible together.
 
-# A view counts as disconnected after this much silence. On an idle watch, a node sends a progress
-# message every 10 seconds.
-SILENCE_SECONDS_MAX = 15
 # Older nodes do not mark the last event of a revision. If no further event arrives within this
 # time, the view lists all keys to get a consistent state.
 UNMARKED_SECONDS = 0.05
@@ -2657,13 +2714,12 @@ class ViewCursor(Cursor[None]):
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
         self.reached = state.revision  # None while a full load is in progress.
-        self.heard = time.monotonic()
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
         self._has_marks = False
 
     def request(self) -> Request:
-        self._held, self._has_marks, self.heard = {}, False, time.monotonic()
+        self._held, self._has_marks = {}, False
         start = "--initial" if self.reached is None else f"--from-revision={self.reached + 1}"
         return Request("watch", [self._prefix], ["--prefix", "--progress", start])
 
@@ -2672,7 +2728,7 @@ class ViewCursor(Cursor[None]):
         self._state.cut_off()
 
     def advance(self, line: Fields) -> tuple[None]:
-        self.heard, revision = time.monotonic(), line["revision"]
+        revision = line["revision"]
         if line["type"] == "progress":
             if self.reached is None or revision >= (self._held_revision if self._held
                                                     else self.reached):
@@ -2804,19 +2860,13 @@ class BaseView(ProcessBound):
 
     def _follow(self, cursor: ViewCursor, failover: StreamFailover) -> None:
         client = self._client
-        self._watch = watch = BaseWatch(client, cursor)
-        watch._failover = failover  # The backoff continues from one watch to the next.
+        self._watch = watch = BaseWatch(client, cursor, failover)
         with contextlib.closing(watch):
             while not self.closed and not watch.closed:
                 pause = UNMARKED_SECONDS if cursor.is_unsure() else 1
                 if run_blocking(watch._next(BLOCKING, pause)) or watch.closed:
                     continue
-                overdue = time.monotonic() - cursor.heard - SILENCE_SECONDS_MAX
-                if overdue > 0:
-                    self._state.cut_off()
-                    if overdue > client.timeout and (channel := watch._channel):
-                        channel.stop()  # Makes the watch fail over to the next node.
-                elif cursor.is_unsure():
+                if cursor.is_unsure():
                     with contextlib.suppress(*RETRIED):
                         cursor.replace(run_blocking(Calls(client, BLOCKING).listing(self._prefix)))
 
@@ -3187,12 +3237,13 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
         check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
         wait = [] if left is None else [f"--wait={left:.3f}"]
-        node = await calls.node()
+        node, started = await calls.node(), time.monotonic()
         try:
             request = Request(verb, operands, [*flags, *wait])
             for held in await calls.all_lines(node, request, cancel=cancel):
                 return held
         except RETRIED as error:
+            failover.lasted(started)
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
                 raise
         if left == 0:

@@ -37,7 +37,7 @@ SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -sig
 
 # ssh uses the first value given for an option, so these override the ssh_config.
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
-               "-o", "LogLevel=INFO"]
+               "-o", "LogLevel=INFO", "-o", "SendEnv=PAXOS_FAILOVER"]
 
 # Since OpenSSH 9.8, sshd blocks addresses whose connections close before authentication, so a login
 # that has become unnecessary is allowed to finish. Its command must not run, however. ssh runs this
@@ -73,7 +73,7 @@ class Channel(ProcessBound):
         self.ended = False
         self.errors = b""
         # When output last arrived. Before any output, it is when the command was started.
-        self.heard = time.monotonic()
+        self.started = self.heard = time.monotonic()
         self.partial = bytearray()
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
@@ -164,7 +164,7 @@ class SshChannel(Channel):
                     ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
                     stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
                     cwd=folder if folder and os.access(folder, os.X_OK) else None,
-                    env=environment_with_shell() if behind_sshd else None)
+                    env=ssh_environment(behind_sshd))
                 if not behind_sshd:
                     kill_at_hangup(stderr, self._ssh.pid)
                 self._bind()
@@ -297,11 +297,16 @@ class SocketChannel(Channel):
             raise Busy(f"too many pending connections to {path}", "try again") from error
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
+        self._send()
 
     async def succeeded(self, waiting: Waiting) -> bool:
         return self._status == 0
 
     async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        self._send()
+        await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
+
+    def _send(self) -> None:
         if self._unsent:
             try:
                 self._unsent = self._unsent[self.stream.send(self._unsent, SEND_FLAGS):]
@@ -310,7 +315,6 @@ class SocketChannel(Channel):
             except OSError:
                 # Stop sending, but keep reading: the server may have sent an error.
                 self._unsent = memoryview(b"")
-        await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
 
     def _take(self, data: bytes) -> None:
         self._unread += data
@@ -341,14 +345,17 @@ def socket_pair(ours: contextlib.ExitStack,
     return near, far
 
 
-def environment_with_shell() -> dict[str, str] | None:
-    """Returns an environment in which ssh can run local commands, or None to keep the current one.
+def ssh_environment(runs_commands: bool) -> dict[str, str]:
+    """Returns the environment of ssh.
 
-    ssh runs them with $SHELL, and the shell of a service account often refuses all commands.
+    PAXOS_FAILOVER tells a node that has fallen behind to end a stream, so that it can move.
+    ssh runs local commands with $SHELL, and the shell of a service account often refuses them all.
     """
-    shell = os.environ.get("SHELL", "/bin/sh")
-    is_shell = os.path.basename(shell) in SHELLS and os.access(shell, os.X_OK)
-    return None if is_shell else {**os.environ, "SHELL": "/bin/sh"}
+    environment = {**os.environ, "PAXOS_FAILOVER": "1"}
+    shell = environment.get("SHELL", "/bin/sh")
+    if runs_commands and not (os.path.basename(shell) in SHELLS and os.access(shell, os.X_OK)):
+        environment["SHELL"] = "/bin/sh"
+    return environment
 
 
 def input_file(data: bytes) -> IO[bytes]:

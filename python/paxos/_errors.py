@@ -32,6 +32,8 @@ class Error(Exception):
     """
 
     code = "internal"
+    # A special case of the code, such as "rate_limited", if the node has named one.
+    reason: str | None = None
 
     def __init__(self, message: str, hint: str = "see docs/use/python.md",
                  revision: int | None = None) -> None:
@@ -154,10 +156,9 @@ def failure(code: str, *details: Any, reason: str | None = None) -> Error:
         return SessionExpired(*details)
     if not reason and code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
         reason = "deploying"
-    if reason == "deploying":
-        return Deploying(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
-    error = kinds.get(code, Error)(*details)
+    error = Deploying(*details) if reason == "deploying" else kinds.get(code, Error)(*details)
+    error.reason = reason
     error.code = code
     return error
 

@@ -384,12 +384,13 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
         check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
         wait = [] if left is None else [f"--wait={left:.3f}"]
-        node = await calls.node()
+        node, started = await calls.node(), time.monotonic()
         try:
             request = Request(verb, operands, [*flags, *wait])
             for held in await calls.all_lines(node, request, cancel=cancel):
                 return held
         except RETRIED as error:
+            failover.lasted(started)
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
                 raise
         if left == 0:

@@ -4,23 +4,24 @@ A request is sent either as one line on a shared `paxos batch` connection (a "li
 standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
 have their own.
 
-Every attempt may use all of the remaining time. If it is late, the request is also sent to the next
-node, and the first definite result wins. This is known as hedging.
+Every attempt may use all of the remaining time. If it is late, the request is also sent to the
+next node, and the first definite result wins. This is known as hedging.
 """
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import math
 import os
 import time
 from typing import Sequence
 
-from ._attempt import Attempt, CommandAttempt
+from ._attempt import GRACE_SECONDS, Attempt, CommandAttempt
 from ._channel import Channel
 from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
-from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoHost, NoListener,
-                      NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
+from ._errors import (Busy, Closed, ConditionFailed, Denied, Deploying, Error, LocalError, NoHost,
+                      NoListener, NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
 from ._link import BATCH_LINE_MAX, Link, LinkAttempt
 from ._probe import PROBE_POLL_SECONDS
 from ._session import Session, random_id
@@ -98,11 +99,31 @@ class StreamFailover(Failover):
     def __init__(self, client: BaseClient) -> None:
         super().__init__(client)
         self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
+        self._was_served = self._has_warned = False
+        # When the stream began to fail, if it has not been served since.
+        self._failing_since: float | None = None
+
+    def served(self) -> None:
+        self._was_served, self._failing_since = True, None
+
+    def lasted(self, started: float) -> None:
+        """A stream without output counts as served if it lasted longer than any failing attempt."""
+        if time.monotonic() > started + self._client.timeout + GRACE_SECONDS:
+            self.served()
 
     def leave(self, node: str, error: Error) -> bool:
+        """Also returns False if the stream has been refused as busy from its start."""
         now, pause = time.monotonic(), RECONNECT_SECONDS
         if now > self._retry_at + STABLE_SECONDS:
-            self._failures, self._pause = 0, RECONNECT_SECONDS
+            self._failures, self._pause, self._has_warned = 0, RECONNECT_SECONDS, False
+        self._failing_since = self._failing_since or now
+        is_lasting = now >= self._failing_since + self._client.timeout
+        if is_lasting and isinstance(error, Busy) and not self._was_served:
+            return False
+        cannot_move = error.reason == "behind" and len(self._client.nodes) == 1
+        if (is_lasting or cannot_move) and not self._has_warned and not self._client._closed:
+            self._has_warned = True
+            logging.getLogger("paxos").warning("a stream is interrupted, and retries: %s", error)
         self._failures += 1
         if self._failures >= len(self._client.nodes):
             self._failures, self._pause = 0, min(2 * self._pause, RECONNECT_SECONDS_MAX)
@@ -321,7 +342,7 @@ class Call:
             client._hedge_debt += RESPONSES_PER_HEDGE
             return True
         has_moved = client._responding != late.node and client._responding in list(client.nodes)[:1]
-        return (has_moved and not late.has_sibling_response()) or client._is_silent(late.node)
+        return not late.has_recent_sibling() and (has_moved or client._is_silent(late.node))
 
     async def _wait(self) -> Fields | None:
         """Waits for a response, but not beyond the time of the next attempt."""
@@ -352,7 +373,7 @@ class Call:
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
-        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
+        is_refusal = isinstance(error, (SessionExpired, Denied, Deploying, LocalError, Closed))
         if not (isinstance(error, RETRIED) or is_refusal or error.code == "no_space"):
             raise error
         self._error = error

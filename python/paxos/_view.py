@@ -21,9 +21,6 @@ from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
 from ._watch import BaseWatch, Cursor
 
-# A view counts as disconnected after this much silence. On an idle watch, a node sends a progress
-# message every 10 seconds.
-SILENCE_SECONDS_MAX = 15
 # Older nodes do not mark the last event of a revision. If no further event arrives within this
 # time, the view lists all keys to get a consistent state.
 UNMARKED_SECONDS = 0.05
@@ -83,13 +80,12 @@ class ViewCursor(Cursor[None]):
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
         self.reached = state.revision  # None while a full load is in progress.
-        self.heard = time.monotonic()
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
         self._has_marks = False
 
     def request(self) -> Request:
-        self._held, self._has_marks, self.heard = {}, False, time.monotonic()
+        self._held, self._has_marks = {}, False
         start = "--initial" if self.reached is None else f"--from-revision={self.reached + 1}"
         return Request("watch", [self._prefix], ["--prefix", "--progress", start])
 
@@ -98,7 +94,7 @@ class ViewCursor(Cursor[None]):
         self._state.cut_off()
 
     def advance(self, line: Fields) -> tuple[None]:
-        self.heard, revision = time.monotonic(), line["revision"]
+        revision = line["revision"]
         if line["type"] == "progress":
             if self.reached is None or revision >= (self._held_revision if self._held
                                                     else self.reached):
@@ -230,18 +226,12 @@ class BaseView(ProcessBound):
 
     def _follow(self, cursor: ViewCursor, failover: StreamFailover) -> None:
         client = self._client
-        self._watch = watch = BaseWatch(client, cursor)
-        watch._failover = failover  # The backoff continues from one watch to the next.
+        self._watch = watch = BaseWatch(client, cursor, failover)
         with contextlib.closing(watch):
             while not self.closed and not watch.closed:
                 pause = UNMARKED_SECONDS if cursor.is_unsure() else 1
                 if run_blocking(watch._next(BLOCKING, pause)) or watch.closed:
                     continue
-                overdue = time.monotonic() - cursor.heard - SILENCE_SECONDS_MAX
-                if overdue > 0:
-                    self._state.cut_off()
-                    if overdue > client.timeout and (channel := watch._channel):
-                        channel.stop()  # Makes the watch fail over to the next node.
-                elif cursor.is_unsure():
+                if cursor.is_unsure():
                     with contextlib.suppress(*RETRIED):
                         cursor.replace(run_blocking(Calls(client, BLOCKING).listing(self._prefix)))

@@ -17,11 +17,15 @@ from ._requests import RETRIED, Request, Requests, StreamFailover
 from ._values import Entry, Event, Fields, Text, field, parse_response
 from ._waiting import DeploymentWait, T, Waiting
 
+# A watch with progress messages reconnects after this much silence. A node sends one every 10 s.
+SILENCE_SECONDS_MAX = 14
+
 
 class Cursor(Generic[T]):
     """Tracks the position in a stream, so that the stream can resume on a new connection."""
 
     gives_none = False
+    has_progress = True
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
@@ -72,6 +76,8 @@ class EventCursor(Cursor[Event]):
 
 
 class LeaderCursor(Cursor[Optional[Entry]]):
+    has_progress = False
+
     def __init__(self, name: Text, vacancies: bool) -> None:
         self._name, self.gives_none = name, vacancies
         self._last: tuple[Entry | None] | None = None
@@ -89,15 +95,22 @@ class LeaderCursor(Cursor[Optional[Entry]]):
 class BaseWatch(ProcessBound, Generic[T]):
     """The base class of the blocking watch and the asyncio watch."""
 
-    def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
+    def __init__(self, client: BaseClient, cursor: Cursor[T],
+                 failover: StreamFailover | None = None) -> None:
         self._client, self._cursor = client, cursor
-        self._failover = StreamFailover(client)
+        self._failover = failover or StreamFailover(client)
         self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
         self._reading = threading.Lock()
         self._cancelled = False
+        self._silence_max = math.inf
         self._bind()
+        if cursor.has_progress and not failover:
+            # Connect now, because the first line names the cluster that the position belongs to.
+            with contextlib.suppress(Error):  # The first read tries again.
+                if node := client._reachable_node():
+                    self._connect(node)
 
     @property
     def closed(self) -> bool:
@@ -126,6 +139,13 @@ class BaseWatch(ProcessBound, Generic[T]):
         channel, self._channel = self._channel, None
         if channel:
             channel.close()
+
+    def _connect(self, node: str) -> None:
+        client = self._client
+        self._channel = self._cursor.request().open(client, node, client.timeout)
+        if self._cursor.has_progress:
+            start_seconds = client.timeout + client._seconds_to_connect(node)
+            self._silence_max = SILENCE_SECONDS_MAX + start_seconds
 
     async def _poll(self, waiting: Waiting, timeout: float | None) -> T | None:
         if found := await self._next(waiting, timeout):
@@ -171,19 +191,27 @@ class BaseWatch(ProcessBound, Generic[T]):
             return None
         try:
             if not channel:
-                self._channel = self._cursor.request().open(client, node, client.timeout)
+                self._connect(node)
                 return None
-            line = await channel.next_line(waiting, deadline)
+            until = min(deadline, channel.heard + self._silence_max)
+            line = await channel.next_line(waiting, until)
             if line is not None:
                 fields = parse_response(line)
                 self._cursor.check_cluster(fields)
                 self._deployment.reset()
+                self._failover.served()
                 self._has_started = True
+                if self._cursor.has_progress:
+                    self._silence_max = SILENCE_SECONDS_MAX
                 return self._cursor.advance(fields)
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
                 raise channel.failure(NoQuorum)
+            if time.monotonic() >= channel.heard + self._silence_max:
+                raise NoQuorum(f"{node} has sent nothing for {self._silence_max:.0f} s")
         except RETRIED as error:
+            if channel and not self._cursor.has_progress:
+                self._failover.lasted(channel.started)
             self._hang_up()
             self._cursor.disconnected()
             if not self._failover.leave(node, error):

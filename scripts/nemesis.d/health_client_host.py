@@ -109,7 +109,7 @@ class ClientHost:
         self.sidecar = Sidecar("sidecar", CLIENT_HOST, "--etcd-listen", ETCD_ADDRESS,
                                "--etcd-auth", "none")
         clients: list[tuple[str, str, Client]] = [
-            ("paxos -F", "any_node", Command("bin/paxos", "-F", "ssh_config")),
+            ("paxos -F", "relay", Command("bin/paxos", "-F", "ssh_config")),
             ("stock ssh", "first_node",
              Command("ssh", "-F", "ssh_config", plan.first_node, "paxos")),
             ("Rust", "any_node", Rust()),

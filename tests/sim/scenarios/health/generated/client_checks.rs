@@ -6,6 +6,7 @@ use super::history::{ClientHistory, Operation, Outcome, Request, Route};
 use super::oracle::RECONNECTED_WITHIN;
 use super::plan::{CLIENT_HOST, END, seconds};
 use crate::scenarios::health::clients::TTL;
+use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::ops::RangeInclusive;
 
@@ -80,10 +81,24 @@ impl Checker<'_> {
         (fast > 0 && fast + 1 >= self.plan.cluster.size()) || nodes().all(|it| serves(it, IN_TIME))
     }
 
+    /// Returns whether the relay may have chosen a node that cannot serve a request in time.
+    fn may_choose_slow_node(&self, kind: Operation, sent: u64) -> bool {
+        let period = sent.saturating_sub(LOOK_BACK)..=sent + TIMEOUT;
+        let samples = self.history.between(*period.start(), *period.end());
+        self.plan.cluster.nodes().any(|node| {
+            let mut reports = samples.iter().filter_map(|sample| sample.report(node));
+            reports.any(|it| it.health != Health::NoQuorum)
+                && !(self.is_reachable(node, &period)
+                    && self.history.all_succeed(node, kind, period.clone(), IN_TIME))
+        })
+    }
+
     fn failed_request(&self, client: &ClientHistory) -> Option<Finding> {
         let is_wrong = |it: &&Request| {
             it.outcome != Outcome::Succeeded
                 && !(client.route == Route::Sidecar && self.sidecar_restarts_near(it.sent))
+                && !(client.route == Route::Relay
+                    && self.may_choose_slow_node(it.operation, it.sent))
                 && self.must_succeed(client.route, it.operation, it.sent..=it.sent)
         };
         let wrong = Vec::from_iter(client.requests.iter().filter(is_wrong));

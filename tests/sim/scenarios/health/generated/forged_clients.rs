@@ -6,6 +6,7 @@ use super::forged::{calm, end_with};
 use super::history::{ClientHistory, History, Operation, Outcome, Request, Route};
 use super::plan::{CLIENT_HOST, Direction, Fault, Kind, Plan, Target};
 use super::tests::{BEGINS, N1, N2, plan};
+use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 
 /// Returns a history in which the nodes serve at once, and one client sees each write at once.
@@ -46,6 +47,8 @@ pub fn a_client_must_succeed_if_a_failover_is_enough() {
         (Route::AnyNode, &[N1], true),
         (Route::Sidecar, &[N1], true),
         (Route::AnyNode, &[N1, N2], false),
+        (Route::Relay, &[], true),
+        (Route::Relay, &[N1], false),
         (Route::FirstNode, &[N1], false),
         (Route::FirstNode, &[N2], true),
     ] {
@@ -54,6 +57,11 @@ pub fn a_client_must_succeed_if_a_failover_is_enough() {
         let expected = Vec::from_iter(is_wrong.then_some(Failure::ClientRequest));
         assert_eq!(failures(&plan(3, &[]), &history), expected, "{route:?}, {failing:?}");
     }
+    let mut skipped = with_failed_write(Route::Relay);
+    fail_at(&mut skipped, &[N1]);
+    let reports = skipped.samples.iter_mut().flat_map(|sample| &mut sample.reports[0]);
+    reports.for_each(|report| report.health = Health::NoQuorum);
+    assert_eq!(failures(&plan(3, &[]), &skipped), [Failure::ClientRequest]);
 }
 
 pub fn a_client_must_wait_for_a_slow_response() {

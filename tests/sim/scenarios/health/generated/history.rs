@@ -97,6 +97,8 @@ pub enum Route {
     /// The client cannot fail over.
     FirstNode,
     AnyNode,
+    /// Like `AnyNode`, but a request gets one attempt, at a node that reports a quorum.
+    Relay,
     Sidecar,
 }
 

@@ -11,6 +11,8 @@ from records import Json, Transfer
 
 ACCOUNTS, TOTAL = 5, 500
 ATTEMPTS = 8
+# After this time, the Python client and the sidecar have sent a write to a second node.
+LATE_SECONDS = 2
 
 # Takes the compares, the operations and a request id.
 Txn = Callable[[List[Json], List[Json], Optional[str]], Any]
@@ -32,11 +34,13 @@ def transfer(txn: Txn, errors: tuple[type[Exception], ...], chance: random.Rando
     puts = [{"op": "put", "key": account["key"], "value": str(int(account["value"]) + change)}
             for account, change in zip(pair, (-amount, amount))]
     puts.append({"op": "put", "key": "w/last", "value": name})
+    late_at = time.monotonic() + LATE_SECONDS
     for _ in range(ATTEMPTS):
         try:
             # With the same request id each time.
             answer = txn(compares, puts, name)
-            return Transfer(name, "yes" if answer["succeeded"] else "no", answer["revision"], total)
+            return Transfer(name, "yes" if answer["succeeded"] else "no", answer["revision"], total,
+                            time.monotonic() > late_at)
         except errors:
             time.sleep(0.3)
     return Transfer(name, "unknown", 0, total)

@@ -6,13 +6,13 @@ import signal
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from subprocess import Popen
+from subprocess import Popen, run
 from typing import Callable, Sequence
 
 from clients import read_ledger
 from cluster import PORT_BASE, Cluster
-from network import CLIENT_HOSTS, Undo, cut, drop
-from processes import Daemon, Failure, note, poll_until
+from network import CLIENT_HOSTS, HUB, Undo, cut, drop, inside
+from processes import Daemon, Failure, note, poll_until, spawn
 from sidecar import Sidecar
 
 TAKEOVER_SECONDS = 60
@@ -67,6 +67,35 @@ def leader_takes_no_calls(on: Targets) -> list[Undo]:
 def loss(on: Targets) -> list[Undo]:
     senders = on.members + CLIENT_HOSTS
     return [drop(node, senders, "numgen random mod 100 < 15") for node in on.members]
+
+
+def limit_bandwidth(node: str, bytes_per_second: int) -> list[Undo]:
+    """Limits both directions, each with a queue of 400 ms."""
+    def tc(host: str, words: str) -> None:
+        run(inside(host, "tc", "qdisc", *words.split()), check=True)
+
+    ends, bits = [(node, "eth0"), (HUB, f"to-{node}")], bytes_per_second * 8
+    for host, device in ends:
+        tc(host, f"add dev {device} root tbf rate {bits}bit burst 16kb latency 400ms")
+    return [partial(tc, host, f"del dev {device} root") for host, device in ends]
+
+
+def slow_disk(pid: int, millis: int) -> list[Undo]:
+    calls = "fsync,fdatasync"
+    tracer = spawn("strace", HUB, "strace", "-f", "-qq", "-o", "/dev/null", "-e", f"trace={calls}",
+                   "-e", f"inject={calls}:delay_exit={millis * 1000}", "-p", str(pid))
+    if not poll_until(10, lambda: "TracerPid:\t0" not in Path(f"/proc/{pid}/status").read_text()):
+        raise Failure(f"strace does not attach to process {pid}")
+    return [tracer.kill, tracer.wait]
+
+
+def slow_disks(on: Targets) -> list[Undo]:
+    """A write waits for up to two syncs, which is long enough for the clients to hedge it."""
+    return [step for node in on.members for step in slow_disk(on.cluster.processes[node].pid, 1500)]
+
+
+def slow_links(on: Targets) -> list[Undo]:
+    return [step for node in on.members for step in limit_bandwidth(node, 8_000)]
 
 
 def pause(process: Daemon | Popen[str]) -> list[Undo]:
@@ -133,6 +162,8 @@ FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
     "holder-deaf": lambda on: [drop(on.holder, on.members)],
     "clients-lose-a-node": lambda on: cut([on.node], CLIENT_HOSTS),
     "loss": loss,
+    "slow-disks": slow_disks,
+    "slow-links": slow_links,
     "pause-leader": lambda on: pause(on.cluster.processes[on.leader]),
     "pause-node": lambda on: pause(on.cluster.processes[on.node]),
     "pause-holder": lambda on: pause(on.locker),
@@ -149,6 +180,8 @@ FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
 }
 # These last as long as paxos-ctl needs.
 MEMBER_CHANGES = {"add-node", "remove-oldest", "remove-leader"}
+# These need tc and strace, and are injected only if --faults names them.
+ON_REQUEST = {"slow-disks", "slow-links"}
 # During these, certainly no quorum exists.
 BLACKOUTS = {"all-alone", "kill-all"}
 # The faults of --slice, with their seconds.

@@ -15,10 +15,10 @@ from threading import Event
 from typing import Callable
 
 from cluster import PORT_BASE
-from faults import kill
+from faults import kill, limit_bandwidth, slow_disk
 from health_systems import CALL_ERRORS, DISK_BYTES, NAME_SERVERS, Paxos, System, enter, mount
 from network import HUB, Undo, drop, inside
-from processes import Failure, in_thread, poll_until, spawn
+from processes import in_thread
 
 THIN_BYTES_PER_SECOND = 100_000
 
@@ -48,23 +48,11 @@ def lane_cut(system: System, node: str) -> list[Undo]:
 
 
 def thin_line(_: System, node: str, rate: int = THIN_BYTES_PER_SECOND) -> list[Undo]:
-    """Both directions, each with a queue of 400 ms."""
-    def tc(host: str, words: str) -> None:
-        subprocess.run(inside(host, "tc", "qdisc", *words.split()), check=True)
-
-    ends = [(node, "eth0"), (HUB, f"to-{node}")]
-    for host, device in ends:
-        tc(host, f"add dev {device} root tbf rate {rate * 8}bit burst 16kb latency 400ms")
-    return [partial(tc, host, f"del dev {device} root") for host, device in ends]
+    return limit_bandwidth(node, rate)
 
 
 def delay_syncs(system: System, node: str, millis: int) -> list[Undo]:
-    pid, calls = system.processes[node].pid, "fsync,fdatasync"
-    tracer = spawn("strace", HUB, "strace", "-f", "-qq", "-o", "/dev/null", "-e", f"trace={calls}",
-                   "-e", f"inject={calls}:delay_exit={millis * 1000}", "-p", str(pid))
-    if not poll_until(10, lambda: "TracerPid:\t0" not in Path(f"/proc/{pid}/status").read_text()):
-        raise Failure(f"strace does not attach to {node}")
-    return [tracer.kill, tracer.wait]
+    return slow_disk(system.processes[node].pid, millis)
 
 
 def full_disk(system: System, node: str) -> list[Undo]:

@@ -40,6 +40,7 @@ class Transfer(NamedTuple):
     outcome: str  # "yes", "no" or "unknown"
     revision: int
     total_read: int
+    is_late: bool = False
 
 
 class LedgerLine(NamedTuple):

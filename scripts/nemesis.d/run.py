@@ -20,7 +20,7 @@ import checks
 import network
 from clients import Clients, read_ledger
 from cluster import Cluster, paxos
-from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, SLICE, Targets
+from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, ON_REQUEST, SLICE, Targets
 from options import RIGHT, WRONG, Options
 from processes import STARTED, Failure, crashes, note, now, poll_until
 from records import Observations, Span
@@ -90,7 +90,8 @@ class Run:
         """Round after round, each with every fault once."""
         deadline, named = now() + self.options.seconds, self.options.faults
         yield from named
-        rounds = (named or self.chance.sample(list(FAULTS), len(FAULTS)) for _ in itertools.count())
+        usual = [name for name in FAULTS if name not in ON_REQUEST]
+        rounds = (named or self.chance.sample(usual, len(usual)) for _ in itertools.count())
         for name in itertools.chain.from_iterable(rounds):
             if now() >= deadline:
                 return

@@ -116,11 +116,13 @@ class Verdict:
         margins = [time - lease.safe_until for lease, time in ended]
         late = [lease_checks.lateness(lease, time, self.excused) for lease, time in ended]
         surpluses = [lease_checks.surplus(lease, self.uptime) for lease in seen.unrenewed]
+        transfers = [it for of_client in seen.transfers.values() for it in of_client]
         exits = sorted(Counter(seen.lock_exits).items())
         return {
             "holders": len(set(self.ledger)),
             "lock_exits": ",".join(f"{status}:{count}" for status, count in exits),
             "transfers": self._writes_to("w/last"),
+            "late_transfers": f"{sum(it.is_late for it in transfers)}/{len(transfers)}",
             "events": len(self.history),
             "watchers": len(self.events),
             "watch_lag_max": seconds(self._longest_lag()),

@@ -31,6 +31,10 @@ use std::time::{Duration, Instant};
 /// than a leader election.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
 
+/// A poll is late after this time even if its timeout is long, so that a stream leaves a frozen
+/// node within 15 s.
+const POLL_SILENCE_MAX: Duration = Duration::from_secs(12);
+
 /// An attempt is late after the remaining time divided by the number of nodes, or by this number.
 /// A third of the time therefore remains even after two nodes have hung.
 const SHARES_MAX: usize = 3;
@@ -49,6 +53,8 @@ type Outcome = Result<Response, Failure>;
 pub(super) struct Hedging {
     /// The number of responses that are owed for earlier hedges.
     debt: u32,
+    /// The number of hedges so far.
+    pub(super) count: u64,
     /// The newest generation on which a request has succeeded that needs a quorum.
     serving: u64,
     /// The number of such successes on generations that the client had already left.
@@ -94,12 +100,14 @@ impl Class {
     fn patience(self, left: Duration, nodes: usize) -> Option<Duration> {
         // A renewal is worth a new connection even if there is only one node.
         let shares = nodes.clamp(1 + usize::from(self == Class::Renewal), SHARES_MAX) as u32;
-        let least = match self {
+        let patience = match self {
             Class::Unrepeatable => return None,
-            Class::Poll(millis) => Duration::from_millis(millis).saturating_add(GRACE),
-            _ => ATTEMPT_TIME_MIN,
+            Class::Poll(millis) => (left / shares)
+                .min(POLL_SILENCE_MAX)
+                .max(Duration::from_millis(millis).saturating_add(GRACE)),
+            _ => (left / shares).max(ATTEMPT_TIME_MIN),
         };
-        Some((left / shares).max(least)).filter(|patience| *patience < left)
+        Some(patience).filter(|patience| *patience < left)
     }
 }
 
@@ -214,11 +222,12 @@ impl<N: Opens> Task<'_, N> {
         let current = &mut *self.cluster.link.current();
         current.cluster_id = cluster_id;
         let hedging = &mut current.hedging;
-        if matches!(self.class, Class::Poll(_)) {
-            return;
+        // An empty poll pays too, so that a client that only watches regains its budget. Pages of
+        // events do not, because there are many and none of them is a request.
+        if !matches!(result, Ok(Response::Events(page)) if !page.events.is_empty()) {
+            hedging.debt = hedging.debt.saturating_sub(1);
         }
-        hedging.debt = hedging.debt.saturating_sub(1);
-        if result.is_ok() && self.class != Class::LocalRead {
+        if result.is_ok() && matches!(self.class, Class::NeedsQuorum | Class::Unrepeatable) {
             hedging.serving = hedging.serving.max(attempt.generation);
             hedging.late_successes += u64::from(attempt.generation < current.generation);
         }
@@ -338,6 +347,7 @@ impl Results {
             Step::Ended { result, generation } => return self.judge(task, result, generation),
             Step::Late(attempt) => {
                 task.cluster.fail_over(attempt.generation);
+                task.cluster.link.current().hedging.count += 1;
                 self.last = Some(RetryReason::Unserved("the node's response is late".to_owned()));
                 if matches!(task.class, Class::NeedsQuorum | Class::Renewal) {
                     self.late.push((attempt, task.cluster.id()));

@@ -280,6 +280,12 @@ impl<N: Opens> Cluster<N> {
         refuse(configured) || (!discovered.is_empty() && refuse(discovered))
     }
 
+    /// Returns how many requests were sent again because they were late.
+    #[doc(hidden)] // Internal.
+    pub fn hedges(&self) -> u64 {
+        self.link.current().hedging.count
+    }
+
     pub(super) fn node_count(&self) -> usize {
         self.nodes.load().len()
     }

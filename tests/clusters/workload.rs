@@ -66,6 +66,7 @@ pub struct Workload {
     history: Arc<Mutex<Vec<Write>>>,
     stop: Arc<AtomicBool>,
     writers: Vec<JoinHandle<()>>,
+    clients: Vec<Arc<Client<Node>>>,
 }
 
 /// Creates a client for these nodes that starts with the node at index `first`.
@@ -90,17 +91,32 @@ impl Workload {
 
     /// Like `start_at`, with a custom interval between writes.
     pub fn start_every(every: Duration, cluster: &Cluster, nodes: &[&'static str]) -> Workload {
+        Workload::start_with((every, TIMEOUT), cluster, nodes)
+    }
+
+    /// Like `start_every`, with a custom timeout.
+    pub fn start_with(
+        (every, timeout): (Duration, Duration),
+        cluster: &Cluster,
+        nodes: &[&'static str],
+    ) -> Workload {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let runtime = Arc::new(runtime.expect("threads can be started"));
         let history = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
-        let writers = nodes.iter().enumerate().map(|(at, name)| {
-            let client = Arc::new(client(&cluster.ssh_config(), nodes, at));
-            let writer = Writer { name, every, client, history: Arc::clone(&history) };
+        let clients = (0..nodes.len()).map(|at| Arc::new(client(&cluster.ssh_config(), nodes, at)));
+        let clients = Vec::from_iter(clients);
+        let writers = nodes.iter().zip(clients.clone()).map(|(name, client)| {
+            let writer = Writer { name, every, timeout, client, history: Arc::clone(&history) };
             runtime.spawn(writer.run(Arc::clone(&stop)))
         });
         let writers = writers.collect();
-        Workload { runtime, history, stop, writers }
+        Workload { runtime, history, stop, writers, clients }
+    }
+
+    /// Returns how many writes were sent to a further node because they were late.
+    pub fn hedges(&self) -> u64 {
+        self.clients.iter().map(|client| client.hedges()).sum()
     }
 
     /// The writes that ended so far.
@@ -154,6 +170,7 @@ impl Workload {
 struct Writer {
     name: &'static str,
     every: Duration,
+    timeout: Duration,
     client: Arc<Client<Node>>,
     history: Arc<Mutex<Vec<Write>>>,
 }
@@ -172,7 +189,7 @@ impl Writer {
             let request_id = (number % 2 == 0).then(|| key.clone());
             let (client, history) = (Arc::clone(&self.client), Arc::clone(&self.history));
             tokio::spawn(async move {
-                let write = write(&client, key, request_id).await;
+                let write = write(&client, key, request_id, self.timeout).await;
                 history.lock().expect("no writer panics").push(write);
                 drop(permit);
             });
@@ -182,10 +199,15 @@ impl Writer {
     }
 }
 
-async fn write(client: &Client<Node>, key: String, request_id: Option<String>) -> Write {
+async fn write(
+    client: &Client<Node>,
+    key: String,
+    request_id: Option<String>,
+    timeout: Duration,
+) -> Write {
     let begun = Instant::now();
     let put = ClientRequest::put(Bytes::from(key.clone()), value_of(&key)).with_id(request_id);
-    let told = match client.submit(put, TIMEOUT).await {
+    let told = match client.submit(put, timeout).await {
         Ok(Response::Written { revision }) => Told::Done(revision),
         Ok(other) => Told::Nonsense(format!("{other:?}")),
         Err(failure) => match failure.code {

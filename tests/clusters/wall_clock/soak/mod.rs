@@ -7,6 +7,7 @@
 //! | `PAXOS_TEST_SOAK_SECONDS` | 12 | how long faults are injected |
 //! | `PAXOS_TEST_SEED` | random | the seed for faults and requests |
 //! | `PAXOS_TEST_SOAK_WITHOUT_DISKS` | | `1`: no disk is filled |
+//! | `PAXOS_TEST_SOAK_SLOW` | | `1`: slow links and a short timeout make the writers hedge |
 //!
 //! A run of at least [`DEMANDING_FROM`] fails unless every kind of fault took effect. Kinds that
 //! did not occur in the first half are forced in the second. Filling disks requires root, so other
@@ -29,6 +30,7 @@ use self::faults::Kind;
 use self::report::Noted;
 use self::rig::{NODES, Rig};
 use self::stage::{Stage, last_until};
+use self::stream::Shape;
 use crate::faults::Pauses;
 use crate::history::{Clients, Pace, Record};
 use crate::random::Random;
@@ -48,6 +50,11 @@ const READ_BYTES_PER_SECOND: u64 = 200 << 20;
 /// The interval between a writer's writes. It is long enough to keep an hour of writes in memory,
 /// and short enough to detect pauses.
 const WRITES_EVERY: Duration = Duration::from_millis(20);
+
+/// The one-way delay between nodes in a slow run, to which as much jitter is added. The writers
+/// then use `SLOW_TIMEOUT`, with which a write is late after half a second.
+const SLOW_DELAY: Duration = Duration::from_millis(120);
+const SLOW_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How many nodes have a writer.
 const WRITERS: usize = 3;
@@ -98,6 +105,15 @@ fn found(length: Duration) -> Rig {
         );
     }
     rig
+}
+
+fn start_writers(rig: &mut Rig, is_slow: bool) -> Workload {
+    if !is_slow {
+        return Workload::start_every(WRITES_EVERY, &rig.cluster, &NODES[..WRITERS]);
+    }
+    rig.network.between_nodes = Shape { delay: SLOW_DELAY, jitter: SLOW_DELAY, ..Shape::default() };
+    rig.network.heal();
+    Workload::start_with((WRITES_EVERY, SLOW_TIMEOUT), &rig.cluster, &NODES[..WRITERS])
 }
 
 /// Kinds of faults that did not take effect yet.
@@ -225,8 +241,8 @@ fn what_clients_are_told_is_true_whatever_goes_wrong() {
     let seed = seed();
     let length = Duration::from_secs(from_environment("PAXOS_TEST_SOAK_SECONDS").unwrap_or(12));
     println!("seed {seed}, {} s of faults", length.as_secs());
-    let rig = found(length);
-    let work = Workload::start_every(WRITES_EVERY, &rig.cluster, &NODES[..WRITERS]);
+    let (mut rig, is_slow) = (found(length), from_environment("PAXOS_TEST_SOAK_SLOW") == Some(1));
+    let work = start_writers(&mut rig, is_slow);
     work.next_acknowledged(Instant::now());
     let begun = Instant::now();
     let mut played = Played::default();
@@ -236,7 +252,7 @@ fn what_clients_are_told_is_true_whatever_goes_wrong() {
         rig.cluster.wait_healthy();
     });
     let ended = Instant::now();
-    let history = work.finish();
+    let (hedges, history) = (work.hedges(), work.finish());
     let times = report::acknowledgements(&history);
     println!(
         "\nsoak: seed {seed}, {:.1} minutes, {} nodes, {} clients",
@@ -245,7 +261,7 @@ fn what_clients_are_told_is_true_whatever_goes_wrong() {
         2 * NODES.len() + WRITERS
     );
     let Played { noted, back } = played;
-    println!("faults: {}", noted.len());
+    println!("faults: {}; hedges: {hedges} for {} writes", noted.len(), history.len());
     report::by_kind(&noted, &times).iter().for_each(|line| println!("{line}"));
     report::long_pauses(&noted, &times, LONG).iter().for_each(|line| println!("{line}"));
     println!("{}", back.line("from when all was healed to a write that is acknowledged"));
@@ -255,6 +271,7 @@ fn what_clients_are_told_is_true_whatever_goes_wrong() {
     // If the proxy mistook nodes for clients, partitions would have no effect.
     assert!(dialled.iter().all(|count| *count > 0), "a node's connections are not known as its");
     judge(&rig, &history, record);
+    assert!(!is_slow || hedges * 10 >= history.len() as u64, "too few writes were hedged");
     let owed = owed(&noted, rig.disks.is_ok());
     let kinds: Vec<&str> = owed.iter().map(|kind| kind.name()).collect();
     assert!(length < DEMANDING_FROM || owed.is_empty(), "never happened: {}", kinds.join(", "));

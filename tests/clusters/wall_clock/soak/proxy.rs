@@ -36,6 +36,8 @@ pub struct Network {
     wires: Arc<Wires>,
     /// Whether each node's port is open.
     open: Vec<watch::Sender<bool>>,
+    /// The state of the links between nodes while no fault is in force.
+    pub between_nodes: Shape,
 }
 
 struct Wires {
@@ -90,7 +92,7 @@ impl Network {
             runtime.spawn(listen(Arc::clone(&wires), node, ports, listener, is_open));
             open.push(sender);
         }
-        Network { runtime, wires, open }
+        Network { runtime, wires, open, between_nodes: Shape::default() }
     }
 
     /// Returns the endpoint index that all clients share.
@@ -105,8 +107,15 @@ impl Network {
 
     /// Clears the faults on all links.
     pub fn heal(&self) {
-        for shape in self.wires.shapes.iter().flatten() {
-            shape.send_replace(Shape::default());
+        for (from, shapes) in self.wires.shapes.iter().enumerate() {
+            for (to, shape) in shapes.iter().enumerate() {
+                let is_of_client = from.max(to) == self.clients();
+                shape.send_replace(if is_of_client {
+                    Shape::default()
+                } else {
+                    self.between_nodes
+                });
+            }
         }
     }
 

@@ -2,10 +2,10 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::node::health::stale_polls::has_better_peer;
 use crate::node::requests::compaction::HistoryBudget;
 use crate::node::requests::job::Job;
 use crate::node::requests::queries::{FollowUp, needs_check};
-use crate::node::requests::stale_polls::has_better_peer;
 use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;

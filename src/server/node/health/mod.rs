@@ -4,7 +4,8 @@
 //! * `service` measures read and write latency with the test requests of `read_probe` and
 //!   `write_probe`. `series` decides whether the latencies are too high, and `slow_service`
 //!   describes the problem to the operator.
-//! * `readiness` determines whether this node can serve reads in time.
+//! * `readiness` determines whether this node can serve reads in time, and `stale_polls` whether
+//!   its watches must move to another node.
 //! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
 //!   them to its peers.
 //! * `lag` detects lagging nodes, and `faults` describes nodes that respond but are unhealthy.
@@ -26,5 +27,6 @@ pub(crate) mod readiness;
 mod series;
 pub(crate) mod service;
 mod slow_service;
+pub(crate) mod stale_polls;
 mod vitals;
 mod write_probe;

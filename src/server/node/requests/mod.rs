@@ -25,7 +25,6 @@ pub(crate) mod removal;
 mod renewals;
 mod response_budget;
 mod session;
-pub(crate) mod stale_polls;
 pub(crate) mod submit;
 pub(crate) mod table;
 pub(crate) mod upkeep;

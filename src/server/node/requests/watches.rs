@@ -12,11 +12,11 @@
 //! turn. The queues are served round-robin by tenant (client identity).
 
 use super::pools::WATCHES_MAX;
-use super::stale_polls::{StalePolls, behind};
 use super::watch_compactions::CompactedChanges;
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, ITERATION_WORK, Matcher, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
+use crate::node::health::stale_polls::{StalePolls, behind};
 use crate::node::state::events::{CallResult, Reply, RequestError};
 use crate::paxos::depths::Depth;
 use crate::store::Store;

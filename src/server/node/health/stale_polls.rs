@@ -55,7 +55,7 @@ impl StalePolls {
     }
 
     /// Returns whether a poll from this connection must be refused now.
-    pub(super) fn refuses(&mut self, (tenant, number): ConnectionKey<'_>, now: Duration) -> bool {
+    pub(crate) fn refuses(&mut self, (tenant, number): ConnectionKey<'_>, now: Duration) -> bool {
         let confirmed = self.since.map(|since| since + CONFIRMED_AFTER);
         let Some(confirmed) = confirmed.filter(|at| *at <= now) else { return false };
         let first = if now < confirmed + ROUND { now } else { now + NEWCOMER_DELAY };
@@ -67,7 +67,7 @@ impl StalePolls {
     }
 }
 
-pub(super) fn behind() -> RequestError {
+pub(crate) fn behind() -> RequestError {
     RequestError::Behind
 }
 

@@ -126,7 +126,7 @@ impl Readiness {
             newest,
             status.leader.is_some() || service.is_served_by_relay(now),
         );
-        let was_failing = matches!(self.unready, Some(Unready::ReadsFail(_)));
+        let was_failing = self.reads_fail.is_some();
         let outage = service
             .outage(now)
             .or(service.late_read(was_failing, now))

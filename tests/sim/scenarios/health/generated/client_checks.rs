@@ -136,7 +136,9 @@ impl Checker<'_> {
         self.changes().find_map(|(changed, revision)| {
             let due = changed + STALE_MAX;
             let (delivered, newest) = events.iter().rfind(|it| it.0 <= due).unwrap_or(&(0, 0));
-            let has_warned = client.warnings.iter().any(|(at, _)| (*delivered..=due).contains(at));
+            // A stream that cannot move gets one warning, however long its node stays behind.
+            let since = if client.route == Route::FirstNode { 0 } else { *delivered };
+            let has_warned = client.warnings.iter().any(|(at, _)| (since..=due).contains(at));
             let is_wrong =
                 *newest < revision && !has_warned && self.must_notice(client.route, changed..=due);
             is_wrong.then(|| (due, format!("the watch is silently {} behind", seconds(STALE_MAX))))

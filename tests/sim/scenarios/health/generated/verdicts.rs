@@ -58,8 +58,11 @@ impl Checker<'_> {
         let knows = |it: &Sample| {
             it.report(node).is_some_and(|report| !report.is_ready) && !self.is_replicating(it)
         };
+        // A paused node that answers for itself has just resumed, and cannot know yet.
+        let is_gone = claim.source != Source::Node(node)
+            && samples.iter().all(|it| it.report(node).is_none());
         self.gaps(node, Operation::Read).iter().any(covers)
-            && (samples.iter().all(knows) || samples.iter().all(|it| it.report(node).is_none()))
+            && (is_gone || samples.iter().all(knows))
     }
 
     fn is_in_service(&self, node: NodeId, claim: &Claim) -> bool {

@@ -180,8 +180,9 @@ FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
 }
 # These last as long as paxos-ctl needs.
 MEMBER_CHANGES = {"add-node", "remove-oldest", "remove-leader"}
-# These need tc and strace, and are injected only if --faults names them.
-ON_REQUEST = {"slow-disks", "slow-links"}
+# These need tc and strace, and are injected only if --faults names them. They last this many
+# seconds, because few writes complete meanwhile.
+ON_REQUEST = {"slow-disks": 60, "slow-links": 20}
 # During these, certainly no quorum exists.
 BLACKOUTS = {"all-alone", "kill-all"}
 # The faults of --slice, with their seconds.

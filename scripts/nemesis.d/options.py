@@ -39,7 +39,8 @@ needs.
 - loss: each node drops 15% of the packets that it receives.
 - slow-disks, slow-links: each sync of every node takes 1.5 s; every node's link carries 8 KB/s.
   The clients then hedge their writes. late_transfers counts the writes that took over 2 s.
-  These two need tc and strace, and are injected only if --faults names them.
+  These two need tc and strace, and are injected only if --faults names them, for 60 s and
+  20 s.
 - pause-leader, pause-node, pause-holder, pause-sidecar: SIGSTOP, then SIGCONT.
 - kill-leader, kill-all, kill-holder, kill-sidecar: SIGKILL, then a new start.
 - demote-leader, drop-store: the leader becomes a learner, or a node a client; then it gets its

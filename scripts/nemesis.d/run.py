@@ -83,7 +83,8 @@ class Run:
         """Each fault, with the pause before it and its length."""
         if self.options.is_slice:
             return ((name, 1, length) for name, length in SLICE.items())
-        return ((name, self.chance.uniform(2, 6), self.chance.choice([1, 3, 6, 9]))
+        return ((name, self.chance.uniform(2, 6),
+                 ON_REQUEST.get(name) or self.chance.choice([1, 3, 6, 9]))
                 for name in self._names())
 
     def _names(self) -> Iterator[str]:

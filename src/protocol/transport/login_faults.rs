@@ -1,4 +1,5 @@
-//! Tracks the faults that keep clients from logging in to a node, for the node's status.
+//! Records two reasons why SSH logins to this node may fail: `accept` keeps returning errors, or
+//! the clock was set back. They are only reported in the status, and never decide a login.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -378,6 +378,14 @@ def given_fields(**fields: object) -> Fields:
     return {name: one for name, one in fields.items() if one is not None and one is not False}
 
 
+def only_reads(operations: object) -> bool:
+    """Returns False for malformed operations too, and leaves it to the node to explain them."""
+    return isinstance(operations, (list, tuple)) and all(
+        isinstance(it, dict) and it.get("op") in ("get", "txn")
+        and only_reads(it.get("then", ())) and only_reads(it.get("else", ()))
+        for it in operations)
+
+
 class Compare:
     """The conditions of a transaction. A relation is "=", "!=", "<" or ">"."""
 
@@ -2218,7 +2226,9 @@ class Call:
             self._unknown = error
         if is_latest:
             self._current, self._due = None, time.monotonic() + RETRY_PAUSE_SECONDS
-            if not (isinstance(error, RETRIED) and self._retries(node, error)):
+            # An expired session is a kind of `NoQuorum`, but every node would repeat the refusal.
+            may_retry = isinstance(error, RETRIED) and not isinstance(error, SessionExpired)
+            if not (may_retry and self._retries(node, error)):
                 self._due = math.inf
 
     def _retries(self, node: str, error: Error) -> bool:
@@ -2304,6 +2314,8 @@ class Calls(Requests):
     async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
                   otherwise: Sequence[Fields], request_id: str | None) -> Fields:
         text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
+        if not request_id and only_reads(then) and only_reads(otherwise):
+            request_id = random_id()  # A read bypasses the log, so it could not open a session.
         response = await self.write("txn", [], request_id, data=text.encode())
         response.pop("id", None)
         return response

@@ -11,7 +11,8 @@ from typing import Sequence
 from ._errors import ConditionFailed, Deploying, Error
 from ._link import BATCH_LINE_MAX
 from ._requests import Request, Requests
-from ._txn import Compare, Op
+from ._session import random_id
+from ._txn import Compare, Op, only_reads
 from ._values import (Entry, Fields, History, LeaseOrId, LockInfo, Text, as_bytes, change, claim,
                       entry, lease_id, with_base64)
 from ._waiting import DeploymentWait
@@ -89,6 +90,8 @@ class Calls(Requests):
     async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
                   otherwise: Sequence[Fields], request_id: str | None) -> Fields:
         text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
+        if not request_id and only_reads(then) and only_reads(otherwise):
+            request_id = random_id()  # A read bypasses the log, so it could not open a session.
         response = await self.write("txn", [], request_id, data=text.encode())
         response.pop("id", None)
         return response

@@ -381,7 +381,9 @@ class Call:
             self._unknown = error
         if is_latest:
             self._current, self._due = None, time.monotonic() + RETRY_PAUSE_SECONDS
-            if not (isinstance(error, RETRIED) and self._retries(node, error)):
+            # An expired session is a kind of `NoQuorum`, but every node would repeat the refusal.
+            may_retry = isinstance(error, RETRIED) and not isinstance(error, SessionExpired)
+            if not (may_retry and self._retries(node, error)):
                 self._due = math.inf
 
     def _retries(self, node: str, error: Error) -> bool:

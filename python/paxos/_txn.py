@@ -12,6 +12,14 @@ def given_fields(**fields: object) -> Fields:
     return {name: one for name, one in fields.items() if one is not None and one is not False}
 
 
+def only_reads(operations: object) -> bool:
+    """Returns False for malformed operations too, and leaves it to the node to explain them."""
+    return isinstance(operations, (list, tuple)) and all(
+        isinstance(it, dict) and it.get("op") in ("get", "txn")
+        and only_reads(it.get("then", ())) and only_reads(it.get("else", ()))
+        for it in operations)
+
+
 class Compare:
     """The conditions of a transaction. A relation is "=", "!=", "<" or ">"."""
 

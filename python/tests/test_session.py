@@ -44,11 +44,26 @@ def test_writes_whose_condition_fails_share_one_session(client, key, ids):
     assert ids[-1].endswith("-2-2")
 
 
-def test_a_write_outlasts_a_session_that_the_cluster_has_dropped(client, key, ids):
-    revision = open_session(client, key)
+def test_a_write_outlasts_a_session_that_the_cluster_has_dropped(client, key, monkeypatch):
+    revision, attempts, start = open_session(client, key), [], Requests.start
+
+    def noting(self, node, request, *more):
+        attempts.append(b"session-" in request.words)
+        return start(self, node, request, *more)
+
+    monkeypatch.setattr(Requests, "start", noting)
     client._session._name = "session-" + "7" * 32
     assert client.put(key, "later") == revision + 1
-    assert [it.startswith("session-") for it in ids[-2:]] == [True, False]
+    assert attempts == [True, False]
+
+
+def test_a_transaction_that_only_reads_takes_no_part_in_the_session(client, key, ids):
+    for _ in range(WRITES_BEFORE_SESSION + 1):
+        client.txn([paxos.Compare.absent(key)], [paxos.Op.txn(then=[paxos.Op.get(key)])])
+    assert not any(it.startswith("session-") for it in ids)
+    for _ in range(WRITES_BEFORE_SESSION + 2):
+        client.txn([], [], [paxos.Op.txn(then=[paxos.Op.put(key, "v")])])
+    assert ids[-1].endswith("-1-1")
 
 
 def test_a_session_is_left_after_an_unknown_outcome(client, key, ids, monkeypatch):

@@ -203,7 +203,7 @@ impl<E: Engine> Writer<'_, E> {
         self.meta.revision = part.revision.max(self.meta.revision + 1);
         // Imported keys keep their old revisions. The history is ordered by revision and cannot
         // record them, so clear it.
-        self.compact(u64::MAX);
+        self.clear_history();
         Outcome::Written { revision: self.meta.revision }
     }
 

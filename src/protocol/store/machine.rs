@@ -564,6 +564,9 @@ impl<E: Engine> Store<E> {
             self.changed_keys.clear();
             self.history.compact(u64::MAX, self.meta.revision);
         }
+        if edits.has_gap || !has_history {
+            self.history.invalidate_compacted();
+        }
         self.changed_keys.shrink_to(CHANGED_KEYS_KEPT);
         outcome
     }

@@ -60,7 +60,7 @@ impl<E: Engine> Writer<'_, E> {
             Upkeep::RevisionJump(to) if to <= self.meta.revision => {}
             Upkeep::RevisionJump(to) => {
                 self.meta.revision = to;
-                self.compact(u64::MAX);
+                self.clear_history();
                 self.restart_leases();
             }
         }

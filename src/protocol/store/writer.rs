@@ -68,6 +68,8 @@ pub(super) struct HistoryEdits {
     pub expiry_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,
+    /// Whether the dropped changes are not a true record of what happened to the keys.
+    pub has_gap: bool,
 }
 
 impl<'a, E: Engine> Writer<'a, E> {
@@ -158,6 +160,13 @@ impl<'a, E: Engine> Writer<'a, E> {
         let keep_from = keep_from.min(self.meta.revision.saturating_add(1));
         self.edits.keep_from = self.edits.keep_from.max(keep_from);
         self.oldest = self.oldest.max(keep_from.min(self.meta.revision));
+    }
+
+    /// Drops the whole history after a change that events cannot describe. Unlike a compaction, this
+    /// cancels every watch.
+    pub(super) fn clear_history(&mut self) {
+        self.compact(u64::MAX);
+        self.edits.has_gap = true;
     }
 
     fn write_row(&mut self, space: Space, key: &[u8], value: Option<&[u8]>) {

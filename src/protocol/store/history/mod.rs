@@ -97,7 +97,7 @@ pub struct History {
     /// The first revision whose changes are retained. This is `oldest`, or `oldest + 1` if the
     /// state at `oldest` is readable but the changes that produced it are not in the history.
     first: u64,
-    /// The changes from this revision on have not been freed, even if they are compacted.
+    /// The changes from this revision on are complete and not freed, even if they are compacted.
     intact: u64,
 }
 
@@ -260,6 +260,11 @@ impl History {
         (copy, bytes)
     }
 
+    /// Prevents `copy_compacted` from returning any of the changes that are compacted now.
+    pub(super) fn invalidate_compacted(&mut self) {
+        self.intact = self.first;
+    }
+
     /// Returns the memory that compacted changes still hold.
     pub(crate) fn garbage(&self) -> u64 {
         let appended_before = |at: usize| {
@@ -279,7 +284,7 @@ impl History {
     /// Frees up to `chunks_max` whole chunks of compacted changes. If the remaining compacted
     /// changes fill only part of a chunk, frees them too.
     pub(super) fn free(&mut self, chunks_max: usize) {
-        self.intact = self.first;
+        self.invalidate_compacted();
         let whole = (self.compacted / CHUNK_CHANGES).min(chunks_max);
         if whole > 0 {
             Arc::make_mut(&mut self.chunks).drain(..whole);

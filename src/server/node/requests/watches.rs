@@ -557,9 +557,10 @@ mod tests {
     use super::*;
     use crate::paxos::ballot::ClusterTime;
     use crate::store::command::{Condition, SessionId};
+    use crate::store::import::Imported;
     use crate::store::machine::Contents;
     use crate::store::operation::{Command, Operation};
-    use crate::store::range::KeyRange;
+    use crate::store::range::{Item, KeyRange};
     use crate::store::request::Request;
     use crate::store::txn::{Op, Txn};
     use crate::store::upkeep::Upkeep;
@@ -659,9 +660,12 @@ mod tests {
     }
 
     fn compact(rig: &mut Rig) {
-        let upkeep = Some(Upkeep::Compact(rig.store.revision() + 1));
+        apply_upkeep(rig, Upkeep::Compact(rig.store.revision() + 1));
+    }
+
+    fn apply_upkeep(rig: &mut Rig, upkeep: Upkeep) {
         let (slot, contents) =
-            (rig.store.applied().next(), Contents { upkeep, ..Default::default() });
+            (rig.store.applied().next(), Contents { upkeep: Some(upkeep), ..Default::default() });
         rig.store.apply_slot(slot, ClusterTime(0), &contents);
         rig.watches.follow_slot(&rig.store);
         rig.store.free_history();
@@ -700,6 +704,26 @@ mod tests {
             result.try_recv().unwrap()
         };
         assert_eq!([is_served(0, 1), is_served(9, 1), is_served(1, 3)], [true, false, false]);
+    }
+
+    #[test]
+    fn a_watch_is_cancelled_by_changes_that_events_cannot_describe() {
+        let item = Item::new("k".into(), Bytes::new(), 5, 5, 1, None);
+        let import = Request::Import(Imported::new(9, true, Vec::new(), vec![item]).into());
+        let changes: [&dyn Fn(&mut Rig); 2] =
+            [&|rig| rig.apply(SessionId(1), Operation::Request(import.clone())), &|rig| {
+                apply_upkeep(rig, Upkeep::RevisionJump(9))
+            }];
+        for change in changes {
+            let (mut rig, (reply, result)) = (Rig::new(0), std::sync::mpsc::channel());
+            let (keys, from) = (KeyRange::key("k"), Position::at(1));
+            let poll = Poll { watcher: 0, keys, from, previous: false, wait_millis: 1000 };
+            let reply = Box::new(move |it| reply.send(format!("{it:?}")).unwrap());
+            rig.watches.poll(&poll, (&rig.tenant, 0), Duration::MAX, reply, &rig.store, rig.now);
+            change(&mut rig);
+            rig.step(false);
+            assert_eq!(result.try_recv().unwrap(), "Ok(Err(Refused(Compacted { oldest: 10 })))");
+        }
     }
 
     /// A fixture with watches on arbitrary ranges, which poll again after each turn.

@@ -332,11 +332,8 @@ impl Cluster {
             {
                 *self.id.lock().unwrap_or_else(PoisonError::into_inner) = client.cluster_id();
             }
-            if outcome
-                .as_ref()
-                .err()
-                .is_none_or(|it| matches!(it.code, Code::Busy | Code::NotFound))
-            {
+            let responses = [Code::Busy, Code::NotFound, Code::ConditionFailed];
+            if outcome.as_ref().err().is_none_or(|it| responses.contains(&it.code.general())) {
                 self.has_response.store(true, Ordering::Relaxed);
             }
             let failure = match outcome {

@@ -2219,7 +2219,8 @@ class Call:
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
         is_refusal = isinstance(error, (SessionExpired, Denied, Deploying, LocalError, Closed))
-        if not (isinstance(error, RETRIED) or is_refusal or error.code == "no_space"):
+        is_refusal |= error.code == "no_space" or error.reason == "version"
+        if not (isinstance(error, RETRIED) or is_refusal):
             raise error
         self._error = error
         if isinstance(error, UnknownOutcome):

@@ -383,7 +383,7 @@ impl Results {
             let message = "this request needs cluster version 4, but a node runs an older binary";
             let hint =
                 ctl_hint!("upgrade the nodes, then raise the version: see {}", "upgrade --help");
-            self.refusal = Some(Failure::new(Code::ConditionFailed, message, hint));
+            self.refusal = Some(Failure::because(Reason::Version, message.into(), hint));
             return None;
         }
         cluster.fail_over(generation);
@@ -420,7 +420,9 @@ impl Results {
                 self.last = Some(RetryReason::Unserved(failure.message));
             }
             Code::Denied | Code::NoSpace => self.refusal = Some(failure),
-            _ if failure.reason == Some(Reason::Deploying) => self.refusal = Some(failure),
+            _ if matches!(failure.reason, Some(Reason::Deploying | Reason::Version)) => {
+                self.refusal = Some(failure);
+            }
             _ => return Some(Err(failure)),
         }
         None

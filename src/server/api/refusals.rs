@@ -148,11 +148,11 @@ impl RequestSummary {
             }
             _ => {
                 let message = format!(
-                    "this request needs cluster version {}, and the cluster is at {version}; \
-                     nothing was written",
+                    "{} {}, and the cluster is at {version}; nothing was written",
+                    Reason::Version.words(),
                     self.needs_version
                 );
-                Failure::new(Code::ConditionFailed, message, RAISE)
+                Failure::because(Reason::Version, message, RAISE)
             }
         }
     }

@@ -277,8 +277,8 @@ fn json(page: &mut String) {
         "\n## JSON\n\n`-o json` prints one object on a line. `ok` says whether the request \
          succeeded; if not, `error` has the code, a message and a hint. Some errors also have a \
          `reason`, which names a special case of the code: `deploying`, `replaced`, \
-         `rate_limited` or `behind`. Durations end in `_seconds`, ids are strings. A key or value \
-         that is not UTF-8 appears as `key_base64` or `value_base64`. \
+         `rate_limited`, `behind` or `version`. Durations end in `_seconds`, ids are strings. \
+         A key or value that is not UTF-8 appears as `key_base64` or `value_base64`. \
          Fields may be added.\n\n```text\n",
     );
     let record = Record {

@@ -19,15 +19,17 @@ pub enum Reason {
     RateLimited,
     /// The node refused a poll because it has fallen behind another node.
     Behind,
+    /// The request needs a higher cluster version than the node has applied.
+    Version,
 }
 
 impl Reason {
-    pub(super) const ALL: [Reason; 4] =
-        [Reason::Deploying, Reason::Replaced, Reason::RateLimited, Reason::Behind];
+    pub(super) const ALL: [Reason; 5] =
+        [Reason::Deploying, Reason::Replaced, Reason::RateLimited, Reason::Behind, Reason::Version];
 
     pub fn code(self) -> Code {
         match self {
-            Reason::Deploying => Code::ConditionFailed,
+            Reason::Deploying | Reason::Version => Code::ConditionFailed,
             Reason::Replaced => Code::Compacted,
             Reason::RateLimited => Code::Busy,
             Reason::Behind => Code::NoQuorum,
@@ -41,6 +43,7 @@ impl Reason {
             Reason::Replaced => "the cluster was replaced by a restore or a new deployment",
             Reason::RateLimited => "this user writes more than its rate allows (paxos_limits)",
             Reason::Behind => "this node has fallen behind the cluster",
+            Reason::Version => "this request needs cluster version",
         }
     }
 
@@ -50,6 +53,7 @@ impl Reason {
             Reason::Replaced => "replaced",
             Reason::RateLimited => "rate_limited",
             Reason::Behind => "behind",
+            Reason::Version => "version",
         }
     }
 

@@ -9,7 +9,7 @@
 //! per chunk, the link would be idle for a round trip after every chunk. The number of chunks is
 //! limited because the peer reads them all from disk at once.
 //!
-//! Two rules avoid fetching entries that are already in transit:
+//! Three rules avoid fetching entries that are already in transit:
 //!
 //! * Under load, the notification that a slot is chosen often arrives before the slot's value. The
 //!   node therefore fetches only after its *chosen prefix* (the chosen entries that it has without
@@ -18,6 +18,8 @@
 //!   receives data from the peer that should send them. If proposals for later slots arrive
 //!   instead, they have *overtaken* the missing entries, and the node concludes that the missing
 //!   entries were lost.
+//! * After a failover, the new leader's proposals are queued ahead of its response to a request for
+//!   older entries. The leader therefore ends that response before the slot of its first proposal.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;
@@ -295,13 +297,17 @@ impl<V: Value> Replica<V> {
         // membership change, and every queued response uses memory on this node.
         let takes_part = self.configurations.participants().contains(&from);
         let chunks = if takes_part { CHUNKS_MAX } else { 1 };
+        let last = match self.proposer.as_mut().and_then(|it| it.leading_mut()) {
+            Some(leading) if takes_part && first < leading.start => leading.start.previous(),
+            _ => chosen,
+        };
         for left in (0..chunks).rev() {
-            let Tail::Entries(entries) = self.learner.tail(first) else {
-                effects.read_log(LogRead { to: from, first, chosen, pieces: left + 1 });
+            let Tail::Entries(entries) = self.learner.tail(first, last) else {
+                effects.read_log(LogRead { to: from, first, chosen: last, pieces: left + 1 });
                 break;
             };
             let next = Slot(first.0.saturating_add(entries.len() as u64));
-            let more = left > 0 && !entries.is_empty() && next <= chosen;
+            let more = left > 0 && !entries.is_empty() && next <= last;
             let fetched = Statement::Fetched { first, entries, chosen, truncation_point, more };
             self.outbox(effects).send(from, fetched);
             if !more {

@@ -323,15 +323,16 @@ impl<V: Value> Learner<V> {
         Some((slot, entry))
     }
 
-    /// Returns the cached chosen entries starting at `first`, up to `FETCH_BYTES_MAX` bytes.
-    pub(super) fn tail(&self, first: Slot) -> Tail<V> {
+    /// Returns the cached chosen entries from `first` to `last`, up to `FETCH_BYTES_MAX` bytes.
+    pub(super) fn tail(&self, first: Slot, last: Slot) -> Tail<V> {
         let oldest = Slot(self.chosen.0 - self.tail.len() as u64).next();
         if first < oldest {
             return Tail::InLog;
         }
         let mut bytes = 0;
         let from = usize::try_from(first.0 - oldest.0).unwrap_or(usize::MAX);
-        let entries = self.tail.iter().skip(from).take_while(|entry| {
+        let end = usize::try_from(last.next().0.saturating_sub(oldest.0)).unwrap_or(usize::MAX);
+        let entries = self.tail.iter().take(end).skip(from).take_while(|entry| {
             let fits = bytes == 0 || bytes + entry.weight() <= FETCH_BYTES_MAX;
             bytes += entry.weight();
             fits

@@ -357,6 +357,33 @@ fn a_candidate_that_lags_fetches_before_it_leads() {
 }
 
 #[test]
+fn a_fetch_of_older_entries_ends_before_the_proposals_of_the_leader() {
+    let mut node = Node::new();
+    node.hear(2, accept(ballot(2, 1, 1), 1, &[10, 20], 2)).settle();
+    node.replica.campaign(&mut node.effects);
+    let mine = node.settle().replica.status().ballot;
+    node.promise(2, mine, 3).settle().accepted(2, mine, 3, 3).settle().statements();
+    assert_eq!(node.replica.status().chosen, Slot(3));
+    let mut fetched = |first| match &node.hear(3, Statement::Fetch { first }).statements()[..] {
+        [Statement::Fetched { entries, more: false, .. }] => entries.len(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([1, 2, 3].map(|first| fetched(Slot(first))), [2, 1, 1]);
+}
+
+#[test]
+fn a_delayed_heartbeat_does_not_bring_back_a_former_leader() {
+    let (former, latest) = (ballot(2, 1, 8), ballot(3, 2, 9));
+    for silent_ticks in 0..4 * TIMING.election {
+        let mut node = Node::new();
+        node.hear(2, heartbeat(former, 1)).hear(3, heartbeat(latest, 1));
+        (0..silent_ticks).for_each(|_| node.replica.tick(&mut node.effects));
+        let leader = node.hear(2, heartbeat(former, 1)).replica.status().leader;
+        assert_ne!(leader, Some(NodeId(2)), "after {silent_ticks} ticks");
+    }
+}
+
+#[test]
 fn a_proved_leader_goes_above_a_promise_to_a_dead_candidate() {
     let mut node = Node::new();
     let first = node.lead();

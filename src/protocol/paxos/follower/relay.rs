@@ -71,7 +71,7 @@ impl<V: Value> Replica<V> {
         let (chosen, truncation_point) = (self.learner.chosen(), self.truncation_point);
         while !self.lanes.reported.relayed.is_empty()
             && first <= chosen
-            && let Tail::Entries(entries) = self.learner.tail(first)
+            && let Tail::Entries(entries) = self.learner.tail(first, chosen)
         {
             let next = Slot(first.0 + entries.len() as u64);
             // `Fetched` is also the response to a `Fetch` request, where `more: false` marks the

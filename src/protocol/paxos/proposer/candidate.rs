@@ -204,6 +204,7 @@ impl<V: Value> Proposer<V> {
             configuration: preparing.configuration,
             own: VecDeque::new(),
             proposes_change: false,
+            start,
             next: start,
             first_noop,
             recovered,

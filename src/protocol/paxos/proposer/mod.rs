@@ -88,6 +88,8 @@ pub(super) struct Leading<V> {
     pub(super) ballot: Ballot,
     /// The configuration in which `ballot` is valid.
     pub(super) configuration: ConfigurationNumber,
+    /// The slot of this leader's first proposal.
+    pub(super) start: Slot,
     pub(super) next: Slot,
     /// The slot of this leader's first no-op. Reads may start once it is chosen.
     pub(super) first_noop: Slot,

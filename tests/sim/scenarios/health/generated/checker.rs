@@ -232,7 +232,7 @@ impl Checker<'_> {
 
     fn before_faults(&self) -> &[Sample] {
         let first = self.plan.faults.iter().map(|fault| fault.begins).min();
-        self.history.between(0, first.unwrap_or(u64::MAX))
+        self.history.between(0, first.unwrap_or(u64::MAX).saturating_sub(1))
     }
 
     fn needless_election(&self) -> Option<Finding> {

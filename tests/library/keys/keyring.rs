@@ -275,6 +275,24 @@ fn from_log(keyring: &Keyring) -> (u64, u64) {
 }
 
 #[test]
+fn a_bundle_that_withdraws_less_is_refused_however_it_arrives() {
+    let scene = Scene::new();
+    let mut without_ca = scene.bundle(9, &[7]);
+    let host_ca = certify::print(scene.host.public_key());
+    without_ca.revocations.push(Revocation::Fingerprint(host_ca));
+    for (worse, reason) in [(scene.bundle(9, &[8]), "operator 7"), (without_ca, "no host CA")] {
+        scene.deliver(&scene.bundle(2, &[7]));
+        let keyring = scene.open();
+        publish(&keyring, 9, worse.sign(&scene.root).unwrap().as_bytes());
+        assert_eq!((standing(&keyring), from_log(&keyring)), ((2, true), (0, 1)));
+        scene.deliver(&worse);
+        assert!(keyring.reload().unwrap_err().to_string().contains(reason));
+        assert_eq!(standing(&keyring), (2, false));
+        assert_eq!(standing(&scene.open()), (2, false), "after a restart");
+    }
+}
+
+#[test]
 fn a_newer_bundle_from_the_log_is_loaded_and_stored() {
     let scene = Scene::new();
     let keyring = scene.open();

@@ -8,9 +8,10 @@
 //!   the reload reports an error and changes nothing. The one exception is a certificate that is
 //!   not yet valid. The node skips that certificate and loads the other files, because they may
 //!   contain an urgent revocation (see `last_valid`).
-//! * **The bundle is never rolled back.** Its *epoch* (version number) only increases, even across
-//!   restarts. The node saves the newest bundle it has activated as [`KEPT`] in the data directory.
-//!   At startup it uses this saved bundle if the bundle in the keys directory is older.
+//! * **The bundle is never rolled back.** Its *epoch* (version number) and its revocations only
+//!   grow, even across restarts. The node saves the newest bundle it has activated as [`KEPT`] in
+//!   the data directory. At startup it uses this saved bundle unless the bundle in the keys
+//!   directory may replace it.
 //!
 //! # The saved bundle
 //!
@@ -259,8 +260,7 @@ impl Keyring {
         }
         let path = directory.join(identity::BUNDLE);
         let (bundle, signed) = load_bundle(&path, &[&root])?;
-        let follows = active.trust_bundle().may_become(&bundle);
-        follows.map_err(|source| ReloadError::Replay { path, source })?;
+        may_replace(active.trust_bundle(), &bundle, path)?;
         let trust = Trust::load_with_bundle(bundle, directory)?.in_place_of(&active);
         save_bundle(&self.kept, &signed);
         let before = self.keys.load_full();
@@ -287,7 +287,12 @@ impl Keyring {
         let active = self.trust.load();
         // The bundle was checked when it was read from the log. Check it again, because a reload
         // may have activated a newer bundle since then.
-        if bundle.epoch <= active.epoch() || active.trust_bundle().may_become(&bundle).is_err() {
+        if bundle.epoch <= active.epoch()
+            || may_replace(active.trust_bundle(), &bundle, PathBuf::new()).is_err()
+        {
+            if active.trust_bundle().lacks_revocation_of(&bundle).is_some() {
+                self.seen.unmerged.store(Some(Arc::new(Published { bundle, signed })));
+            }
             return;
         }
         let epoch = bundle.epoch;
@@ -383,6 +388,14 @@ impl Keyring {
     }
 }
 
+/// Checks that `bundle`, which was read from `path`, may replace the `active` bundle.
+fn may_replace(active: &Bundle, bundle: &Bundle, path: PathBuf) -> Result<(), ReloadError> {
+    match active.may_become(bundle).map(|()| bundle.check_against(active)) {
+        Ok(checked) => Ok(checked.map_err(|error| TrustError::malformed(&path, error))?),
+        Err(source) => Err(ReloadError::Replay { path, source }),
+    }
+}
+
 /// A bundle and its signed text.
 type Signed = (Bundle, String);
 
@@ -403,12 +416,12 @@ fn newest(
         warn!("ignoring the saved trust bundle, because it belongs to another cluster");
         return Ok((delivered, None));
     }
-    let problem = match kept.0.may_become(&delivered.0) {
+    let problem = match may_replace(&kept.0, &delivered.0, directory.join(identity::BUNDLE)) {
         _ if kept.0.revokes_key(&fingerprint(root)).is_some() => {
             ReloadError::RevokedRoot { path: directory.join(identity::ROOT) }
         }
         Ok(()) => return Ok((delivered, None)),
-        Err(source) => ReloadError::Replay { path: directory.join(identity::BUNDLE), source },
+        Err(error) => error,
     };
     Ok((kept, Some(problem.to_string())))
 }

@@ -11,7 +11,7 @@
 //!   decides which certificates the revocation of a name covers.
 //! * Rotation: `keyring` reloads the files, and `last_valid` skips certificates that are not yet
 //!   valid. `succession` verifies the bundles in the replicated log, and `live` verifies open
-//!   connections again after a change.
+//!   connections again after a change. `revocations` ensures that revocations only grow.
 
 pub mod bundle;
 pub mod ca_key;
@@ -28,6 +28,7 @@ pub mod logins;
 pub mod no_follow;
 pub mod node_key;
 pub(crate) mod refusal;
+pub mod revocations;
 pub mod revoked_names;
 pub mod rights;
 pub mod source;

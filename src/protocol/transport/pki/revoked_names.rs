@@ -19,6 +19,8 @@ use super::identity::{is_person_name, person_principal};
 use super::trust_bundle::{Bundle, Revocation};
 use rand::RngExt;
 use russh::keys::Certificate;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The certificate extension that holds the stamps, separated by commas. OpenSSH and older nodes
@@ -32,8 +34,11 @@ const STAMPS_MAX: usize = 16;
 
 const SEPARATOR: &str = " before-epoch ";
 
+/// How the stamp of a merge begins. No bundle has the epoch 0.
+const MERGE_PREFIX: &str = "0-";
+
 /// The revocation of a person's or an application's name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RevokedName {
     pub name: String,
     stamp: String,
@@ -44,6 +49,20 @@ impl RevokedName {
     pub fn new(name: &str, epoch: u64) -> RevokedName {
         let stamp = format!("{epoch}-{}", rand::rng().random::<u64>());
         RevokedName { name: name.to_owned(), stamp }
+    }
+
+    /// Creates the revocation that stands for all of `parts`. Its stamp depends only on theirs, so
+    /// all copies of the keys directory derive the same one.
+    pub(super) fn from_merge(name: &str, parts: BTreeSet<&RevokedName>) -> RevokedName {
+        let stamps: Vec<&str> = parts.iter().map(|it| it.stamp.as_str()).collect();
+        let digest = Sha256::digest(stamps.join(","));
+        let number = u64::from_be_bytes(std::array::from_fn(|index| digest[index]));
+        RevokedName { name: name.to_owned(), stamp: format!("{MERGE_PREFIX}{number}") }
+    }
+
+    /// Returns whether a merge has added this revocation.
+    pub fn is_from_merge(&self) -> bool {
+        self.stamp.starts_with(MERGE_PREFIX)
     }
 
     /// Parses `NAME before-epoch STAMP`.

@@ -14,11 +14,15 @@
 //! passed to the [`Keyring`](super::keyring::Keyring), which saves and activates them on another
 //! thread.
 //!
+//! A correctly signed bundle is still refused if it and the active bundle have diverged. Only
+//! `paxos-ctl` can merge them, so the node keeps the refused bundle for it to read.
+//!
 //! Invariant: a rejected bundle never affects the verification of later bundles.
 
 use super::live::LiveTrust;
 use super::trust_bundle::Bundle;
 use crate::telemetry::log::warn;
+use arc_swap::ArcSwapOption;
 use russh::keys::PublicKey;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,9 +39,10 @@ pub struct Published {
 pub(crate) struct BundleStats {
     /// The epoch of the newest valid bundle in the log, or 0 if there is none.
     pub(super) in_log: AtomicU64,
-    /// The number of bundles that failed verification. Bundles that are older than the newest valid
-    /// one are not verified, so they are not counted.
+    /// The number of refused bundles, except those that are older than the newest valid one.
     pub(crate) refused: AtomicU64,
+    /// The last correctly signed bundle that was not activated, although it has a new revocation.
+    pub(super) unmerged: ArcSwapOption<Published>,
 }
 
 /// Verifies the log's bundles in order, and remembers the newest valid bundle.
@@ -65,18 +70,24 @@ impl Succession {
         let active = self.trust.load();
         let newest = self.newest.as_ref().filter(|newest| newest.epoch > active.epoch());
         let newest = newest.unwrap_or_else(|| active.trust_bundle());
-        if epoch < newest.epoch {
-            return None;
-        }
-        match verify_next(newest, &self.pinned, epoch, signed) {
-            Ok((bundle, signed)) => {
+        let follows = verify(newest, &self.pinned, epoch, signed).and_then(|published| {
+            let Err(error) = may_follow(newest, &published.bundle) else { return Ok(published) };
+            let is_own = published.bundle.cluster_id == newest.cluster_id;
+            if is_own && newest.lacks_revocation_of(&published.bundle).is_some() {
+                self.seen.unmerged.store(Some(Arc::new(published)));
+            }
+            Err(error)
+        });
+        match follows {
+            Ok(published) => {
                 self.seen.in_log.fetch_max(epoch, Ordering::Relaxed);
                 let is_newer = epoch > newest.epoch;
                 is_newer.then(|| {
-                    self.newest = Some(bundle.clone());
-                    Published { bundle, signed }
+                    self.newest = Some(published.bundle.clone());
+                    published
                 })
             }
+            Err(_) if epoch < newest.epoch => None,
             Err(error) => {
                 // Log only the first rejection, because a client could send many invalid bundles.
                 if self.seen.refused.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -88,18 +99,22 @@ impl Succession {
     }
 }
 
-fn verify_next(
+fn verify(
     before: &Bundle,
     pinned: &PublicKey,
     epoch: u64,
     signed: &[u8],
-) -> Result<(Bundle, String), String> {
+) -> Result<Published, String> {
     let signed = std::str::from_utf8(signed).map_err(|error| error.to_string())?;
     let bundle = Bundle::verify_by_any(signed, &before.roots(pinned));
     let bundle = bundle.map_err(|error| error.to_string())?;
     if bundle.epoch != epoch {
         return Err(format!("it was published as epoch {epoch}, but has epoch {}", bundle.epoch));
     }
-    before.may_become(&bundle).map_err(|error| error.to_string())?;
-    Ok((bundle, signed.to_owned()))
+    Ok(Published { bundle, signed: signed.to_owned() })
+}
+
+fn may_follow(before: &Bundle, bundle: &Bundle) -> Result<(), String> {
+    before.may_become(bundle).map_err(|error| error.to_string())?;
+    bundle.check_against(before).map_err(|error| error.to_string())
 }

@@ -7,7 +7,7 @@
 //! Bundles are replicated through the log. Each node also keeps a bundle in a file, because the
 //! node must authenticate its peers before a quorum exists. If the log and the file differ, the
 //! node uses the bundle with the higher *epoch* (version number). That selection is implemented
-//! outside this module.
+//! outside this module, and a bundle must also keep the earlier [revocations](super::revocations).
 //!
 //! The only way to parse a [`Bundle`] is through [`Bundle::verify`] and its variants, so an
 //! unsigned bundle is never accepted.
@@ -122,7 +122,7 @@ pub struct Ca {
 }
 
 /// A revoked certificate or key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Revocation {
     /// The certificate with this serial number, issued by any CA that has this role.
     Serial(CaRole, u64),

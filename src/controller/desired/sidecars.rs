@@ -74,7 +74,7 @@ pub(crate) struct SidecarSpec {
 
 /// Returns the identity used in the certificate of the sidecar on `host`.
 pub(crate) fn key_name(host: &str) -> String {
-    format!("sidecar@{host}")
+    format!("{}{host}", crate::wire::show::access::SIDECAR_PREFIX)
 }
 
 impl Checker {

@@ -96,7 +96,7 @@ impl Answer {
     pub fn current(&self) -> answer::CommandResult {
         use answer::CommandResult as Current;
         match self.clone() {
-            Answer::Status(report) => Current::Status(report, None, None, None, None, None),
+            Answer::Status(report) => Current::Status(report, None, None, None, None, None, None),
             Answer::Health(report) => Current::Health(report),
             Answer::Probed(report) => Current::Probed(report),
             Answer::Members(members) => Current::Members(members),

@@ -139,6 +139,15 @@ pub fn stats() -> Vec<TenantStats> {
     named.map(|activity| activity.stats(now)).collect()
 }
 
+/// Returns the connected users whose names begin with `prefix`.
+pub fn connected(prefix: &str) -> impl Iterator<Item = String> {
+    let mut records = lock(&RECORDS);
+    let all = records.pruned().tenants.values();
+    let named = Vec::from_iter(all.filter(|it| it.tenant.certificate.starts_with(prefix)).cloned());
+    let stats = named.into_iter().map(|activity| activity.stats(Instant::now()));
+    stats.filter(|it| it.connections > 0).map(|it| it.tenant.certificate.to_string())
+}
+
 impl Records {
     fn pruned(&mut self) -> &mut Records {
         if self.pruned.is_none_or(|when| when.elapsed() >= LOG_INTERVAL) {

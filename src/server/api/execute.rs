@@ -21,11 +21,13 @@ use crate::store::outcome::Outcome;
 use crate::store::request::Response;
 use crate::telemetry::log::info;
 use crate::telemetry::metrics;
+use crate::tenants::activity::connected;
 use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
+use crate::wire::show::access::SIDECAR_PREFIX;
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
 use crate::wire::words::data_command::DataCommand;
@@ -134,20 +136,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         match verb {
-            Verb::Status => {
-                let status = self.backend().status();
-                let report = Box::new(status::report(&status));
-                let backup = Some(self.last_backup.report());
-                let is_admin = matches!(access.caller().visibility(), Visibility::Admin);
-                Ok(CommandResult::Status(
-                    report,
-                    status::coordination(&self.coordination, is_admin),
-                    backup,
-                    status.placement.clone().map(Box::new),
-                    status.margin.clone().map(Box::new),
-                    status.relay.clone(),
-                ))
-            }
+            Verb::Status => Ok(self.status_result(access)),
             Verb::Health => {
                 Ok(CommandResult::Health(status::health_report(&self.backend().status())))
             }
@@ -184,6 +173,24 @@ impl<B: Backend> Executor<B> {
                 unreachable!("these commands are dispatched before the node commands")
             }
         }
+    }
+
+    fn status_result(&self, access: &Access) -> CommandResult {
+        let status = self.backend().status();
+        let is_admin = matches!(access.caller().visibility(), Visibility::Admin);
+        let mut users = self.backend().access_report();
+        if let Some(users) = users.as_mut().filter(|_| is_admin) {
+            users.sidecars.extend(connected(SIDECAR_PREFIX));
+        }
+        CommandResult::Status(
+            Box::new(status::report(&status)),
+            status::coordination(&self.coordination, is_admin),
+            Some(self.last_backup.report()),
+            status.placement.clone().map(Box::new),
+            status.margin.clone().map(Box::new),
+            status.relay.clone(),
+            users.map(Box::new),
+        )
     }
 
     fn metrics(&self, format: MetricsFormat) -> CommandResult {

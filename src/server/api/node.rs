@@ -20,6 +20,7 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
+use crate::wire::show::access::AccessReport;
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::Consistency;
 use bytes::Bytes;
@@ -138,6 +139,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Returns the active trust bundle (trusted CAs and revocations), or `None` if the node has no
     /// credentials.
     fn bundle(&self) -> Option<Arc<SignedBundle>>;
+
+    /// Summarizes who may log in, or returns `None` if the node has no credentials.
+    fn access_report(&self) -> Option<AccessReport> {
+        None
+    }
 
     /// Returns the reloadable settings, or `None` if the node has no settings file.
     fn settings(&self) -> Option<Arc<LiveSettings>>;
@@ -283,6 +289,10 @@ impl Backend for NodeHandle {
 
     fn bundle(&self) -> Option<Arc<SignedBundle>> {
         NodeHandle::bundle(self)
+    }
+
+    fn access_report(&self) -> Option<AccessReport> {
+        self.keyring.as_ref().map(|keyring| keyring.access_report())
     }
 
     fn settings(&self) -> Option<Arc<LiveSettings>> {

@@ -112,9 +112,9 @@ pub struct ListedKey {
 pub struct Trust {
     bundle: Bundle,
     pub(crate) released_bundle: ReleasedCopy,
-    people: BTreeMap<KeyData, ListedKey>,
+    pub(super) people: BTreeMap<KeyData, ListedKey>,
     accounts: Accounts,
-    user_cas: Vec<CaPrincipal>,
+    pub(super) user_cas: Vec<CaPrincipal>,
     member_certificates: Vec<Certificate>,
     members: BTreeMap<NodeId, String>,
     peer_expiry: PeerExpiry,

@@ -38,6 +38,7 @@
 
 use super::bundle::{Replay, fingerprint};
 use super::certify::write_file;
+use super::digests::digests_of;
 use super::identity::{self, NodeKeys, Trust, TrustError};
 use super::keyfiles::{load_bundle, load_own_bundle, load_root};
 use super::last_valid;
@@ -48,6 +49,7 @@ use crate::paxos::ballot::NodeId;
 use crate::telemetry::labelled::Labelled;
 use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::metrics::Metrics;
+use crate::wire::show::access::AccessReport;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use prometheus_client::metrics::gauge::Gauge;
 use russh::keys::{Certificate, PublicKey};
@@ -142,6 +144,7 @@ pub struct Keyring {
     root: PublicKey,
     trust: Arc<LiveTrust>,
     signed: ArcSwap<SignedBundle>,
+    digests: ArcSwap<AccessReport>,
     keys: Arc<ArcSwap<NodeKeys>>,
     /// The error of the last reload.
     problem: ArcSwapOption<String>,
@@ -185,6 +188,7 @@ impl Keyring {
             directory: directory.to_owned(),
             kept,
             root,
+            digests: ArcSwap::from_pointee(digests_of(&trust)),
             trust: Arc::new(LiveTrust::new(trust)),
             signed: ArcSwap::from_pointee(active),
             keys: Arc::new(ArcSwap::from_pointee(keys)),
@@ -304,7 +308,18 @@ impl Keyring {
 
     fn activate(&self, trust: Trust, signed: String) {
         self.signed.store(Arc::new(SignedBundle { epoch: trust.epoch(), text: signed }));
+        self.digests.store(Arc::new(digests_of(&trust)));
         self.trust.replace(trust);
+    }
+
+    /// Summarizes who may log in. The caller adds the connected sidecars.
+    #[doc(hidden)] // Internal.
+    pub fn access_report(&self) -> AccessReport {
+        let (trust, unmerged) = (self.trust.load(), self.seen.unmerged.load_full());
+        let unmerged =
+            unmerged.filter(|it| trust.trust_bundle().lacks_revocation_of(&it.bundle).is_some());
+        let unmerged_bundle = unmerged.map(|it| it.signed.clone());
+        AccessReport { unmerged_bundle, ..AccessReport::clone(&self.digests.load()) }
     }
 
     /// Returns the active bundle.

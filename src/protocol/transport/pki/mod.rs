@@ -11,7 +11,8 @@
 //!   decides which certificates the revocation of a name covers.
 //! * Rotation: `keyring` reloads the files, and `last_valid` skips certificates that are not yet
 //!   valid. `succession` verifies the bundles in the replicated log, and `live` verifies open
-//!   connections again after a change. `revocations` ensures that revocations only grow.
+//!   connections again after a change. `revocations` ensures that revocations only grow, and
+//!   `digests` shows whether two nodes admit the same users.
 
 pub mod bundle;
 pub mod ca_key;
@@ -19,6 +20,7 @@ pub mod certify;
 pub mod checks;
 pub mod delegation;
 pub mod diagnosis;
+mod digests;
 pub mod identity;
 pub(crate) mod keyfiles;
 pub mod keyring;

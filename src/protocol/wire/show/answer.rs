@@ -3,6 +3,7 @@
 //! Rendering does no I/O. `get` returns a value exactly as it was stored: text output has the raw
 //! bytes, and JSON output has the field `value` if they are UTF-8, or `value_base64` otherwise.
 
+use super::access::AccessReport;
 use super::coordination::{self, CoordinationReport};
 use super::escape::{harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
@@ -38,6 +39,7 @@ pub enum CommandResult {
         Option<Box<MarginReport>>,
         /// The peer through which the node reaches the leader, if it cannot do so directly.
         Option<String>,
+        Option<Box<AccessReport>>,
     ),
     /// The result of `users`, and the name under which the requesting client appears in the report.
     Users(UsersReport, String),
@@ -168,7 +170,7 @@ impl CommandResult {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            CommandResult::Status(report, more, backup, placement, margin, relay) => {
+            CommandResult::Status(report, more, backup, placement, margin, relay, _) => {
                 let backup = backup.map(|backup| ("backup", backup.to_string()));
                 let placed = placement.as_ref().map(|it| ("placed", it.to_string()));
                 let rows = more.iter().flat_map(|it| it.rows()).chain(backup).chain(placed);
@@ -313,8 +315,9 @@ fn write_result<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match result {
-        CommandResult::Status(report, more, backup, placement, margin, relay) => {
+        CommandResult::Status(report, more, backup, placement, margin, relay, access) => {
             write_status(report, node_id, map)?;
+            access.iter().try_for_each(|it| map.serialize_entry("access", it))?;
             backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
             relay.iter().try_for_each(|it| map.serialize_entry("relay", it))?;
             margin.iter().try_for_each(|it| map.serialize_entry("margin", it))?;

@@ -3,13 +3,14 @@
 //! * `answer` defines the result of a command, and dispatches to the other modules.
 //! * `coordination`, `history`, `usage` and `users` render transactions, leases, watch events, past
 //!   changes and usage statistics.
-//! * `report`, `members_table`, `last_backup`, `margin`, `placement` and `probe` render status and
-//!   health.
+//! * `report`, `members_table`, `last_backup`, `margin`, `placement`, `access` and `probe` render
+//!   status and health.
 //! * `settings_report` and `snapshot_file` render settings and snapshot metadata.
 //! * `event` and `trace` render recorded Paxos events.
 //! * `table` aligns columns, `fields` builds JSON objects, `escape` makes bytes safe for a
 //!   terminal, and `redact` removes private keys.
 
+pub mod access;
 pub mod answer;
 pub mod coordination;
 pub mod escape;

@@ -68,7 +68,7 @@ pub struct NodeHandle {
     watchdog: Watchdog,
     /// The instant at which the node's clock read zero.
     started: Instant,
-    keyring: Option<Arc<Keyring>>,
+    pub(crate) keyring: Option<Arc<Keyring>>,
     counters: Arc<Counters>,
     stopping: Arc<AtomicBool>,
     http: Arc<ArcSwapOption<HttpStatus>>,

@@ -1,0 +1,32 @@
+//! Summarizes who may log in to a node, so that `paxos-ctl` can tell whether the nodes agree.
+//!
+//! Nodes of different releases compare these digests, so their input must not change. Unix accounts
+//! are left out, because they may differ by host.
+
+use super::bundle::fingerprint;
+use super::identity::Trust;
+use crate::wire::show::access::AccessReport;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+
+/// Enough to tell accidental differences apart.
+const DIGEST_BYTES: usize = 8;
+
+fn digest(lines: impl Iterator<Item = String>) -> String {
+    let sorted: BTreeSet<String> = lines.map(|line| line + "\n").collect();
+    let sum = sorted.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
+    sum[..DIGEST_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(super) fn digests_of(trust: &Trust) -> AccessReport {
+    let people = (trust.people.values())
+        .map(|it| format!("person {} {} {}", it.name, it.rights, fingerprint(&it.key)));
+    let principals = (trust.user_cas.iter())
+        .map(|it| format!("ca {} {} {} {}", it.ca, it.principal, it.rights, fingerprint(&it.key)));
+    let revocations = trust.trust_bundle().revocations.iter().map(ToString::to_string);
+    AccessReport {
+        revocations_digest: digest(revocations),
+        logins_digest: digest(people.chain(principals)),
+        ..AccessReport::default()
+    }
+}

@@ -104,15 +104,19 @@ impl ClusterKeys {
     }
 }
 
-/// Replaces the stage of every CA of `role` with the result of the function `stage`. Removes the CA
-/// if the result is `None`.
+/// Replaces the stage of every CA of `role` with the result of the function `stage`. If the result
+/// is `None`, removes the CA and revokes its key, so that no outdated copy of the keys directory
+/// can bring it back.
 fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<CaStage>) {
     bundle.ca_keys.retain_mut(|ca| {
         if ca.role != role {
             return true;
         }
         let next = stage(ca.stage);
-        ca.stage = next.unwrap_or(ca.stage);
+        match next {
+            Some(next) => ca.stage = next,
+            None => bundle.revocations.push(Revocation::Fingerprint(certify::print(&ca.key))),
+        }
         next.is_some()
     });
 }
@@ -120,10 +124,7 @@ fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<
 impl Issuer {
     /// Creates the new CA, and signs a bundle that trusts it without making it the signer.
     pub fn begin_rotation(&mut self, role: CaRole) -> Result<(), KeysError> {
-        let comment = certify::ca_comment(role, &self.keys.bundle.cluster);
-        let key = self.signers.successor(role, &comment, self.keys.signing_key(role)?)?;
-        let public = self.keys.directory.join(format!("{}.pub", new_ca_file(role)));
-        write_text(&public, &certify::public_line(&key))?;
+        let key = self.create_successor(role)?;
         let root = self.keys.root().clone();
         self.advance(|bundle| {
             // Bundles from older releases do not list the root key, so add it.
@@ -133,6 +134,15 @@ impl Issuer {
             }
             bundle.ca_keys.push(Ca { role, stage: CaStage::Next, key });
         })
+    }
+
+    fn create_successor(&self, role: CaRole) -> Result<PublicKey, KeysError> {
+        let comment = certify::ca_comment(role, &self.keys.bundle.cluster);
+        let key = self.signers.successor(role, &comment, self.keys.signing_key(role)?)?;
+        let name = new_ca_file(role);
+        self.must_not_be_revoked(&name, &key, "delete that file, and repeat the command")?;
+        write_text(&self.keys.directory.join(format!("{name}.pub")), &certify::public_line(&key))?;
+        Ok(key)
     }
 
     /// Makes the new CA the signer. Fails if its private key cannot be found.
@@ -162,18 +172,8 @@ impl Issuer {
 
     /// Removes the CA of `role` that is not the signer from the bundle. This is the old CA, or the
     /// new CA in a rollback.
-    ///
-    /// If that CA is a root key, it is also revoked. Otherwise an operator with an outdated copy of
-    /// the keys directory could install the removed key on a node again, and the node would accept
-    /// it as a new root key.
     pub(crate) fn drop_ca(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.advance(|bundle| {
-            if role == CaRole::Root {
-                let dropped = |ca: &&Ca| ca.role == role && ca.stage != CaStage::Current;
-                let dropped = bundle.ca_keys.iter().filter(dropped);
-                let revoked = dropped.map(|ca| Revocation::Fingerprint(certify::print(&ca.key)));
-                bundle.revocations.extend(revoked);
-            }
             restage(bundle, role, |stage| (stage == CaStage::Current).then_some(stage));
         })
     }

@@ -3,12 +3,14 @@
 
 use super::observe::client::{Contact, NodeClient};
 use super::state::{Backup, ClusterState};
+use super::trust::{Identity, compare};
 use crate::desired::{NodeSpec, Topology};
 use crate::host::error::HostError;
 use crate::host::interface::Host;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths, Wanted};
 use crate::keys::issuer::Issuer;
+use crate::keys::newer::bundles_in;
 use crate::keys::signers::AskPassphrase;
 use crate::keys::{ClusterKeys, SshTarget};
 use crate::wire::error::{Code, Failure};
@@ -147,7 +149,8 @@ impl Cluster {
     }
 
     /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
-    /// address, both the new and the old address are included.
+    /// address, the old address is included too, provided that the node's host holds this cluster.
+    /// Otherwise the old address may lead to another cluster's node of the same name.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
         // `Contact::of` is slow the first time it is called for an outbound-only node
         // (`dials_out`), because it logs in to the host to test SSH port forwarding. It caches the
@@ -160,21 +163,32 @@ impl Cluster {
             let Some(node) = self.topology.node(&member.name) else { continue };
             let before = Contact::at(&member.name, &member.address);
             let proxy = Contact::of(node).proxy;
-            let before = before.filter(|_| node.address() != member.address);
+            let before = before.filter(|_| node.address() != member.address && self.is_on(node));
             contacts.extend(before.map(|before| Contact { proxy, ..before }));
         }
         contacts
     }
 
-    /// Returns a client for querying the nodes.
+    /// Returns whether the node's host is known to hold a node of this cluster.
+    fn is_on(&self, node: &NodeSpec) -> bool {
+        let (Ok(keys), Ok(found)) = (self.existing_keys(), self.inspect_trust(node)) else {
+            return false;
+        };
+        !bundles_in(&found).is_empty()
+            && !matches!(Identity::of(&keys, &found), Identity::OtherCluster(_))
+    }
+
+    /// Returns a client for querying the nodes. Fails if the hosts hold another cluster.
     ///
-    /// This first connects to the SSH hosts, because a connection to a node may be tunnelled
+    /// This first connects to the SSH hosts, because a connection to a node may also be tunnelled
     /// through its host. An unreachable host is reported later, when its node is queried.
     pub(crate) fn node_client(&self) -> Result<NodeClient, Failure> {
-        let nodes = self.topology.nodes.iter();
-        let remote: Vec<&NodeSpec> =
-            nodes.filter(|node| node.connection.login().is_some()).collect();
-        in_parallel(&remote, |node| self.inspect(node).is_ok());
-        NodeClient::new(&self.existing_keys()?, &self.topology.cluster)
+        // A pod is reached only by its name, so a response from it proves which cluster it holds.
+        let mut nodes = self.named_nodes(&[])?;
+        nodes.retain(|node| node.connection.pod().is_none());
+        let keys = self.existing_keys()?;
+        let current =
+            self.with_hosts(&nodes, |hosts| compare(&keys, hosts, &Default::default()))?;
+        NodeClient::new(&current.keys, &self.topology.cluster)
     }
 }

@@ -9,6 +9,7 @@ use super::observe::membership::Membership;
 use super::placement::homes::Elsewhere;
 use super::sidecar_files::SidecarFacts;
 use super::state::{ClusterState, Handout};
+use super::trust::CatchUp;
 use crate::host::HostState;
 use crate::host::found::{FileState, PortHolder};
 use crate::keys::newer::Newer;
@@ -16,6 +17,7 @@ use crate::paxos::ballot::NodeId;
 use crate::transport::pki::certify::PublicKey;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::error::Failure;
+use crate::wire::show::access::AccessReport;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The observed state of one node and its host.
@@ -61,8 +63,7 @@ pub(crate) struct NodeFacts {
     pub behind: bool,
     /// Whether the node's key is revoked.
     pub revoked: bool,
-    /// Set if the host's trust bundle has a higher epoch than the controller's, or has the same
-    /// epoch but different contents.
+    /// Set by callers of the released API if the host has newer keys than the controller.
     pub newer_bundle: Option<Newer>,
     /// The reason, if any, why the desired executable is incompatible with this cluster.
     pub incompatible: Option<String>,
@@ -144,6 +145,10 @@ pub(crate) struct Facts {
     pub state: Option<ClusterState>,
     /// Whether the cluster's keys exist.
     pub keys: bool,
+    /// How the keys directory catches up with the hosts. The other facts assume that it has.
+    pub catch_up: Option<CatchUp>,
+    /// Who may use each running node.
+    pub access: BTreeMap<String, AccessReport>,
     /// Whether the operator's certificate exists and does not need renewal.
     pub operator: bool,
     /// The state of each node in the inventory, by name.

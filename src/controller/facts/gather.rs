@@ -15,17 +15,18 @@ use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
 use super::sidecar_files::inspect;
 use super::state::ClusterState;
+use super::trust::compare as compare_trust;
 use crate::config::{Environment, Loaded, overlaps};
 use crate::desired::{Connection, Desired, NodeSpec};
 use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
-use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
-use crate::keys::newer::{ignore_minority_roots, newer};
-use crate::keys::{ClusterKeys, SshTarget};
+use crate::host::{HostState, Layout, NodePaths, Wanted, names};
+use crate::keys::{ClusterKeys, KeyFile, SshTarget};
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::access::AccessReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -70,7 +71,8 @@ pub(crate) fn gather(
         let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
-    facts.sidecars = inspect(cluster, &desired.sidecars, sidecars);
+    let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
+    facts.sidecars = inspect(cluster, keys, &desired.sidecars, sidecars);
     Ok(facts)
 }
 
@@ -87,6 +89,22 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
 /// Collects the facts that depend only on the topology. Unlike `gather`, this skips sidecars,
 /// account lookups and address resolution.
 pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
+    let facts = with_bundles_from_log(cluster, options, &BTreeMap::new())?;
+    // Only the running nodes know of a bundle in the log that they have refused.
+    let unmerged =
+        |(node, it): (&String, &AccessReport)| Some((node.clone(), it.unmerged_bundle.clone()?));
+    let from_log: BTreeMap<String, String> = facts.access.iter().filter_map(unmerged).collect();
+    if from_log.is_empty() {
+        return Ok(facts);
+    }
+    with_bundles_from_log(cluster, facts.options, &from_log)
+}
+
+fn with_bundles_from_log(
+    cluster: &Cluster,
+    options: MemberOptions,
+    from_log: &BTreeMap<String, String>,
+) -> Result<Facts, Failure> {
     let keys = cluster.open_keys().or_else(|failure| {
         // The keys may be unreadable because the command runs as the wrong user. If the nodes are
         // installed under another home directory, report that instead of the read error.
@@ -101,41 +119,22 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
         // reach.
         SshTarget::check_all(&cluster.keys_dir, &cluster.ssh_targets())?;
     }
-    if let Some(keys) = &keys {
-        facts.operator = keys.operator_is_current(SystemTime::now())?;
-        facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
-    }
     let results = inspect_hosts(cluster, facts.state.as_ref());
     let seen = cluster.topology.nodes.iter().zip(&results);
     let seen: Vec<(&NodeSpec, &HostState)> =
         seen.filter_map(|(node, found)| Some((node, found.as_ref().ok()?))).collect();
     facts.elsewhere = elsewhere(cluster, &seen);
     must_not_be_a_second_cluster(cluster, &seen)?;
+    facts.catch_up = keys.map(|keys| compare_trust(&keys, &seen, from_log)).transpose()?;
+    let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
+    if let Some(keys) = &keys {
+        facts.operator = keys.operator_is_current(SystemTime::now())?;
+        facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
+    }
 
     for (node, found) in cluster.topology.nodes.iter().zip(results) {
         let found = match found {
-            Ok(found) => {
-                let accepted = without_deferred(cluster, facts.state.as_ref(), node, &found);
-                let settings = settings(cluster, facts.state.as_ref(), &accepted)?;
-                must_be_accepted(node, &settings)?;
-                check_http_port(node, &cluster.topology.nodes)?;
-                let mut of_node = with_keys(keys.as_ref(), node, &found)?;
-                of_node.settings_deferred = accepted != *node;
-                let there = found.files.last().and_then(Option::as_deref);
-                of_node.occupant = SettingsOwner::other_than(&node.name, there);
-                of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());
-                of_node.settings = compare(found.files.last(), &settings);
-                if of_node.restarts_to_move() {
-                    let paths = NodePaths::of(node);
-                    of_node.missing_addresses = cluster.host.missing_addresses(&paths)?;
-                }
-                of_node.settings_reload = of_node.settings == FileState::Differs
-                    && can_reload_to(&found, &settings)
-                    && found.executable == FileState::Same
-                    && supports_reload(cluster, &cluster.executable(facts.state.as_ref(), node));
-                leave_to_kubernetes(node, &mut of_node);
-                NodeFacts { settings_text: settings, lists: AccessLists::of(&found), ..of_node }
-            }
+            Ok(found) => of_node(cluster, keys.as_ref(), facts.state.as_ref(), node, &found)?,
             Err(error) if node.connection != Connection::Local => {
                 let why = format!("cannot {}: {}", error.what, error.reason);
                 let out_of_reach = Some((why, error.hint));
@@ -146,15 +145,40 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
 
         facts.nodes.insert(node.name.clone(), found);
     }
-    // Believe that the root key has changed only if most reachable hosts report an unknown one.
-    let results = facts.nodes.values_mut().filter(|found| found.unreachable.is_none());
-    ignore_minority_roots(results.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
         query_running_nodes(cluster, &keys, &mut facts)?;
     }
     find_without_call_backs(cluster, &mut facts);
 
     Ok(facts)
+}
+
+fn of_node(
+    cluster: &Cluster,
+    keys: Option<&ClusterKeys>,
+    state: Option<&ClusterState>,
+    node: &NodeSpec,
+    found: &HostState,
+) -> Result<NodeFacts, Failure> {
+    let accepted = without_deferred(cluster, state, node, found);
+    let settings = settings(cluster, state, &accepted)?;
+    must_be_accepted(node, &settings)?;
+    check_http_port(node, &cluster.topology.nodes)?;
+    let mut of_node = with_keys(keys, node, found)?;
+    of_node.settings_deferred = accepted != *node;
+    let there = found.files.last().and_then(Option::as_deref);
+    of_node.occupant = SettingsOwner::other_than(&node.name, there);
+    of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());
+    of_node.settings = compare(found.files.last(), &settings);
+    if of_node.restarts_to_move() {
+        of_node.missing_addresses = cluster.host.missing_addresses(&NodePaths::of(node))?;
+    }
+    of_node.settings_reload = of_node.settings == FileState::Differs
+        && can_reload_to(found, &settings)
+        && found.executable == FileState::Same
+        && supports_reload(cluster, &cluster.executable(state, node));
+    leave_to_kubernetes(node, &mut of_node);
+    Ok(NodeFacts { settings_text: settings, lists: AccessLists::of(found), ..of_node })
 }
 
 /// Marks a pod's binary and settings as up to date. Kubernetes provides both, and restarts the pod
@@ -257,8 +281,7 @@ fn inspect_hosts(
     cluster: &Cluster,
     state: Option<&ClusterState>,
 ) -> Vec<Result<HostState, HostError>> {
-    let settings = names::SETTINGS.to_owned();
-    let files: Vec<String> = names::delivered().map(in_keys).chain([settings]).collect();
+    let files = [names::of_trust(), vec![names::SETTINGS.to_owned()]].concat();
     in_parallel(&cluster.topology.nodes, |node| {
         let executable = cluster.executable(state, node);
         let executable = (node.layout != Layout::Image).then_some(executable.as_path());
@@ -283,13 +306,16 @@ fn with_keys(
     found: &HostState,
 ) -> Result<NodeFacts, Failure> {
     let mut facts = NodeFacts { uncertified: true, ..NodeFacts::from(found) };
-    facts.newer_bundle = keys.and_then(|keys| newer(keys, found));
     let Some(line) = &found.node_key else { return Ok(facts) };
     facts.keys = FileState::Differs;
     let Some(keys) = keys else { return Ok(facts) };
     facts.revoked = keys.is_revoked(line);
     facts.uncertified = !keys.node_is_current(&node.name, node.id, line, SystemTime::now())?;
-    if !facts.uncertified && keys.credentials(&node.name)?.iter().all(|file| file.is_in(found)) {
+    let is_installed = |files: Vec<KeyFile>| files.iter().all(|file| file.is_in(found));
+    if !facts.uncertified
+        && !keys.needs_merge
+        && is_installed(keys.credentials_for(&node.name, found)?)
+    {
         facts.keys = FileState::Same;
     }
     Ok(facts)
@@ -311,6 +337,7 @@ fn query_running_nodes(
         let found = ClusterFaults::reported(members, &responses, &info.margins, |_| false);
         facts.faulty = found.faulty_nodes();
     }
+    facts.access = info.access;
     let seen = facts.leader.iter().filter_map(|leader| responses.get(leader)?.as_ref().ok());
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();

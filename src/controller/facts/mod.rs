@@ -2,6 +2,7 @@
 //!
 //! * [`cluster`] is the handle through which commands reach the nodes and the keys.
 //! * [`state`], [`journal`] and [`sidecars`] manage the controller's records in the keys directory.
+//! * [`trust`] checks that the hosts hold this cluster, and finds their newest trust bundle.
 //! * [`observe`] queries the running nodes.
 //! * [`placement`] detects nodes that are not at their inventory location.
 //! * [`node_settings`] and [`sidecar_files`] generate the desired files, and [`access`] reads the
@@ -23,3 +24,4 @@ pub(crate) mod sidecar_files;
 pub(crate) mod sidecar_ports;
 pub(crate) mod sidecars;
 pub mod state;
+pub(crate) mod trust;

@@ -24,7 +24,6 @@ use crate::keys::signers::{Signers, nobody};
 use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
-use crate::transport::pki::checks::check_signature;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::Failure;
 use serde_json::json;
@@ -59,11 +58,8 @@ pub(crate) fn certificate_in(files: &Files) -> Option<Certificate> {
 /// status. The certificate need not be in the local list of issued certificates, because another
 /// operator may have issued it from a separate copy of the keys directory.
 pub(crate) fn is_accepted(keys: &ClusterKeys, certificate: &Certificate) -> bool {
-    let trusted = keys.trust_bundle().ca_keys(CaRole::Operator);
-    check_signature(certificate, trusted, CaRole::Operator.name(), &keys.trust_bundle().cluster)
-        .is_ok()
+    keys.is_trusted(CaRole::Operator, certificate)
         && is_valid_for(certificate, SystemTime::now(), Duration::ZERO)
-        && !is_revoked(keys, certificate)
 }
 
 fn has_valid_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
@@ -303,14 +299,14 @@ fn fetch_ca_warnings(sidecar: &Sidecar, found: &SidecarState) -> Option<Vec<CaWa
 /// directory is unusable. Such an error does not abort the `paxos-ctl` command.
 pub(crate) fn inspect(
     cluster: &Cluster,
+    keys: Option<ClusterKeys>,
     specs: &[SidecarSpec],
     only: Option<&BTreeSet<String>>,
 ) -> Vec<Result<SidecarFacts, Failure>> {
-    let (mut all, keys) =
-        match Sidecar::all(cluster).and_then(|all| Ok((all, cluster.open_keys()?))) {
-            Ok(both) => both,
-            Err(failure) => return vec![Err(failure)],
-        };
+    let mut all = match Sidecar::all(cluster) {
+        Ok(all) => all,
+        Err(failure) => return vec![Err(failure)],
+    };
     all.retain(|one| only.is_none_or(|only| one.wanted.is_some() && only.contains(one.name())));
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
     let states = in_parallel(&all, |sidecar| {

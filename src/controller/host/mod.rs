@@ -123,6 +123,11 @@ pub mod names {
         KEY_FILES.into_iter().chain(LOGIN_FILES)
     }
 
+    /// Returns the paths of the delivered files, followed by that of the node's active bundle.
+    pub(crate) fn of_trust() -> Vec<String> {
+        delivered().map(super::in_keys).chain([BUNDLE.to_owned()]).collect()
+    }
+
     /// The path prefix of virtual files that resolve a user or group name. These files do not exist
     /// on disk. When the controller asks to read one, the `paxos` binary on the host runs `getent`
     /// instead. `/getent/passwd/NAME` returns the UID, and `/getent/group/NAME` returns the GID.

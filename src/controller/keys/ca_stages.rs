@@ -83,6 +83,42 @@ impl ClusterKeys {
         Ok(None)
     }
 
+    /// Returns a role whose CA is being replaced according to `bundle`, by another copy of the keys
+    /// directory. This copy lacks the new key, so it must not advance that rotation.
+    pub(crate) fn foreign_rotation(&self, bundle: &Bundle) -> Option<CaRole> {
+        CaRole::ALL.into_iter().find(|role| {
+            let lists = |bundle: &Bundle, name: String| {
+                let own = read_public(&self.directory, &name).ok().flatten();
+                own.is_some_and(|own| {
+                    bundle.ca_keys(*role).any(|it| it.key_data() == own.key_data())
+                })
+            };
+            let is_rotating = |bundle: &Bundle| bundle.ca_keys(*role).count() > 1;
+            let has_finished = || !is_rotating(&self.bundle) && lists(&self.bundle, ca_file(*role));
+            is_rotating(bundle)
+                && ![bundle, &self.bundle].into_iter().any(|it| lists(it, new_ca_file(*role)))
+                && !has_finished()
+        })
+    }
+
+    /// Returns whether the bundle must not be delivered to a host whose own bundle is `installed`.
+    ///
+    /// The nodes drop a CA one at a time, which is left to the copy that runs the rotation. Only a
+    /// further revocation is more urgent than that.
+    pub(super) fn withholds_from(&self, installed: Option<&Bundle>) -> bool {
+        self.needs_merge
+            || installed.is_some_and(|installed| {
+                let mut dropping = installed.clone();
+                let cas = installed.ca_keys.iter();
+                dropping
+                    .revocations
+                    .extend(cas.map(|ca| Revocation::Fingerprint(certify::print(&ca.key))));
+                self.foreign_rotation(installed)
+                    .is_some_and(|it| self.bundle.ca_keys(it).count() == 1)
+                    && dropping.lacks_revocation_of(&self.bundle).is_none()
+            })
+    }
+
     /// Returns the current signing key for `role`. Bundles from older releases list no root key, in
     /// which case the cluster's original root key applies.
     pub fn signing_key(&self, role: CaRole) -> Result<&PublicKey, KeysError> {
@@ -134,6 +170,20 @@ impl Issuer {
             }
             bundle.ca_keys.push(Ca { role, stage: CaStage::Next, key });
         })
+    }
+
+    /// Signs `merged`, in which no CA of `role` is left, with a new CA that signs at once.
+    pub(crate) fn replace_revoked_cas(
+        &mut self,
+        role: CaRole,
+        merged: Bundle,
+    ) -> Result<(), KeysError> {
+        let revoked = self.keys.directory.join(new_ca_file(role));
+        unless_missing(fs::remove_file(&revoked)).map_err(KeysError::file("remove", &revoked))?;
+        let key = self.create_successor(role)?;
+        self.keys = self.keys.with_bundle(merged, None);
+        self.keys.bundle.ca_keys.push(Ca { role, stage: CaStage::Current, key });
+        self.sign_merge()
     }
 
     fn create_successor(&self, role: CaRole) -> Result<PublicKey, KeysError> {

@@ -25,7 +25,7 @@ use crate::transport::pki::rights::Rights;
 use crate::transport::pki::trust_bundle::Revocation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -169,8 +169,7 @@ impl ClusterKeys {
         let records: Vec<RevocationRecord> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
         let certificates = self.certificates()?;
-        // Only a revocation or a CA rotation increases the epoch. If a revocation is recorded for
-        // every epoch after the first, then no CA was ever rotated.
+        // If a revocation is recorded for every epoch after the first, then no CA was ever rotated.
         let revoking: BTreeSet<u64> = records.iter().map(|record| record.epoch).collect();
         let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
@@ -234,6 +233,11 @@ impl ClusterKeys {
     fn records<T: DeserializeOwned>(&self) -> Result<Vec<T>, KeysError> {
         let text = read_optional(&self.directory.join(REVOKED))?.unwrap_or_default();
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+    }
+
+    /// Returns one added line for each epoch in which this copy has signed a revocation.
+    pub(super) fn own_revocations(&self) -> Result<BTreeMap<u64, String>, KeysError> {
+        Ok(self.records::<RevocationRecord>()?.into_iter().map(|it| (it.epoch, it.what)).collect())
     }
 
     /// Returns the revocations from an earlier attempt of the command `cause.request`. Returns

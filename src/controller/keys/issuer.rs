@@ -9,6 +9,7 @@
 //!
 //! An [`Issuer`] locks the directory against other `paxos-ctl` processes.
 
+use super::ca_stages::new_ca_file;
 use super::files::{
     append, exists, is_vacant, make_directory, read_optional, read_public, write_text,
 };
@@ -113,15 +114,40 @@ impl Issuer {
             .epoch
             .checked_add(1)
             .ok_or_else(|| KeysError::malformed(&path, "the epoch number is at its maximum"))?;
-        self.signers.sign(&bundle, &bundle.roots(self.keys.root()), &path)
+        self.sign(&bundle)
+    }
+
+    pub(super) fn sign(&self, bundle: &Bundle) -> Result<String, KeysError> {
+        let path = self.keys.directory.join(identity::BUNDLE);
+        self.signers.sign(bundle, &bundle.roots(self.keys.root()), &path)
     }
 
     /// Writes a signed bundle as the cluster's newest.
     pub(super) fn adopt(&mut self, signed: &str) -> Result<(), KeysError> {
         let directory = self.keys.directory.clone();
+        let is_new_root = self.pin_new_root(signed)?;
         write_text(&directory.join(identity::BUNDLE), signed)?;
         self.keys = ClusterKeys::open_existing(&directory, &self.keys.bundle.cluster)?;
+        if is_new_root {
+            self.settle(CaRole::Root)?;
+        }
         self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
+    }
+
+    /// Saves the public root key that has signed a bundle, if no file has it yet, and returns whether
+    /// it did. This happens when another copy has finished a rotation of the root key.
+    fn pin_new_root(&self, signed: &str) -> Result<bool, KeysError> {
+        let (directory, new) = (&self.keys.directory, new_ca_file(CaRole::Root));
+        let pinned = [read_public(directory, ROOT)?, read_public(directory, &new)?];
+        let signs = |key: &&PublicKey| Bundle::verify(signed, key).is_ok();
+        if pinned.iter().flatten().any(|key| signs(&key)) {
+            return Ok(false);
+        }
+        let Some(root) = self.keys.bundle.ca_keys(CaRole::Root).find(signs) else {
+            return Ok(false);
+        };
+        write_text(&directory.join(format!("{new}.pub")), &certify::public_line(root))
+            .map(|()| true)
     }
 
     /// Returns the private key of the CA that currently signs the certificates for `role`.
@@ -157,7 +183,7 @@ impl Issuer {
     }
 
     /// Writes a generated file, unless it has this text already.
-    fn ensure_file(&self, name: &str, text: &str) -> Result<(), KeysError> {
+    pub(super) fn ensure_file(&self, name: &str, text: &str) -> Result<(), KeysError> {
         let path = self.keys.directory.join(name);
         if read_optional(&path)?.as_deref() == Some(text) {
             return Ok(());

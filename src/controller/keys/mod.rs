@@ -29,8 +29,8 @@
 //! [`issuer`] creates the keys and signs bundles. `nodes` and [`people`] sign certificates, and
 //! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
 //! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
-//! and `newer` detects that the directory is outdated. `archive` keeps replaced certificates.
-//! `files`, `lock`, `ignored` and `error` are helpers.
+//! and `archive` keeps replaced certificates. `newer` brings the directory up to date with the
+//! hosts, using `merge`. `files`, `lock`, `ignored` and `error` are helpers.
 //!
 //! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
@@ -42,6 +42,7 @@ pub(super) mod ignored;
 pub mod issued;
 pub mod issuer;
 mod lock;
+pub(crate) mod merge;
 pub mod newer;
 pub(super) mod nodes;
 mod openssh;
@@ -51,6 +52,7 @@ pub mod signers;
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{CaRole, ReleasedCopy};
 use crate::transport::pki::certify::{self, Certificate, PublicKey};
+use crate::transport::pki::checks::check_signature;
 use crate::transport::pki::identity::{self, TrustError};
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use ca_stages::new_ca_file;
@@ -128,6 +130,8 @@ pub struct ClusterKeys {
     signed_bundle: String,
     /// The public half of the root key that currently signs trust bundles.
     root: PublicKey,
+    /// Whether `bundle` is a merge that has not been signed yet. It must not be delivered.
+    pub(crate) needs_merge: bool,
 }
 
 impl ClusterKeys {
@@ -188,7 +192,8 @@ impl ClusterKeys {
         &self.root
     }
 
-    /// Returns whether `root` is a current or former root key of the cluster.
+    /// Returns whether `root` is a current or former root key of the cluster. This is true for any
+    /// revoked key, so never use it to verify a signature.
     pub fn had_root(&self, root: &PublicKey) -> bool {
         let named = self.bundle.roots(&self.root);
         named.iter().any(|ours| ours.key_data() == root.key_data()) || self.revokes(root)
@@ -226,6 +231,13 @@ impl ClusterKeys {
             && self.revocation(role, certificate).is_none()
     }
 
+    /// Returns whether a trusted CA has signed the certificate, and it is not revoked. Ignores its
+    /// dates.
+    pub(crate) fn is_trusted(&self, role: CaRole, certificate: &Certificate) -> bool {
+        check_signature(certificate, self.bundle.ca_keys(role), role.name(), "").is_ok()
+            && self.revocation(role, certificate).is_none()
+    }
+
     /// Returns the entry that revokes the certificate or its key, if any.
     pub(super) fn revocation(
         &self,
@@ -256,8 +268,8 @@ fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
     let bundle = Bundle::verify_by_any(&signed_bundle, &roots)
         .map_err(|source| KeysError::Bundle { path, source })?;
     let root = bundle.roots(&pinned).first().map_or(pinned.clone(), |root| PublicKey::clone(root));
-    let released_bundle = ReleasedCopy::new();
-    Ok(Some(ClusterKeys { directory, bundle, released_bundle, signed_bundle, root }))
+    let (released_bundle, needs_merge) = (ReleasedCopy::new(), false);
+    Ok(Some(ClusterKeys { directory, bundle, released_bundle, signed_bundle, root, needs_merge }))
 }
 
 /// Returns the cluster to which the keys in this directory belong, if there are any.

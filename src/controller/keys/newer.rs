@@ -1,21 +1,26 @@
-//! Detects, from the files on a host, that the local keys directory is outdated.
+//! Brings a copy of the keys directory up to date with the trust bundles on the hosts.
+//!
+//! A copy that is only behind adopts the newer bundle, which needs no private key. If the bundles
+//! have diverged, the copy continues with their [merge](super::merge). That bundle exists only in
+//! memory, and is not delivered, until the root key has signed it.
 
-use super::ClusterKeys;
+use super::archive::ARCHIVE;
+use super::ca_stages::new_ca_file;
+use super::files::{read_optional, read_public};
+use super::merge::{Conflict, OwnHistory, merge};
+use super::{ClusterKeys, Issuer, KeysError};
 use crate::host::{HostState, names};
-use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::bundle::{CaRole, ReleasedCopy, fingerprint};
+use crate::transport::pki::certify::{Certificate, PublicKey};
 use crate::transport::pki::identity;
 use crate::transport::pki::trust_bundle::Bundle;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Evidence that a host has newer keys than the local keys directory.
+/// Evidence that a host has keys with which the local keys directory cannot catch up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Newer {
-    /// The host's trust bundle (its signed list of CAs and revocations) has changes that the local
-    /// bundle lacks. There are three cases:
-    ///
-    /// * Its epoch (version number) is higher.
-    /// * Its epoch is the same, but its content differs.
-    /// * Its epoch is lower, but it has an additional revocation.
+    /// The host's trust bundle has changed since the local bundle caught up.
     Bundle {
         /// The epoch of the host's bundle.
         there: u64,
@@ -29,69 +34,32 @@ pub enum Newer {
 impl fmt::Display for Newer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Newer::Bundle { there, here } if there == here => write!(
-                f,
-                "its bundle of epoch {there} differs from the local one: two copies of the keys \
-                 directory were used to sign"
-            ),
-            Newer::Bundle { there, here } if there < here => write!(
-                f,
-                "its bundle of epoch {there} has a revocation that the local bundle of epoch \
-                 {here} lacks: this keys directory is outdated, because another copy signed that \
-                 revocation"
-            ),
             Newer::Bundle { there, here } => write!(
                 f,
-                "its bundle has epoch {there}, but the newest local bundle has epoch {here}: this \
-                 keys directory is an old copy"
+                "its trust bundle of epoch {there} has changes that the local bundle of epoch \
+                 {here} lacks"
             ),
-            Newer::Root => write!(
-                f,
-                "it has an unknown root key: this keys directory is an old copy, or belongs to \
-                 another cluster"
+            Newer::Root => f.write_str(
+                "it has an unknown root key, so this keys directory is an old copy from before the \
+                 root key was replaced",
             ),
         }
     }
 }
 
-/// Returns the content of one of the key files on a host.
+/// Returns the content of a file on a host that was inspected for [`names::of_trust`].
 pub(crate) fn file_in<'a>(found: &'a HostState, name: &str) -> Option<&'a [u8]> {
-    let at = names::delivered().position(|file| file == name)?;
+    let at = names::delivered().chain([names::BUNDLE]).position(|file| file == name)?;
     found.files.get(at)?.as_deref()
 }
 
-/// Compares the key files on a host with the local `keys`. Returns evidence that the host has newer
-/// keys, if there is any.
-pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
-    let text = |name| std::str::from_utf8(file_in(found, name)?).ok();
-    // Ignore an unknown root key on a host that has neither a log nor a running node. Such a key is
-    // only left over from an earlier installation.
-    let is_node = found.log || found.running.is_some();
-    let root = text(identity::ROOT).and_then(|line| PublicKey::from_openssh(line.trim()).ok());
-    if is_node && root.is_some_and(|root| !keys.had_root(&root)) {
-        return Some(Newer::Root);
-    }
-    let ours = keys.trust_bundle();
-    let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
-    // If two different bundles have the same epoch, each must have been signed from its own copy of
-    // the keys directory.
-    let is_other = there.epoch == ours.epoch && there != *ours;
-    // A bundle keeps all revocations of its predecessors. If an older bundle has a revocation that
-    // ours lacks, it must have been signed from another copy of the keys directory.
-    let revokes_more = there.epoch < ours.epoch
-        && there.revocations.iter().any(|line| !ours.revocations.contains(line));
-    let (there, here) = (there.epoch, ours.epoch);
-    (there > here || is_other || revokes_more).then_some(Newer::Bundle { there, here })
+pub(crate) fn text_in<'a>(found: &'a HostState, name: &str) -> Option<&'a str> {
+    std::str::from_utf8(file_in(found, name)?).ok()
 }
 
-/// Clears every `Newer::Root` in `nodes`, unless a majority of the nodes report an unknown root
-/// key. Such a report cannot be verified, and a single compromised node could fake it.
-pub(crate) fn ignore_minority_roots<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
-    let nodes: Vec<_> = nodes.collect();
-    let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();
-    if claims * 2 <= nodes.len() {
-        nodes.into_iter().filter(|newer| **newer == Some(Newer::Root)).for_each(|n| *n = None);
-    }
+/// Returns the bundle that was delivered to a host, and the one that its node has activated.
+pub(crate) fn bundles_in(found: &HostState) -> BTreeSet<&str> {
+    [identity::BUNDLE, names::BUNDLE].into_iter().filter_map(|it| text_in(found, it)).collect()
 }
 
 impl super::KeyFile {
@@ -99,5 +67,107 @@ impl super::KeyFile {
     pub(crate) fn is_in(&self, found: &HostState) -> bool {
         let empty = names::LOGIN_FILES.contains(&self.name).then_some(&[][..]);
         file_in(found, self.name).or(empty) == Some(self.text.as_bytes())
+    }
+}
+
+impl ClusterKeys {
+    /// Parses a bundle of this cluster, if one of `roots` has signed it.
+    fn verify_by(&self, signed: &str, roots: &[&PublicKey]) -> Option<Bundle> {
+        let bundle = Bundle::verify_by_any(signed, roots).ok()?;
+        (bundle.cluster_id == self.cluster_id()).then_some(bundle)
+    }
+
+    /// Parses a bundle of this cluster, if a root key of the local bundle has signed it.
+    pub(crate) fn verify(&self, signed: &str) -> Option<Bundle> {
+        self.verify_by(signed, &self.bundle.roots(&self.root))
+    }
+
+    /// Parses the bundles that are signed by a root key which the local bundle lists, and which
+    /// none of these bundles revokes.
+    pub(crate) fn verify_all<'a>(&self, texts: BTreeSet<&'a str>) -> BTreeMap<&'a str, Bundle> {
+        let by = |roots: &[&PublicKey]| -> BTreeMap<&'a str, Bundle> {
+            texts.iter().filter_map(|text| Some((*text, self.verify_by(text, roots)?))).collect()
+        };
+        let mut roots = self.bundle.roots(&self.root);
+        let (verified, listed) = (by(&roots), roots.len());
+        roots.retain(|root| {
+            verified.values().all(|it| it.revokes_key(&fingerprint(root)).is_none())
+        });
+        if roots.len() == listed { verified } else { by(&roots) }
+    }
+
+    /// Returns the fingerprints of the CAs that have signed the archived certificates.
+    pub(crate) fn past_signers(&self) -> Result<BTreeSet<String>, KeysError> {
+        let archive = read_optional(&self.directory.join(ARCHIVE))?.unwrap_or_default();
+        let all = archive.lines().filter_map(|line| Certificate::from_openssh(line.trim()).ok());
+        let signers: BTreeSet<_> = all.map(|it| it.signature_key().clone()).collect();
+        Ok(signers.into_iter().map(|key| fingerprint(&key.into())).collect())
+    }
+
+    fn history(&self) -> Result<OwnHistory, KeysError> {
+        let mut created = BTreeSet::new();
+        for role in CaRole::ALL {
+            created.extend(
+                read_public(&self.directory, &new_ca_file(role))?.map(|it| fingerprint(&it)),
+            );
+        }
+        let (revocations, signers) = (self.own_revocations()?, self.past_signers()?);
+        Ok(OwnHistory { revocations, signers, created })
+    }
+
+    /// Returns these keys as they are after catching up, and writes nothing. `hosts` has the signed
+    /// bundles of each host, and `verified` those of them that count.
+    pub(crate) fn caught_up(
+        &self,
+        hosts: &[BTreeSet<&str>],
+        verified: &BTreeMap<&str, Bundle>,
+    ) -> Result<Result<ClusterKeys, Conflict>, KeysError> {
+        if verified.values().all(|bundle| *bundle == self.bundle) {
+            return Ok(Ok(self.clone()));
+        }
+        let parsed = |texts: &BTreeSet<&str>| {
+            Vec::from_iter(texts.iter().filter_map(|text| verified.get(text).cloned()))
+        };
+        let hosts: Vec<Vec<Bundle>> = hosts.iter().map(parsed).collect();
+        Ok(merge(&self.bundle, &self.history()?, &hosts).map(|bundle| {
+            if bundle == self.bundle {
+                return self.clone();
+            }
+            let signed = verified.iter().find(|(_, it)| **it == bundle).map(|(text, _)| *text);
+            self.with_bundle(bundle, signed)
+        }))
+    }
+
+    /// Returns these keys with another bundle. Without `signed`, it is a merge that is not signed.
+    pub(super) fn with_bundle(&self, bundle: Bundle, signed: Option<&str>) -> ClusterKeys {
+        ClusterKeys {
+            directory: self.directory.clone(),
+            root: PublicKey::clone(bundle.roots(&self.root)[0]),
+            bundle,
+            released_bundle: ReleasedCopy::new(),
+            signed_bundle: signed.unwrap_or(&self.signed_bundle).to_owned(),
+            needs_merge: signed.is_none(),
+        }
+    }
+}
+
+impl Issuer {
+    /// Continues with the result of [`ClusterKeys::caught_up`], and saves its bundle if it is signed.
+    pub(crate) fn continue_with(&mut self, keys: ClusterKeys) -> Result<(), KeysError> {
+        if keys.needs_merge {
+            self.keys = keys;
+        } else if keys.bundle != self.keys.bundle {
+            self.adopt(&keys.signed_bundle)?;
+        }
+        Ok(())
+    }
+
+    /// Signs and saves the merged bundle, if there is one.
+    pub(crate) fn sign_merge(&mut self) -> Result<(), KeysError> {
+        if !self.keys.needs_merge {
+            return Ok(());
+        }
+        let signed = self.sign(&self.keys.bundle)?;
+        self.adopt(&signed)
     }
 }

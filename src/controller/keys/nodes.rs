@@ -6,12 +6,17 @@ use super::files::{
     list, make_directory, parse_public, read_certificate, read_optional, write_text,
 };
 use super::issuer::{Issuer, new_serial};
-use super::{ClusterKeys, DAY, KeyFile, KeysError, has_begun, is_valid_for, time_with_left};
+use super::newer::text_in;
+use super::{
+    ClusterKeys, DAY, KNOWN_HOSTS, KeyFile, KeysError, has_begun, is_valid_for, time_with_left,
+};
+use crate::host::HostState;
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, Validity};
+use crate::transport::pki::certify::{self, Certificate, Validity};
 use crate::transport::pki::identity;
 use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -136,6 +141,68 @@ impl ClusterKeys {
         Ok(files)
     }
 
+    /// Like [`ClusterKeys::credentials`], for a host that has the files `found`. Another copy of the
+    /// keys directory may have installed better certificates there, and those are kept.
+    pub(crate) fn credentials_for(
+        &self,
+        name: &str,
+        found: &HostState,
+    ) -> Result<Vec<KeyFile>, KeysError> {
+        let mut files = self.bundle_files_for(found);
+        for file in self.credentials(name)? {
+            let role = match file.name {
+                identity::HOST_CERTIFICATE => CaRole::Host,
+                identity::PEER_CERTIFICATE | identity::MEMBERS => CaRole::Peer,
+                _ => continue,
+            };
+            let installed = text_in(found, file.name).unwrap_or_default();
+            let keeps_others = file.name == identity::MEMBERS;
+            let text = self.best_certificates(role, &file.text, installed, keeps_others);
+            files.push(KeyFile { text, ..file });
+        }
+        Ok(files)
+    }
+
+    /// Returns the bundle and the root key, unless they must not be delivered to this host.
+    pub(crate) fn bundle_files_for(&self, found: &HostState) -> Vec<KeyFile> {
+        let installed = text_in(found, identity::BUNDLE).filter(|it| *it != self.signed_bundle);
+        if self.withholds_from(installed.and_then(|it| self.verify(it)).as_ref()) {
+            return Vec::new();
+        }
+        vec![self.bundle_file(), self.root_file()]
+    }
+
+    /// Returns the certificates in `local`, each replaced by that of the same node in `installed` if
+    /// that is better. With `keeps_others`, the trusted certificates of further nodes are added.
+    fn best_certificates(
+        &self,
+        role: CaRole,
+        local: &str,
+        installed: &str,
+        keeps_others: bool,
+    ) -> String {
+        let (now, own): (_, BTreeSet<&str>) = (SystemTime::now(), local.lines().collect());
+        let parse = |line: &str| Certificate::from_openssh(line.trim()).ok();
+        let others = installed.lines().filter(|line| !own.contains(line)).filter_map(parse);
+        let mut others: BTreeMap<_, _> = (others.filter(|it| self.is_trusted(role, it)))
+            .map(|it| (it.valid_principals().to_vec(), it))
+            .collect();
+        let rank = |it: &Certificate| {
+            let [is_valid, is_fresh] =
+                [Duration::ZERO, RENEW_LEFT].map(|left| is_valid_for(it, now, left));
+            (self.is_trusted(role, it), is_valid, self.is_from_current_ca(role, it), is_fresh)
+        };
+        let mut text = String::new();
+        for line in local.split_inclusive('\n') {
+            let better = parse(line).and_then(|own| {
+                others.remove(own.valid_principals()).filter(|other| rank(other) > rank(&own))
+            });
+            text.push_str(&better.map_or(line.to_owned(), |it| certify::certificate_line(&it)));
+        }
+        text.extend(others.values().filter(|_| keeps_others).map(certify::certificate_line));
+        text
+    }
+
     /// Concatenates all nodes' peer certificates, sorted by node name.
     fn members_text(&self) -> Result<String, KeysError> {
         let mut text = String::new();
@@ -157,6 +224,30 @@ impl ClusterKeys {
 }
 
 impl Issuer {
+    /// Records the key that a node has now, if another copy of the keys directory has added the node
+    /// or replaced its key. `known` holds peer certificates from the hosts.
+    pub(crate) fn learn_node_key(
+        &self,
+        name: &str,
+        id: NodeId,
+        known: &BTreeSet<&str>,
+    ) -> Result<(), KeysError> {
+        let path = self.keys.node_path(name, NODE_KEY);
+        if read_optional(&path)?.is_some_and(|line| !self.keys.is_revoked(&line)) {
+            return Ok(());
+        }
+        let principal = [identity::node_principal(id, &self.keys.bundle.cluster)];
+        let newest = (known.iter().filter_map(|line| Certificate::from_openssh(line.trim()).ok()))
+            .filter(|it| {
+                it.valid_principals() == principal && self.keys.is_trusted(CaRole::Peer, it)
+            })
+            .max_by_key(Certificate::valid_after);
+        let Some(newest) = newest else { return Ok(()) };
+        make_directory(&self.keys.directory.join("nodes").join(name))?;
+        write_text(&path, &certify::public_line(&newest.public_key().clone().into()))?;
+        self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
+    }
+
     /// Signs a node's host and peer certificates, unless the existing certificates are current.
     /// `public_line` is the public key that the node's host reported. Returns whether anything was
     /// signed.

@@ -86,13 +86,6 @@ impl ClusterKeys {
         Ok(certificate.and_then(|one| time_with_left(&one, left_when_due(name, &one))))
     }
 
-    /// Returns whether a certificate is from a trusted CA and not revoked. Ignores expiry.
-    fn is_accepted(&self, certificate: &Certificate) -> bool {
-        let mut ca_keys = self.bundle.ca_keys(CaRole::Operator);
-        ca_keys.any(|key| key.key_data() == certificate.signature_key())
-            && self.revocation(CaRole::Operator, certificate).is_none()
-    }
-
     /// Returns the name and certificate of each person whose certificate is trusted and unexpired.
     fn valid_people(&self, now: SystemTime) -> Result<Vec<(String, Certificate)>, KeysError> {
         let mut valid = Vec::new();
@@ -100,7 +93,9 @@ impl ClusterKeys {
             let name = path.file_name().and_then(|name| name.to_str());
             let Some(name) = name.and_then(|name| name.strip_suffix(CERTIFICATE)) else { continue };
             let Some(certificate) = read_certificate(&path)? else { continue };
-            if has_left(&certificate, now, Duration::ZERO) && self.is_accepted(&certificate) {
+            if has_left(&certificate, now, Duration::ZERO)
+                && self.is_trusted(CaRole::Operator, &certificate)
+            {
                 valid.push((name.to_owned(), certificate));
             }
         }
@@ -222,7 +217,7 @@ impl Issuer {
             None
         };
         let old = old.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
-        if !self.keys.is_accepted(&old) {
+        if !self.keys.is_trusted(CaRole::Operator, &old) {
             return Err(KeysError::Rejected(name.to_owned()));
         }
         if is_valid_for(&old, now, left_when_due(name, &old)) {

@@ -465,6 +465,9 @@ pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
         let (why, hint, formed) = (why.clone(), hint.clone(), state.is_some());
         return Some(Blocker::OutOfReach { node: name, why, hint, formed });
     }
+    if let Some(failure) = facts.catch_up.as_ref().and_then(|it| it.strangers.get(&node.name)) {
+        return Some(Blocker::Skipped(Some(name), failure.clone()));
+    }
     let members = facts.members()?;
     if let Some(other) = &found.occupant {
         return Some(Blocker::Occupied(name, other.clone()));

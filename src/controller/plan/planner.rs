@@ -29,12 +29,26 @@ pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     }
     let mut plan = with_access(&desired.topology, facts, &access);
     plan.blockers.extend(skipped);
+    add_catch_up(facts, &mut plan);
     plan.notes.extend(limits::warnings(desired, facts));
     if plan.fatal_blocker().is_none() {
         add_sidecars(&desired.sidecars, facts, &mut plan);
     }
     plan.settings = changed_settings(&plan.steps, facts);
     plan
+}
+
+/// Adds what the keys directory must do to catch up with the hosts.
+fn add_catch_up(facts: &Facts, plan: &mut Plan) {
+    let Some(catch_up) = &facts.catch_up else { return };
+    plan.notes.extend_from_slice(&catch_up.notes);
+    if let Some(stuck) = &catch_up.stuck {
+        plan.blockers.insert(0, Blocker::Refused(stuck.to_failure()));
+        plan.steps.clear();
+    } else if catch_up.keys.needs_merge && plan.fatal_blocker().is_none() {
+        let merge = Action::Merge(catch_up.keys.trust_bundle().epoch);
+        plan.insert_early(merge.into());
+    }
 }
 
 /// Like `plan`, but leaves permissions and sidecars unchanged.

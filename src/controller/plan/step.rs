@@ -52,6 +52,12 @@ impl Plan {
         self.steps.is_empty()
     }
 
+    /// Inserts a step that must run as soon as the keys exist and the hosts are locked.
+    pub fn insert_early(&mut self, step: Step) {
+        let is_earlier = |it: &Step| matches!(it.action, Action::CreateKeys | Action::SendProgram);
+        self.steps.insert(self.steps.iter().take_while(|it| is_earlier(it)).count(), step);
+    }
+
     /// Restricts the plan to the nodes in `only`, plus the cluster-wide steps.
     pub fn limited(mut self, only: Option<&BTreeSet<String>>) -> Plan {
         if let Some(only) = only {
@@ -94,6 +100,8 @@ pub(crate) enum Action {
     /// Uploads the `paxos` binary. On a remote host, `paxos-ctl` runs this binary to execute all
     /// later steps.
     SendProgram,
+    /// Signs the trust bundle of this epoch, which merges the local bundle with those of the hosts.
+    Merge(u64),
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
     /// Makes or renews the operator's key and certificate.
@@ -261,6 +269,7 @@ impl fmt::Display for Step {
         match &self.action {
             Action::CreateKeys => f.write_str("make the root key, three CAs and the bundle"),
             Action::SendProgram => write!(f, "send the program to {nodes}"),
+            Action::Merge(epoch) => write!(f, "sign the merged trust bundle {epoch}"),
             Action::Certify => write!(f, "certify {nodes}"),
             Action::IssueOperator => f.write_str("issue the operator's certificate"),
             Action::Form => f.write_str("create the cluster's identity"),

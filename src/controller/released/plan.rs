@@ -181,7 +181,9 @@ impl Action {
                 let parts = [keys.then_some("keys and certificates"), settings.map(|_| "settings")];
                 Action::Install(parts.into_iter().flatten().collect())
             }
-            step::Action::SetAccess(_) | step::Action::Sidecar(..) => return None,
+            step::Action::SetAccess(_) | step::Action::Sidecar(..) | step::Action::Merge(_) => {
+                return None;
+            }
         })
     }
 

@@ -92,7 +92,7 @@ pub(crate) fn confirm_at(cluster: &Cluster) {
 fn renew_operator(cluster: &Cluster) -> Result<(), Failure> {
     let now = SystemTime::now();
     if !cluster.existing_keys()?.operator_is_current(now)? {
-        KeyManager::of(cluster).issuer()?.ensure_operator(now)?;
+        KeyManager::of(cluster).issuer()?.0.ensure_operator(now)?;
     }
     Ok(())
 }

@@ -109,7 +109,10 @@ pub(crate) fn apply(
         steps = &steps[1..];
     }
     // All other steps need the keys, so create them if necessary and lock them for the whole run.
-    let issuer = cluster.open_or_make_keys()?;
+    let mut issuer = cluster.open_or_make_keys()?;
+    if facts.catch_up.as_ref().is_some_and(|it| it.is_changed) {
+        KeyManager::of(cluster).catch_up(&mut issuer)?;
+    }
     let signs = |step: &Step| {
         matches!(step.action, Action::Certify | Action::IssueOperator)
             || matches!(step.of_sidecar(), Some((_, SidecarAction::Certify(_))))
@@ -239,6 +242,7 @@ impl<'a> Deployer<'a> {
                     Ok(cluster.host.receive_executable(&NodePaths::of(node), &source)?)
                 });
             }
+            Action::Merge(_) => self.issuer.merge()?,
             Action::Certify => {
                 self.revoke_lost_keys(&nodes, on_step)?;
                 outcomes = self.certify(&nodes)?;
@@ -367,7 +371,8 @@ impl<'a> Deployer<'a> {
 
     fn install(&self, node: &NodeSpec, settings: Option<&str>) -> Result<(), Failure> {
         self.check_lists(node)?;
-        let mut files = self.issuer.keys().credentials(&node.name)?;
+        let found = self.cluster.inspect_trust(node)?;
+        let mut files = self.issuer.keys().credentials_for(&node.name, &found)?;
         // Write the node's list of authorised people back unchanged, to ensure that the file
         // exists. If the file is missing, `paxos-ctl` 0.3.0 considers the list out of date, even if
         // it should be empty.

@@ -14,7 +14,6 @@
 //! the cluster's keys directory.
 
 use super::{Deployer, has_settings_too_new, stale_plan_error};
-use crate::apply::rotation::commands::KeyManager;
 use crate::desired::NodeSpec;
 use crate::facts::access::AccessLists;
 use crate::facts::found::{Facts, NodeFacts};
@@ -32,6 +31,16 @@ impl Deployer<'_> {
     /// Checks the nodes, the membership, and every sidecar that `steps` act on.
     pub(super) fn check_plan(&self, steps: &[Step]) -> Result<(), Failure> {
         let now = of_nodes(self.cluster, self.facts.options.clone())?;
+        if let Some(catch_up) = &now.catch_up {
+            let is_same = catch_up.keys.trust_bundle() == self.issuer.keys().trust_bundle();
+            let was_stuck = self.facts.catch_up.iter().any(|it| it.stuck.is_some());
+            unchanged(
+                "the hosts",
+                "trust bundle",
+                &(true, was_stuck),
+                &(is_same, catch_up.stuck.is_some()),
+            )?;
+        }
         for (name, planned) in &self.facts.nodes {
             compare_node(name, planned, now.nodes.get(name).ok_or_else(stale_plan_error)?)?;
         }
@@ -65,7 +74,7 @@ impl Deployer<'_> {
 
     /// Checks a node's access lists, just before a step overwrites them.
     pub(super) fn check_lists(&self, node: &NodeSpec) -> Result<(), Failure> {
-        let now = AccessLists::of(&KeyManager::of(self.cluster).inspect(node)?);
+        let now = AccessLists::of(&self.cluster.inspect_trust(node)?);
         compare_lists(&node.name, &self.facts.nodes[&node.name].lists, &now)
     }
 
@@ -150,7 +159,7 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
         };
     }
     compare_lists(name, &planned.lists, &now.lists)?;
-    let keys = |node: &NodeFacts| (node.keys, node.revoked, node.newer_bundle);
+    let keys = |node: &NodeFacts| (node.keys, node.revoked);
     unchanged(name, "keys or trust bundle", &keys(planned), &keys(now))?;
     // Skip the settings if this deployment has changed them itself. The step that uploads the
     // binary also replaces any settings file that the uploaded binary might not support.

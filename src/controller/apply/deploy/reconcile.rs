@@ -130,7 +130,7 @@ impl Application {
         let (name, permissions) = (name.clone(), self.permissions.clone());
         let grant =
             PersonGrant { name, rights: permissions, source_addresses: None, force_command: None };
-        let issuer = KeyManager::of(cluster).issuer()?;
+        let (issuer, _) = KeyManager::of(cluster).issuer()?;
         issuer.issue(&grant, LIFETIME, None, SystemTime::now())?;
         Ok(write_text(&self.permissions_file(cluster), &self.spec)?)
     }

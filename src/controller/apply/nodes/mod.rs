@@ -17,6 +17,7 @@ use crate::facts::observe::membership::Membership;
 use crate::facts::observe::starting::is_progress;
 use crate::facts::placement::homes::must_be_here;
 use crate::facts::placement::host_records::recorded_paths;
+use crate::facts::trust::must_be_one_cluster;
 use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::host::{Layout, NodePaths, names, unit};
 use crate::wire::error::{Code, Failure};
@@ -70,6 +71,11 @@ pub(crate) fn rolling_restart(
 ) -> Result<Vec<String>, Failure> {
     let mut nodes = cluster.named_nodes(names)?;
     must_be_here(cluster, &nodes)?;
+    let keys = cluster.existing_keys()?;
+    let all = cluster.named_nodes(&[])?;
+    let mut strangers = cluster.with_hosts(&all, |hosts| must_be_one_cluster(&keys, hosts))?;
+    strangers.retain(|name, _| nodes.iter().any(|node| node.name == *name));
+    nodes.retain(|node| !strangers.contains_key(&node.name));
     let _exclusive = ClusterLock::of_all(cluster, "restart")?;
     let manager = NodeManager::of(cluster)?;
     let found = manager.query_faults()?;
@@ -97,7 +103,8 @@ pub(crate) fn rolling_restart(
             manager.restart(node)?;
         }
     }
-    Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
+    let restarted = nodes.into_iter().map(|node| node.name.clone()).collect();
+    strangers.into_values().next().map_or(Ok(restarted), Err)
 }
 
 /// Waits until the running nodes respond and have a leader. This wait is also the last step of a

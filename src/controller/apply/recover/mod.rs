@@ -34,6 +34,7 @@ use crate::facts::node_settings::settings_for_recovery;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::observe::membership::Membership;
 use crate::facts::state::{ClusterState, RecoveryRecord};
+use crate::facts::trust::NEWEST_COPY;
 use crate::host::remains::Remains;
 use crate::host::wait::STOP_GRACE;
 use crate::host::{NodePaths, Wanted, names};
@@ -143,13 +144,22 @@ pub(crate) fn recover(
         return Err(Failure::usage(message, "specify a survivor: --from NODE"));
     }
     let manager = KeyManager::of(cluster);
-    let mut issuer = manager.bundle_issuer()?;
+    let mut issuer = manager.open_issuer()?;
+    manager.catch_up(&mut issuer)?;
+    if manager.key_of(from).ok().flatten().is_some_and(|key| issuer.keys().is_revoked(&key)) {
+        let message = format!(
+            "the key of {} is revoked, so an earlier recovery may have given it up",
+            from.name
+        );
+        let hint = format!("{NEWEST_COPY}, or specify another survivor with --from");
+        return Err(Failure::new(Code::BadSettings, message, hint));
+    }
     // Revoking the lost nodes needs the signing key. Unlock it before stopping the survivors, so
     // that they do not stay down because of a passphrase prompt or an unusable key.
     if needs_revocation(&issuer, lost) {
         issuer.prepare(Signing::Bundle)?;
     }
-    manager.must_be_newest(issuer.keys())?;
+    issuer.merge()?;
     let _exclusive = ClusterLock::of_all(cluster, "recover")?;
     let mut recovery = Recovery { cluster, lost, state: cluster.deployed_state()?, revision };
     recovery.execute(from, &mut issuer, on_step)

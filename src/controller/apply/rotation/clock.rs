@@ -70,7 +70,8 @@ impl KeyManager<'_> {
 
     /// Returns how many seconds a node's clock is ahead of ours, or `None` if unknown.
     fn offset(&self, keys: &ClusterKeys, node: &NodeSpec) -> Option<i64> {
-        let found = self.inspect(node).ok().filter(|found| found.running.is_some())?;
+        let found =
+            self.cluster.inspect_trust(node).ok().filter(|found| found.running.is_some())?;
         let used = self.cluster.host.status(&NodePaths::of(node)).ok()?.certificates?.host;
         let now = seconds(SystemTime::now());
         let text = file_in(&found, HOST_CERTIFICATE).and_then(|file| str::from_utf8(file).ok());

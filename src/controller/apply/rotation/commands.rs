@@ -4,6 +4,7 @@
 //! Loading a private key may prompt for a passphrase, so each command loads the keys it needs
 //! before it locks a host or writes anything.
 
+use super::catch_up::HostsReport;
 use super::rotate_node::REPLACED;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
@@ -36,17 +37,17 @@ impl<'a> KeyManager<'a> {
         Ok(KeyManager { left_out, ..self })
     }
 
-    /// Opens the keys for signing certificates. Certificates have validity dates, so unlike
-    /// [`KeyManager::bundle_issuer`], this also checks for clock skew.
-    pub(crate) fn issuer(&self) -> Result<Issuer, Failure> {
-        let issuer = self.bundle_issuer()?;
+    /// Opens the keys for signing certificates, and catches up with the hosts. Certificates have
+    /// validity dates, so this also checks for clock skew.
+    pub(crate) fn issuer(&self) -> Result<(Issuer, HostsReport), Failure> {
+        let mut issuer = self.open_issuer()?;
+        let report = self.catch_up(&mut issuer)?;
         self.must_agree_on_time()?;
-        Ok(issuer)
+        Ok((issuer, report))
     }
 
-    /// Opens and locks the existing keys for signing a trust bundle. Bundles have no validity
-    /// dates, so clock skew is not checked.
-    pub(crate) fn bundle_issuer(&self) -> Result<Issuer, Failure> {
+    /// Opens and locks the existing keys, without contacting the hosts.
+    pub(crate) fn open_issuer(&self) -> Result<Issuer, Failure> {
         // Fail here if the keys are missing. Otherwise `open_or_make_keys` would create new keys.
         self.cluster.existing_keys()?;
         self.cluster.open_or_make_keys()
@@ -153,6 +154,9 @@ impl Issuer {
     ) -> Result<(), KeysError> {
         let now = SystemTime::now();
         let of = |action: Action| plan.steps.iter().filter(move |step| step.action == action);
+        if of(Action::Merge(self.keys.bundle.epoch)).next().is_some() {
+            defer_key_error(self.load_signers(&[Root]))?;
+        }
         if of(Action::IssueOperator).next().is_some() {
             self.load_signers(&[Operator])?;
         }

@@ -7,13 +7,15 @@
 
 use super::commands::KeyManager;
 use super::delivery::DeliveryState;
-use super::newest::NEWEST_COPY;
 use crate::desired::NodeSpec;
+use crate::facts::trust::{Identity, NEWEST_COPY, other_cluster};
 use crate::host::error::HostError;
 use crate::host::wait::poll_until;
-use crate::host::{HostState, NodePaths, Wanted, in_keys, names};
-use crate::keys::newer::{Newer, newer};
+use crate::host::{HostState, NodePaths, in_keys};
+use crate::keys::newer::{Newer, bundles_in};
 use crate::keys::{ClusterKeys, KeyFile, KeysError};
+use crate::transport::pki::certify::Certificate;
+use crate::transport::pki::identity;
 use crate::wire::error::Failure;
 use crate::wire::show::report::StatusReport;
 use std::time::{Duration, SystemTime};
@@ -24,15 +26,13 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval. A poll is cheap: at most one SSH round trip.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl KeyManager<'_> {
-    pub(crate) fn inspect(&self, node: &NodeSpec) -> Result<HostState, HostError> {
-        let files: Vec<String> = names::delivered().map(in_keys).collect();
-        self.cluster.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &files })
-    }
+/// The hint for a host whose bundle has changed during the command.
+const MERGES: &str = "another operator has just signed a trust bundle; the next command catches up";
 
+impl KeyManager<'_> {
     /// Returns a node's public key in OpenSSH format, or `None` if the node is not installed.
     pub(crate) fn key_of(&self, node: &NodeSpec) -> Result<Option<String>, HostError> {
-        key_in(&self.inspect(node)?, node)
+        key_in(&self.cluster.inspect_trust(node)?, node)
     }
 
     /// Delivers the node's certificates and the newest trust bundle (the signed list of CAs and
@@ -45,7 +45,7 @@ impl KeyManager<'_> {
         next_key: Option<&str>,
         reload: bool,
     ) -> Result<DeliveryState, HostError> {
-        let found = self.inspect(node)?;
+        let found = self.cluster.inspect_trust(node)?;
         let Some(own_key) = key_in(&found, node)? else { return Ok(DeliveryState::NotInstalled) };
         let paths = NodePaths::of(node);
         let unreadable = |error: KeysError| {
@@ -58,27 +58,33 @@ impl KeyManager<'_> {
         // when they were issued, so they must be renewed.
         let is_early =
             keys.node_is_not_yet_valid(&node.name, SystemTime::now()).map_err(unreadable)?;
-        let serials = serials.filter(|_| !is_early);
-        let files = match serials {
-            Some(_) => keys.credentials(&node.name),
+        let is_certified = serials.is_some() && !is_early;
+        let files = match is_certified {
+            true => keys.credentials_for(&node.name, &found).map_err(unreadable)?,
             // The keys directory has no usable certificates for this node. Send the trust bundle
             // anyway, because it may contain an urgent revocation.
-            None => Ok(vec![keys.bundle_file(), keys.root_file()]),
+            false => keys.bundle_files_for(&found),
         };
-        let files = files.map_err(unreadable)?;
-        if let Some(newer) = newer(keys, &found) {
-            let reason = newer.to_string();
-            return Err(HostError::new(&paths, "deliver the bundle", reason, NEWEST_COPY));
-        }
+        let has_bundle = files.iter().any(|file| file.name == identity::BUNDLE);
+        must_be_replaceable(keys, node, &found, has_bundle)?;
         let is_written = self.write_files(node, &files, &found)?;
         // An earlier run may have written the files and died before it reloaded the node.
         let reload = reload || is_written || found.outdated.keys;
-        self.await_active(node, ExpectedKeys { epoch: keys.trust_bundle().epoch, serials }, reload)
+        let serial = |name| {
+            let file = files.iter().find(|file| file.name == name)?;
+            Some(Certificate::from_openssh(file.text.trim()).ok()?.serial())
+        };
+        let expected = ExpectedKeys {
+            epoch: has_bundle.then_some(keys.trust_bundle().epoch),
+            serials: serial(identity::HOST_CERTIFICATE).zip(serial(identity::PEER_CERTIFICATE)),
+        };
+        let state = self.await_active(node, expected, reload)?;
+        Ok(if has_bundle { state } else { DeliveryState::BundleWithheld })
     }
 
     /// Writes key files to a node's host without triggering a reload.
     pub(crate) fn install(&self, node: &NodeSpec, files: &[KeyFile]) -> Result<(), Failure> {
-        Ok(self.write_files(node, files, &self.inspect(node)?).map(drop)?)
+        Ok(self.write_files(node, files, &self.cluster.inspect_trust(node)?).map(drop)?)
     }
 
     /// Writes the files that are missing or different on the host. Returns whether anything was
@@ -140,10 +146,42 @@ impl KeyManager<'_> {
     }
 }
 
+/// Checks that a host holds this cluster and, if it gets the bundle, that it loses nothing by it. The
+/// host may have been unreachable while the keys directory caught up.
+fn must_be_replaceable(
+    keys: &ClusterKeys,
+    node: &NodeSpec,
+    found: &HostState,
+    gets_bundle: bool,
+) -> Result<(), HostError> {
+    let error = |reason: String, hint: &str| {
+        Err(HostError::new(&NodePaths::of(node), "deliver the bundle", reason, hint))
+    };
+    match Identity::of(keys, found) {
+        Identity::Ours => {}
+        Identity::UnknownRoot => return error(Newer::Root.to_string(), NEWEST_COPY),
+        Identity::OtherCluster(id) => {
+            let Failure { message, hint, .. } = other_cluster(keys, &node.name, id);
+            return error(message, &hint);
+        }
+    }
+    let ours = keys.trust_bundle();
+    let mut installed = bundles_in(found).into_iter().filter_map(|text| keys.verify(text));
+    match installed
+        .find(|it| it.may_become(ours).is_err() || ours.lacks_revocation_of(it).is_some())
+    {
+        Some(newer) if gets_bundle => {
+            error(Newer::Bundle { there: newer.epoch, here: ours.epoch }.to_string(), MERGES)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// What a node must report to count as updated.
 #[derive(Clone, Copy)]
 struct ExpectedKeys {
-    epoch: u64,
+    /// The epoch of the trust bundle, if it was delivered.
+    epoch: Option<u64>,
     /// Serials of the node's host and peer certificates, if they were delivered.
     serials: Option<(u64, u64)>,
 }
@@ -157,12 +195,12 @@ impl ExpectedKeys {
                 format!("its version, {}, does not report its active trust bundle", status.version);
             return Err((why, "deploy again to update the node to this version"));
         };
-        if bundle.epoch > self.epoch {
-            let newer = Newer::Bundle { there: bundle.epoch, here: self.epoch };
-            return Err((newer.to_string(), NEWEST_COPY));
+        if let Some(here) = self.epoch.filter(|epoch| bundle.epoch > *epoch) {
+            return Err((Newer::Bundle { there: bundle.epoch, here }.to_string(), MERGES));
         }
         let serials = status.certificates.map(|own| (own.host.serial.0, own.peer.serial.0));
-        let is_same = bundle.epoch == self.epoch && bundle.problem.is_none();
+        let is_same =
+            self.epoch.is_none_or(|epoch| bundle.epoch == epoch) && bundle.problem.is_none();
         Ok(is_same && (self.serials.is_none() || self.serials == serials))
     }
 }

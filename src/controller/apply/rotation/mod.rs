@@ -10,18 +10,18 @@
 //! * [`delivery`] sends credentials to all nodes, using `install` for each node.
 //! * `publish` writes the trust bundle (the signed list of trusted CAs and revocations) to the
 //!   replicated log.
-//! * [`newest`] detects that the operator's local keys directory has an older trust bundle than the
-//!   hosts.
+//! * `catch_up` brings the operator's copy of the keys directory up to date before a command signs
+//!   or delivers anything.
 //! * `clock` detects clock skew.
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
 
+pub(crate) mod catch_up;
 pub(crate) mod certified;
 mod clock;
 pub mod commands;
 pub mod delivery;
 pub(crate) mod install;
-pub mod newest;
 pub(crate) mod operation;
 mod proof;
 mod publish;

@@ -63,21 +63,21 @@ impl KeyOperation {
         }
     }
 
-    /// Returns the arguments to store in the journal.
-    pub(crate) fn args(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
-        let epoch = || epoch(cluster).map(|epoch| epoch.to_string());
-        Ok(match self {
-            Self::RotateCa(role, goal) => vec![role.name().into(), epoch()?, goal.name().into()],
-            Self::RotateNode(node) => vec![NODE_ARG.into(), epoch()?, node.clone()],
+    /// Returns the arguments to store in the journal. `epoch` is that of the bundle after catching up.
+    pub(crate) fn args(&self, epoch: u64) -> Vec<String> {
+        let epoch = epoch.to_string();
+        match self {
+            Self::RotateCa(role, goal) => vec![role.name().into(), epoch, goal.name().into()],
+            Self::RotateNode(node) => vec![NODE_ARG.into(), epoch, node.clone()],
             Self::RenewAll(role) => vec![ALL_ARG.into(), String::new(), role.name().into()],
-            Self::RollBack => vec![epoch()?],
+            Self::RollBack => vec![epoch],
             Self::Resume(Goal::Done) => Vec::new(),
             Self::Resume(goal) => vec![goal.name().into()],
             Self::Revoke { target, reason, request } => {
                 [target, reason].into_iter().chain(request).cloned().collect()
             }
             Self::Renew(args) => args.clone(),
-        })
+        }
     }
 
     /// Returns the operation that completes an unfinished run. `epoch` is the current trust

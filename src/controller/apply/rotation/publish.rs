@@ -14,7 +14,7 @@
 //! reconnect.
 
 use super::commands::KeyManager;
-use super::delivery::Delivered;
+use super::delivery::{Delivered, DeliveryState};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Say;
 use crate::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
@@ -31,7 +31,9 @@ impl KeyManager<'_> {
         on_step: Say<'_>,
     ) -> Result<(), Failure> {
         let nodes = self.active(delivered);
-        if nodes.is_empty() {
+        if nodes.is_empty()
+            || delivered.iter().any(|it| it.reached == DeliveryState::BundleWithheld)
+        {
             return Ok(());
         }
         let epoch = keys.trust_bundle().epoch;

@@ -18,7 +18,7 @@ use crate::facts::cluster::Say;
 use crate::keys::{ClusterKeys, KeysError, OPERATOR};
 use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
@@ -101,9 +101,15 @@ impl KeyManager<'_> {
     ) -> Result<Renewal, Failure> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
-        let issuer = self.issuer()?;
+        let (mut issuer, report) = self.issuer()?;
         issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
+        // Without the root key, the renewal still respects all revocations, but delivers no bundle.
+        let unmerged = issuer.merge().err().map(|why| Missed {
+            name: "trust bundle".to_owned(),
+            why: why.with_code(Code::Internal),
+        });
         let _exclusive = ClusterLock::of_installed(self.cluster, "keys renew", false)?;
+        report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let now = SystemTime::now();
         let sign = |node: &NodeSpec, line: &str| {
             if is_scheduled {
@@ -114,7 +120,7 @@ impl KeyManager<'_> {
             }
         };
         let mut certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
-        let mut missed = certified.take_missed();
+        let mut missed = Vec::from_iter(unmerged.into_iter().chain(certified.take_missed()));
         let mut people = wanted.people();
         let unchecked =
             sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |one, _| {
@@ -136,7 +142,10 @@ impl KeyManager<'_> {
         certified.end_with_operator(&issuer, on_step)?;
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
-        on_step(&Step::from(CaAction::Deliver(issuer.keys().trust_bundle().epoch)).to_string())?;
+        on_step(&match issuer.keys() {
+            keys if keys.needs_merge => "deliver the certificates to the nodes".to_owned(),
+            keys => Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string(),
+        })?;
         let (delivered, unreached) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(unreached);
         missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, on_step)?);
@@ -162,7 +171,7 @@ impl KeyManager<'_> {
         if !sidecars::are_deployed(self.cluster) {
             return Ok(());
         }
-        let issuer = self.bundle_issuer()?;
+        let issuer = self.open_issuer()?;
         let missed = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
         if missed.is_empty() {
             return Ok(());
@@ -197,8 +206,9 @@ impl KeyManager<'_> {
     /// the nodes' host certificates, the nodes' peer certificates, or the valid certificates of the
     /// people in the keys directory. Revoked certificates are not renewed.
     pub(crate) fn renew_all(&self, role: CaRole, on_step: Say<'_>) -> Result<Renewed, Failure> {
-        let issuer = self.issuer()?;
+        let (mut issuer, _) = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
+        issuer.merge()?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
         on_step(&format!("renew the {role} certificates"))?;
         let now = SystemTime::now();

@@ -16,12 +16,13 @@ impl KeyManager<'_> {
         take_over: bool,
         on_step: Say<'_>,
     ) -> Result<(Option<Rotated>, Vec<Delivered>), Failure> {
-        let mut issuer = self.issuer()?;
+        let (mut issuer, report) = self.issuer()?;
+        issuer.merge()?;
         issuer.prepare_to_resume()?;
         let _exclusive = self.lock_hosts("keys resume", take_over)?;
-        let (rotated, delivered) = match issuer.keys().rotating()? {
+        let is_foreign = |(role, _): &(_, _)| report.catch_up.foreign_rotation == Some(*role);
+        let (rotated, delivered) = match issuer.keys().rotating()?.filter(|it| !is_foreign(it)) {
             Some((role, _)) => {
-                self.must_be_newest(issuer.keys())?;
                 let rotated = self.continue_rotation(&mut issuer, role, goal, on_step)?;
                 (Some(rotated.clone()), rotated.delivered)
             }
@@ -29,6 +30,9 @@ impl KeyManager<'_> {
                 on_step(&Step::from(CaAction::Certify).to_string())?;
                 let certified = self.certify_outdated(&issuer)?;
                 let delivered = self.deliver(issuer.keys(), on_step)?;
+                if let Err(Failure { message, hint, .. }) = report.must_own_rotation() {
+                    on_step(&format!("warning: {message}; {hint}"))?;
+                }
                 certified.must_be_complete()?;
                 (None, delivered)
             }

@@ -53,7 +53,7 @@ impl KeyManager<'_> {
         take_over: bool,
         on_step: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
-        self.revoke_by(&mut self.bundle_issuer()?, target, cause, Some(take_over), on_step)
+        self.revoke_by(&mut self.open_issuer()?, target, cause, Some(take_over), on_step)
     }
 
     /// Like `revoke`, with an existing `issuer`. Pass `None` for `take_over` if the hosts are
@@ -66,6 +66,7 @@ impl KeyManager<'_> {
         take_over: Option<bool>,
         on_step: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
+        let report = self.catch_up(issuer)?;
         let now = self.time_of_nodes();
         // Certificates that have expired are not revoked. A clock that is ahead could make a valid
         // certificate look expired, which would leave it unrevoked. So check expiry against the
@@ -91,10 +92,12 @@ impl KeyManager<'_> {
         }
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
-        let coverage = self.must_be_newest(issuer.keys())?.coverage(issuer.keys());
+        let coverage = report.coverage(issuer.keys());
         on_step("sign a bundle of the next epoch")?;
+        issuer.merge()?;
         let revoked = issuer.revoke_covering(target, coverage, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target, is_person))?;
+        report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let delivered = self.deliver(issuer.keys(), on_step);
         // The revocation may include the certificate that this operator uses, which must then be
         // reissued. Do that after the delivery, so that the revocation is not delayed.

@@ -28,11 +28,14 @@ use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::guard::sort_for_rolling;
 use crate::facts::cluster::Say;
 use crate::facts::observe::client::{QUERY_TIMEOUT, leader};
+use crate::facts::trust::{CatchUp, Stuck};
 use crate::keys::ClusterKeys;
 use crate::keys::ca_stages::Phase;
 use crate::keys::issuer::Issuer;
+use crate::keys::merge::Conflict;
 use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::trust_bundle::Bundle;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -146,19 +149,21 @@ impl KeyManager<'_> {
     /// rotation for `role`. Returns no steps if the command would be refused.
     pub(crate) fn plan_rotation(
         &self,
+        CatchUp { keys, foreign_rotation, .. }: &CatchUp,
         role: Option<CaRole>,
         goal: Goal,
     ) -> Result<Vec<Step<CaAction>>, Failure> {
-        let keys = self.cluster.existing_keys()?;
         let part = |role, phase| {
-            let nodes = self.drop_order(&keys, phase);
+            let nodes = self.drop_order(keys, phase);
             // `drop_order` queries the nodes to find the leader, which fails without an operator
             // certificate. In that case, list the nodes in inventory order.
             let nodes = nodes.unwrap_or_else(|_query_failed| self.cluster.node_names());
             steps(role, phase, goal, keys.trust_bundle().epoch, &nodes)
         };
         let under_way = keys.rotating()?;
-        if under_way.is_some_and(|under_way| is_refused(under_way, role, goal)) {
+        if under_way.is_some_and(|under_way| is_refused(under_way, role, goal))
+            || foreign_rotation.is_some()
+        {
             return Ok(Vec::new());
         }
         let mut all = under_way.map_or_else(Vec::new, |(role, phase)| part(role, phase));
@@ -176,7 +181,18 @@ impl KeyManager<'_> {
         goal: Goal,
         on_step: Say<'_>,
     ) -> Result<Rotated, Failure> {
-        let mut issuer = self.issuer()?;
+        let mut issuer = self.open_issuer()?;
+        let report = self.try_to_catch_up(&mut issuer)?;
+        self.must_agree_on_time()?;
+        match &report.catch_up.stuck {
+            Some(Stuck::Conflict(Conflict::NoCa(lost, merged)))
+                if *lost == role && role != CaRole::Root =>
+            {
+                return self.replace_revoked_cas(issuer, role, *merged.clone(), on_step);
+            }
+            Some(stuck) => return Err(stuck.to_failure()),
+            None => report.must_own_rotation()?,
+        }
         let under_way = issuer.keys().rotating()?;
         if let Some((other, phase)) = under_way
             && is_refused((other, phase), Some(role), goal)
@@ -187,7 +203,7 @@ impl KeyManager<'_> {
         }
         issuer.prepare(Signing::NewCa(role))?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
-        self.must_be_newest(issuer.keys())?;
+        issuer.merge()?;
         if let Some((dropped, Phase::DroppingNew)) = under_way {
             // An earlier rotation is being rolled back. Finish that rollback first, because some
             // nodes may still trust the CA that the earlier rotation created.
@@ -196,15 +212,33 @@ impl KeyManager<'_> {
         self.continue_rotation(&mut issuer, role, goal, on_step)
     }
 
+    /// Gives `role` a new CA after all of its CAs were revoked. All nodes change at once, because
+    /// no CA is left that they could trust in the meantime.
+    fn replace_revoked_cas(
+        &self,
+        mut issuer: Issuer,
+        role: CaRole,
+        merged: Bundle,
+        on_step: Say<'_>,
+    ) -> Result<Rotated, Failure> {
+        issuer.prepare(Signing::Bundle)?;
+        let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
+        on_step(&Step::from(CaAction::Create(role)).to_string())?;
+        issuer.replace_revoked_cas(role, merged)?;
+        let certified = self.certify_outdated(&issuer)?;
+        self.deliver(issuer.keys(), on_step).map_err(|it| certified.add_signing_error(it))?;
+        self.continue_rotation(&mut issuer, role, Goal::Done, on_step)
+    }
+
     /// Returns to the old CA, unless a node may have dropped it already.
     pub(crate) fn roll_back(&self, on_step: Say<'_>) -> Result<Rotated, Failure> {
-        let mut issuer = self.issuer()?;
+        let (mut issuer, report) = self.issuer()?;
+        report.must_own_rotation()?;
         let under_way = issuer.keys().rotating()?;
         if under_way.is_some() {
             issuer.prepare(Signing::Bundle)?;
         }
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rollback")?;
-        self.must_be_newest(issuer.keys())?;
         let Some((role, phase)) = under_way else {
             let message = "no CA rotation is in progress, so there is nothing to roll back";
             let hint = ctl_hint!("{} starts a rotation", "keys rotate --ca ROLE");
@@ -215,6 +249,7 @@ impl KeyManager<'_> {
             let hint = ctl_hint!("continue: {}; then rotate it again, if necessary", "keys resume");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
+        issuer.merge()?;
         self.continue_rotation(&mut issuer, role, Goal::Undone, on_step)
     }
 
@@ -387,6 +422,11 @@ mod tests {
             .node_names()
             .iter()
             .for_each(|n| fixture.at(n, |host| host.running = false));
+        let plan = |role, goal| {
+            let manager = fixture.manager();
+            let report = manager.catch_up(&mut manager.open_issuer().unwrap()).unwrap();
+            manager.plan_rotation(&report.catch_up, role, goal).unwrap()
+        };
         for (role, goal) in [
             (Some(CaRole::Peer), Goal::Learned),
             (None, Goal::Switched),
@@ -395,7 +435,7 @@ mod tests {
             (None, Goal::Undone),
         ] {
             let manager = fixture.manager();
-            let planned = manager.plan_rotation(role, goal).unwrap();
+            let planned = plan(role, goal);
             let planned: Vec<String> = planned.iter().map(ToString::to_string).collect();
             let mut taken = Vec::new();
             let mut on_step = |step: &str| {
@@ -410,9 +450,9 @@ mod tests {
             assert_eq!(taken, planned, "{goal:?}");
             assert!(planned.len() >= 3, "{planned:?}");
         }
-        assert_eq!(fixture.manager().plan_rotation(None, Goal::Done).unwrap(), []);
+        assert_eq!(plan(None, Goal::Done), []);
         fixture.manager().rotate(CaRole::Peer, Goal::Learned, &mut silent).unwrap();
-        let refused = fixture.manager().plan_rotation(Some(CaRole::Host), Goal::Done).unwrap();
+        let refused = plan(Some(CaRole::Host), Goal::Done);
         assert_eq!(refused, [], "the peer CA is being replaced");
     }
 }

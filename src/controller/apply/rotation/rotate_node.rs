@@ -61,7 +61,8 @@ impl KeyManager<'_> {
     /// rotation. If a step fails, [`KeyManager::resume`] continues from there.
     pub(crate) fn rotate_node(&self, name: &str, on_step: Say<'_>) -> Result<Replaced, Failure> {
         let node = self.cluster.known_node(name)?;
-        let mut issuer = self.issuer()?;
+        let (mut issuer, report) = self.issuer()?;
+        report.must_own_rotation()?;
         let under_way = issuer.keys().rotating()?;
         if let Some((role, _)) = under_way.filter(|(_, phase)| *phase != Phase::DroppingNew) {
             let message = format!("the {role} CA is being replaced; {name} keeps its key");
@@ -70,7 +71,7 @@ impl KeyManager<'_> {
         }
         issuer.prepare(Signing::NodeKey)?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
-        self.must_be_newest(issuer.keys())?;
+        issuer.merge()?;
         if issuer.keys().replaced(name)?.is_none() {
             on_step(&format!("{name}: record the old key"))?;
             let path = issuer.keys().node_path(name, REPLACED);
@@ -90,7 +91,6 @@ impl KeyManager<'_> {
         let mut replaced = Vec::new();
         for node in self.nodes_not_left_out() {
             if issuer.keys().replaced(&node.name)?.is_some() {
-                self.must_be_newest(issuer.keys())?;
                 replaced.push(self.replace_node_key(issuer, node, on_step)?);
             }
         }

@@ -258,7 +258,11 @@ impl KeysCommand<'_> {
         operation: &KeyOperation,
         work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let args = operation.args(self.cluster)?;
+        let args = operation.args(match operation {
+            // These show no plan, and report how they catch up among their steps.
+            KeyOperation::Revoke { .. } | KeyOperation::Renew(_) => 0,
+            _ => self.show_plan(operation)?,
+        });
         journaled(self.cluster, operation.verb(), &args, &mut reporter(self.format), |on_step| {
             let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
             let done = work(manager, on_step)?;
@@ -333,8 +337,7 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         Failure::usage(message, "for example, use --valid 8h or --valid 30d")
     })?;
     let line = public_key.as_deref().map(given_key::read).transpose()?;
-    let issuer = KeyManager::of(cluster).issuer()?;
-    let compared = KeyManager::of(cluster).must_be_newest(issuer.keys())?;
+    let (issuer, report) = KeyManager::of(cluster).issuer()?;
     let grant = PersonGrant {
         name: name.clone(),
         rights,
@@ -349,8 +352,14 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
     let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
     let mut warnings: Vec<String> = wider.iter().map(wider_certificate_warning).collect();
-    if !compared.reached_any_host {
+    if !report.reached_any_host {
         warnings.push(NO_HOST_REACHED.to_owned());
+    }
+    if issuer.keys().needs_merge {
+        warnings.push(ctl_hint!(
+            "this keys directory and the hosts have different revocations or CAs; merge them: {}",
+            "keys resume"
+        ));
     }
     warn(&warnings);
     let until = time(issued.valid_before);

@@ -2,9 +2,10 @@
 //! certificates, and continue an interrupted rotation.
 
 use super::{KeysCommand, delivered_reply};
+use crate::apply::rotation::catch_up::HostsReport;
 use crate::apply::rotation::commands::KeyManager;
 use crate::apply::rotation::delivery::DeliveryState;
-use crate::apply::rotation::operation::KeyOperation;
+use crate::apply::rotation::operation::{KeyOperation, epoch};
 use crate::apply::rotation::rotate::{Goal, Rotated};
 use crate::cli::ctl::plan::steps_text;
 use crate::cli::ctl::reply::Reply;
@@ -96,21 +97,18 @@ impl KeysCommand<'_> {
     }
 
     fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
-        self.show_rotation(Some(role), goal)?;
         let operation = KeyOperation::RotateCa(role, goal);
         let rotated = self.run(&operation, |keys, on_step| keys.rotate(role, goal, on_step))?;
         self.rotated(&rotated)
     }
 
     pub(super) fn roll_back(self) -> Result<Reply, Failure> {
-        self.show_rotation(None, Goal::Undone)?;
         let operation = KeyOperation::RollBack;
         let rotated = self.run(&operation, |keys, on_step| keys.roll_back(on_step))?;
         self.rotated(&rotated)
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
-        self.show_rotation(None, goal)?;
         let work = self.run(&KeyOperation::Resume(goal), |keys, on_step| {
             keys.resume(goal, take_over, on_step)
         });
@@ -121,18 +119,30 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(String::new(), json!({}), &delivered))
     }
 
-    /// Prints the planned steps before a rotation starts or resumes, unless the output format is
-    /// JSON.
-    fn show_rotation(self, role: Option<CaRole>, goal: Goal) -> Result<(), Failure> {
+    /// Catches up with the hosts, and prints the planned steps unless the output format is JSON.
+    /// Returns the epoch of the bundle that the operation starts from.
+    pub(super) fn show_plan(self, operation: &KeyOperation) -> Result<u64, Failure> {
+        let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+        // The operation repeats this step, and then reports any error and records it in the journal.
+        let report = manager.open_issuer().and_then(|mut issuer| manager.catch_up(&mut issuer));
+        let Ok(HostsReport { catch_up, .. }) = report else { return epoch(self.cluster) };
         if self.format == Format::Table {
-            let steps = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
-            let steps = steps.plan_rotation(role, goal)?;
+            let steps = match *operation {
+                KeyOperation::RotateCa(role, goal) => {
+                    manager.plan_rotation(&catch_up, Some(role), goal)?
+                }
+                KeyOperation::RollBack => manager.plan_rotation(&catch_up, None, Goal::Undone)?,
+                KeyOperation::Resume(goal) => manager.plan_rotation(&catch_up, None, goal)?,
+                _ => Vec::new(),
+            };
+            let mut text: String =
+                catch_up.notes.iter().map(|it| format!("note: {it}\n")).collect();
             if !steps.is_empty() {
-                let text = steps_text(&steps, &self.cluster.topology.cluster);
-                output::stdout(text.as_bytes());
+                text.push_str(&steps_text(&steps, &self.cluster.topology.cluster));
             }
+            output::stdout(text.as_bytes());
         }
-        Ok(())
+        Ok(catch_up.keys.trust_bundle().epoch)
     }
 
     /// Builds the reply that reports which stage a CA rotation has reached.

@@ -13,6 +13,7 @@ use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::access::AccessReport;
 use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::show::margin::MarginReport;
 use crate::wire::show::placement::PlacementReport;
@@ -184,14 +185,21 @@ impl NodeClient {
         let all = || results.iter().filter_map(|(_, info, _)| info.as_ref());
         let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
         let placement = all().find_map(|it| it.placement.clone());
-        let (mut responses, mut margins) = (BTreeMap::new(), BTreeMap::new());
+        let (mut responses, mut margins, mut access): (
+            BTreeMap<_, _>,
+            BTreeMap<_, _>,
+            BTreeMap<_, _>,
+        ) = Default::default();
         for (name, info, response) in results {
-            margins.extend(info.and_then(|it| it.margin).map(|margin| (name.clone(), margin)));
+            if let Some(info) = info {
+                margins.extend(info.margin.map(|margin| (name.clone(), margin)));
+                access.extend(info.access.map(|report| (name.clone(), report)));
+            }
             if response.is_ok() || !responses.contains_key(&name) {
                 responses.insert(name, response);
             }
         }
-        (responses, ClusterWideInfo { last_backup, placement, margins })
+        (responses, ClusterWideInfo { last_backup, placement, margins, access })
     }
 
     /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
@@ -219,11 +227,14 @@ pub(crate) struct ClusterWideInfo {
     /// The number of further failures that the cluster can tolerate, as reported by each node. The
     /// key is the name of the reporting node.
     pub(crate) margins: BTreeMap<String, MarginReport>,
+    /// Who may use each node.
+    pub(crate) access: BTreeMap<String, AccessReport>,
 }
 
 /// One node's contribution to the [`ClusterWideInfo`].
 #[derive(serde::Deserialize)]
-struct ReportedInfo {
+pub(crate) struct ReportedInfo {
+    pub(crate) access: Option<AccessReport>,
     last_backup: Option<LastBackupReport>,
     placement: Option<PlacementReport>,
     margin: Option<MarginReport>,

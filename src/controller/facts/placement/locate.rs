@@ -8,7 +8,7 @@
 use super::host_records::recorded_paths;
 use crate::desired::Connection;
 use crate::facts::cluster::Cluster;
-use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
+use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
 use crate::facts::state::{Handout, KnownMember};
 use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
@@ -176,9 +176,10 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
 
 /// Returns whether the node responds at `address` with a host certificate of this cluster.
 fn responds(cluster: &Cluster, name: &str, address: &str) -> bool {
-    let (Ok(client), Some(contact)) = (cluster.node_client(), Contact::at(name, address)) else {
-        return false;
-    };
+    // The inventory's hosts are not involved, so it does not matter which cluster they hold.
+    let client =
+        cluster.existing_keys().and_then(|it| NodeClient::new(&it, &cluster.topology.cluster));
+    let (Ok(client), Some(contact)) = (client, Contact::at(name, address)) else { return false };
     client.query_all(&[contact], QUERY_TIMEOUT).values().any(Result::is_ok)
 }
 

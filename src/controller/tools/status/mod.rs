@@ -20,6 +20,7 @@ use crate::facts::observe::starting::{LINES, progress};
 use crate::facts::placement::homes::elsewhere;
 use crate::facts::placement::locate::recorded_members;
 use crate::facts::state::KnownMember;
+use crate::facts::trust::must_be_one_cluster;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths};
 use crate::plan::planner::plan_nodes;
@@ -33,6 +34,13 @@ type HostStates = BTreeMap<String, Result<HostState, String>>;
 
 fn runs(found: &Result<HostState, String>) -> bool {
     found.as_ref().is_ok_and(|found| found.running.is_some())
+}
+
+fn reached<'a>(
+    nodes: &[&'a NodeSpec],
+    found: &'a HostStates,
+) -> Vec<(&'a NodeSpec, &'a HostState)> {
+    nodes.iter().filter_map(|node| Some((*node, found.get(&node.name)?.as_ref().ok()?))).collect()
 }
 
 /// The node-related output of `paxos-ctl status`.
@@ -51,16 +59,17 @@ pub(crate) struct Status {
 pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: inspect_hosts(cluster), ..Observed::default() };
+    if let Ok(Some(keys)) = cluster.open_keys() {
+        for (node, failure) in must_be_one_cluster(&keys, &reached(&nodes, &seen.found))? {
+            seen.found.insert(node, Err(format!("{}; {}", failure.message, failure.hint)));
+        }
+    }
     let client = cluster.node_client();
     let mut notes = ClusterWideInfo::default();
     if let Ok(client) = &client {
         (seen.responses, notes) = client.query_with_info(&cluster.contacts(), QUERY_TIMEOUT);
     }
-    let found = nodes.iter().filter_map(|node| {
-        let found = seen.found.get(&node.name)?.as_ref().ok()?;
-        Some((*node, found))
-    });
-    seen.elsewhere = elsewhere(cluster, &found.collect::<Vec<_>>());
+    seen.elsewhere = elsewhere(cluster, &reached(&nodes, &seen.found));
     if let Err(failure) = client {
         // Without credentials, we cannot query the health of running nodes.
         if let Some(elsewhere) = seen.elsewhere.first() {
@@ -135,7 +144,7 @@ fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
 
 fn inspect_hosts(cluster: &Cluster) -> HostStates {
     let found = in_parallel(&cluster.topology.nodes, |node| {
-        cluster.inspect(node).map_err(|error| error.to_string())
+        cluster.inspect_trust(node).map_err(|error| error.to_string())
     });
     cluster.node_names().into_iter().zip(found).collect()
 }

@@ -1,0 +1,225 @@
+//! Brings the keys directory up to date with the hosts, before a command signs or delivers.
+//!
+//! This needs no lock on the hosts. If another operator signs a bundle in the meantime, the nodes
+//! refuse whichever bundle lacks a revocation, and the next command merges the two.
+
+use super::commands::KeyManager;
+use crate::facts::observe::client::ReportedInfo;
+use crate::facts::trust::{CatchUp, Hosts, compare};
+use crate::host::NodePaths;
+use crate::host::wait::in_parallel;
+use crate::keys::issued::Coverage;
+use crate::keys::newer::text_in;
+use crate::keys::{ClusterKeys, Issuer};
+use crate::transport::pki::identity;
+use crate::wire::build::REVOKED_NAMES_VERSION;
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::report::StatusReport;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a command has learned from the hosts.
+pub(crate) struct HostsReport {
+    pub(crate) catch_up: CatchUp,
+    pub(crate) reached_any_host: bool,
+    /// The status of each node that responded.
+    statuses: Vec<StatusReport>,
+}
+
+impl HostsReport {
+    /// Returns which certificates are affected when a person is revoked by name.
+    ///
+    /// If the nodes support it, the bundle lists the person's name, which revokes all of the
+    /// person's certificates. Otherwise the bundle revokes only the certificates recorded in this
+    /// keys directory, and misses any that were issued from another copy of the directory.
+    pub(super) fn coverage(&self, keys: &ClusterKeys) -> Coverage {
+        let nodes = || self.statuses.iter();
+        // Older binaries reject a bundle that lists revoked names. A compromised node could trick
+        // us into signing such a bundle by reporting too high a cluster version. Therefore also
+        // check that the binary of every responding node supports revoked names.
+        let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
+            && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
+        if is_raised || keys.trust_bundle().revoked_names().next().is_some() {
+            Coverage::AllCopies
+        } else {
+            Coverage::Recorded
+        }
+    }
+
+    /// Fails if another copy of the keys directory is in the middle of a CA rotation.
+    pub(super) fn must_own_rotation(&self) -> Result<(), Failure> {
+        let Some(role) = self.catch_up.foreign_rotation else { return Ok(()) };
+        let message = format!(
+            "another copy of the keys directory is replacing the {role} CA, and this copy lacks \
+             the new key"
+        );
+        let hint =
+            ctl_hint!("finish the rotation with that copy ({}), and copy it here", "keys resume");
+        Err(Failure::new(Code::BadSettings, message, hint))
+    }
+}
+
+impl KeyManager<'_> {
+    /// Reads the trust bundles of all reachable hosts and of the log, and catches up with them.
+    /// Before a bundle is delivered, the caller must also call [`Issuer::merge`].
+    pub(crate) fn catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
+        let report = self.try_to_catch_up(issuer)?;
+        report.catch_up.stuck.as_ref().map(|stuck| stuck.to_failure()).map_or(Ok(report), Err)
+    }
+
+    /// Like [`KeyManager::catch_up`], but leaves a conflict to the caller.
+    pub(super) fn try_to_catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
+        self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
+            let (statuses, from_log) = self.query_nodes(hosts);
+            let catch_up = compare(issuer.keys(), hosts, &from_log)?;
+            issuer.continue_with(catch_up.keys.clone())?;
+            let lists = hosts.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
+            let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
+            for node in &self.cluster.topology.nodes {
+                issuer.learn_node_key(&node.name, node.id, &certificates)?;
+            }
+            Ok(HostsReport { catch_up, reached_any_host: !hosts.is_empty(), statuses })
+        })
+    }
+
+    /// Returns the statuses of the running nodes, and the bundles from the log that they refused.
+    fn query_nodes(&self, hosts: &Hosts<'_>) -> (Vec<StatusReport>, BTreeMap<String, String>) {
+        let texts = in_parallel(hosts, |(node, found)| {
+            found.running.and_then(|_| self.cluster.host.status_json(&NodePaths::of(node)).ok())
+        });
+        let (mut statuses, mut from_log) = (Vec::new(), BTreeMap::new());
+        for ((node, _), text) in hosts.iter().zip(texts) {
+            let Some(text) = text else { continue };
+            statuses.extend(serde_json::from_str::<StatusReport>(&text));
+            let access = serde_json::from_str::<ReportedInfo>(&text).ok().and_then(|it| it.access);
+            from_log.extend(access.and_then(|it| Some((node.name.clone(), it.unmerged_bundle?))));
+        }
+        (statuses, from_log)
+    }
+}
+
+impl Issuer {
+    /// Signs the merged trust bundle, if this copy and the hosts have diverged.
+    pub(crate) fn merge(&mut self) -> Result<(), Failure> {
+        self.sign_merge().map_err(|error| {
+            let failure = Failure::from(error);
+            let message = format!(
+                "the trust bundles of this keys directory and the hosts must be merged, but {}",
+                failure.message
+            );
+            let hint = failure.hint.clone() + &ctl_hint!("; then merge them: {}", "keys resume");
+            failure.with_message(message).with_hint(hint)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rotate::Goal;
+    use super::super::test_cluster::{TestCluster, file, silent};
+    use super::*;
+    use crate::host::in_keys;
+    use crate::keys::tests::issuer;
+    use crate::transport::pki::bundle::{CaRole, fingerprint};
+    use crate::transport::pki::certify::new_key;
+    use crate::transport::pki::trust_bundle::Bundle;
+    use std::fs;
+    use tempfile::TempDir;
+
+    const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+    fn copy_of_keys(fixture: &TestCluster) -> TempDir {
+        let copy = tempfile::tempdir().unwrap();
+        let mut command = std::process::Command::new("cp");
+        command.arg("-a").arg(fixture.folder.path().join(".")).arg(copy.path());
+        assert!(command.status().unwrap().success());
+        copy
+    }
+
+    /// Makes the fixture use `other` as its keys directory, and leaves the previous one in `other`.
+    fn switch_keys(fixture: &mut TestCluster, other: &mut TempDir) {
+        std::mem::swap(&mut fixture.folder, other);
+        fixture.cluster.keys_dir = fixture.folder.path().to_owned();
+    }
+
+    fn set_offline(fixture: &TestCluster, offline: bool) {
+        NODES.iter().for_each(|node| fixture.at(node, |host| host.offline = offline));
+    }
+
+    /// Returns the bundle that all hosts have.
+    fn installed(fixture: &TestCluster) -> Bundle {
+        let [first, second, third] = fixture.each(file(identity::BUNDLE));
+        assert!(first == second && second == third);
+        Bundle::verify_self_signed(str::from_utf8(&first).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_copy_that_is_behind_adopts_the_bundle_without_the_root_key() {
+        let mut fixture = TestCluster::new();
+        let mut other = copy_of_keys(&fixture);
+        fixture.revoke("operator").unwrap();
+        let before = installed(&fixture);
+        switch_keys(&mut fixture, &mut other);
+        fs::remove_file(fixture.folder.path().join("root")).unwrap();
+        fixture.resume().unwrap();
+        assert_eq!((fixture.keys().trust_bundle(), &installed(&fixture)), (&before, &before));
+    }
+
+    #[test]
+    fn revocations_that_were_signed_offline_do_not_undo_a_rotation() {
+        let mut fixture = TestCluster::new();
+        let mut other = copy_of_keys(&fixture);
+        NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
+        fixture.manager().rotate(CaRole::Operator, Goal::Done, &mut silent).unwrap();
+        let rotated = installed(&fixture);
+        switch_keys(&mut fixture, &mut other);
+        set_offline(&fixture, true);
+        while fixture.keys().trust_bundle().epoch <= rotated.epoch {
+            fixture.revoke("operator").unwrap_err();
+        }
+        let offline = fixture.keys().trust_bundle().clone();
+        set_offline(&fixture, false);
+        // This copy lacks the new operator CA, so the command may fail after the delivery.
+        let _ = fixture.resume();
+        let merged = installed(&fixture);
+        let operator_cas = |it: &Bundle| Vec::from_iter(it.ca_keys(CaRole::Operator).cloned());
+        assert_eq!(operator_cas(&merged), operator_cas(&rotated));
+        assert_eq!([&rotated, &offline].map(|it| merged.lacks_revocation_of(it)), [None, None]);
+    }
+
+    #[test]
+    fn a_renewal_without_the_root_key_names_the_merge_and_delivers_no_bundle() {
+        let mut fixture = TestCluster::new();
+        let mut other = copy_of_keys(&fixture);
+        fixture.revoke("operator").unwrap();
+        let before = installed(&fixture);
+        switch_keys(&mut fixture, &mut other);
+        set_offline(&fixture, true);
+        fixture.revoke("operator").unwrap_err();
+        set_offline(&fixture, false);
+        fs::remove_file(fixture.folder.path().join("root")).unwrap();
+        let certificates = fixture.each(file(identity::HOST_CERTIFICATE));
+        let renewal = fixture.renew(&NODES).unwrap();
+        let [missed] = &renewal.missed[..] else { panic!("{:?}", renewal.missed) };
+        assert!(missed.why.message.contains("must be merged"), "{missed:?}");
+        assert_eq!(installed(&fixture), before);
+        assert_ne!(fixture.each(file(identity::HOST_CERTIFICATE)), certificates);
+    }
+
+    #[test]
+    fn a_bundle_from_a_retired_root_key_is_ignored() {
+        let fixture = TestCluster::new();
+        let stolen = copy_of_keys(&fixture);
+        NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
+        fixture.manager().rotate(CaRole::Root, Goal::Done, &mut silent).unwrap();
+        let (before, mut thief) = (installed(&fixture), issuer(stolen.path()));
+        let mut victim = fingerprint(fixture.keys().root());
+        for _ in 0..=before.epoch {
+            thief.inherit(&BTreeSet::from([victim])).unwrap();
+            victim = fingerprint(new_key("any").unwrap().public_key());
+        }
+        let text = fs::read(stolen.path().join(identity::BUNDLE)).unwrap();
+        fixture.at("n2", |host| host.files.insert(in_keys(identity::BUNDLE), text));
+        fixture.resume().unwrap();
+        assert_eq!((fixture.keys().trust_bundle(), &installed(&fixture)), (&before, &before));
+    }
+}

@@ -1,0 +1,244 @@
+//! Compares the hosts with the keys directory: whether they belong to one cluster, and which trust
+//! bundle the directory must continue with.
+//!
+//! A compromised host can claim anything. A bundle therefore counts only if it is signed, and a
+//! claim to hold another cluster or another root key stops a command only if most hosts make it.
+
+use super::cluster::Cluster;
+use crate::desired::NodeSpec;
+use crate::host::error::HostError;
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, NodePaths, Wanted, names};
+use crate::keys::ClusterKeys;
+use crate::keys::issued::IssuedState;
+use crate::keys::merge::Conflict;
+use crate::keys::newer::{Newer, bundles_in, text_in};
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::identity;
+use crate::transport::pki::trust_bundle::Revocation;
+use crate::wire::error::{Code, Failure};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+/// The hint for a copy of the keys directory that cannot catch up.
+pub(crate) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
+
+/// The hint for a cluster that exists without a keys directory.
+pub(crate) const IF_KEYS_ARE_LOST: &str =
+    "if every copy is lost, see docs/repair/recovery.md#the-keys-directory-is-lost";
+
+/// The hosts that were reached, each inspected for [`names::of_trust`].
+pub(crate) type Hosts<'a> = [(&'a NodeSpec, &'a HostState)];
+
+/// Whose node a host holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// The host holds a node of this cluster, or none.
+    Ours,
+    /// The node has the cluster's ID, but a root key that the keys directory does not know.
+    UnknownRoot,
+    /// The node belongs to the cluster with this ID.
+    OtherCluster(u128),
+}
+
+impl Identity {
+    pub(crate) fn of(keys: &ClusterKeys, found: &HostState) -> Identity {
+        // Without a log or a process, any keys are only left over from an earlier installation.
+        if !found.log && found.running.is_none() {
+            return Identity::Ours;
+        }
+        let bundles = bundles_in(found);
+        let claimed = bundles.iter().filter_map(|text| {
+            let id = text.lines().find_map(|line| line.strip_prefix("cluster-id "))?;
+            u128::from_str_radix(id, 16).ok()
+        });
+        let claimed: Vec<u128> = claimed.collect();
+        if let Some(other) = claimed.first().filter(|_| !claimed.contains(&keys.cluster_id().0)) {
+            return Identity::OtherCluster(*other);
+        }
+        let root = text_in(found, identity::ROOT);
+        let root = root.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
+        let is_known = root.is_none_or(|root| keys.had_root(&root))
+            || bundles.iter().any(|text| keys.verify(text).is_some());
+        if is_known { Identity::Ours } else { Identity::UnknownRoot }
+    }
+}
+
+impl Cluster {
+    /// Inspects a node's host, including its key files and trust bundles.
+    pub(crate) fn inspect_trust(&self, node: &NodeSpec) -> Result<HostState, HostError> {
+        self.host
+            .find(&NodePaths::of(node), &Wanted { executable: None, files: &names::of_trust() })
+    }
+
+    /// Calls `read` with those of `nodes` whose hosts can be inspected.
+    pub(crate) fn with_hosts<T>(
+        &self,
+        nodes: &[&NodeSpec],
+        read: impl FnOnce(&Hosts<'_>) -> T,
+    ) -> T {
+        let found = in_parallel(nodes, |node| self.inspect_trust(node).ok());
+        let reached = nodes.iter().zip(&found).filter_map(|(node, it)| Some((*node, it.as_ref()?)));
+        read(&Vec::from_iter(reached))
+    }
+}
+
+/// Checks that the hosts and the keys directory belong to one cluster. Returns an error for each
+/// host that holds another cluster, or fails if most of them do.
+pub(crate) fn must_be_one_cluster(
+    keys: &ClusterKeys,
+    hosts: &Hosts<'_>,
+) -> Result<BTreeMap<String, Failure>, Failure> {
+    let others = hosts.iter().filter_map(|(node, found)| match Identity::of(keys, found) {
+        Identity::OtherCluster(id) => Some((node.name.as_str(), id)),
+        Identity::Ours | Identity::UnknownRoot => None,
+    });
+    let others: Vec<(&str, u128)> = others.collect();
+    if others.len() * 2 <= hosts.len() {
+        let skipped = |(node, id): (&str, _)| (node.to_owned(), other_cluster(keys, node, id));
+        return Ok(others.into_iter().map(skipped).collect());
+    }
+    let nodes: Vec<&str> = others.iter().map(|(node, _)| *node).collect();
+    Err(other_cluster(keys, &nodes.join(", "), others[0].1))
+}
+
+pub(crate) fn other_cluster(keys: &ClusterKeys, nodes: &str, id: u128) -> Failure {
+    let message = format!(
+        "the keys in {} belong to the cluster with the ID {}, but the cluster with the ID {id:032x} \
+         is installed for {nodes}: two clusters share a name or a keys directory",
+        keys.directory().display(),
+        keys.cluster_id()
+    );
+    let hint = "give each cluster its own keys directory, and specify the one that belongs to this \
+        inventory with --keys-dir or PAXOS_KEYS_DIR; also check the hosts in the inventory";
+    Failure::new(Code::BadSettings, message, hint)
+}
+
+/// Why a copy of the keys directory cannot catch up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Stuck {
+    /// Most hosts have an unknown root key. This names one of their nodes.
+    UnknownRoot(String),
+    Conflict(Conflict),
+}
+
+impl Stuck {
+    pub(crate) fn to_failure(&self) -> Failure {
+        let (message, hint) = match self {
+            Stuck::UnknownRoot(node) => {
+                (format!("{node}: {}", Newer::Root), NEWEST_COPY.to_owned())
+            }
+            Stuck::Conflict(Conflict::UnknownCa(role, print)) => (
+                format!(
+                    "this keys directory conflicts with the hosts, which use the {role} CA {print} \
+                     from another copy"
+                ),
+                ctl_hint!(
+                    "with the copy that has that CA, run {}; then copy it here",
+                    "keys resume"
+                ),
+            ),
+            Stuck::Conflict(Conflict::NoCa(CaRole::Root, _)) => (
+                "two copies of the keys directory have revoked each other's root key".to_owned(),
+                NEWEST_COPY.to_owned(),
+            ),
+            Stuck::Conflict(Conflict::NoCa(role, _)) => (
+                format!("two copies of the keys directory have revoked each other's {role} CA"),
+                ctl_hint!("create a new one: {}", "keys rotate --ca {role}"),
+            ),
+        };
+        Failure::new(Code::BadSettings, format!("{message}; nothing was signed"), hint)
+    }
+}
+
+/// The result of comparing the keys directory with the hosts.
+#[derive(Debug, Clone)]
+pub(crate) struct CatchUp {
+    /// The keys with the bundle to continue with. They are unchanged if `stuck` is set.
+    pub(crate) keys: ClusterKeys,
+    pub(crate) is_changed: bool,
+    pub(crate) stuck: Option<Stuck>,
+    /// The error for each node whose host holds another cluster.
+    pub(crate) strangers: BTreeMap<String, Failure>,
+    /// A role whose CA another copy of the keys directory is replacing.
+    pub(crate) foreign_rotation: Option<CaRole>,
+    /// Tells the operator what changes, and which bundles were ignored.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Works out how `keys` catches up, and changes nothing. `from_log` has, by node, the bundle that
+/// the node has found in the log and refused.
+pub(crate) fn compare(
+    keys: &ClusterKeys,
+    hosts: &Hosts<'_>,
+    from_log: &BTreeMap<String, String>,
+) -> Result<CatchUp, Failure> {
+    let strangers = must_be_one_cluster(keys, hosts)?;
+    let mut ours = hosts.to_vec();
+    ours.retain(|(node, _)| !strangers.contains_key(&node.name));
+    let offered = |(node, found): &(&NodeSpec, &'_ HostState)| -> BTreeSet<String> {
+        let logged = from_log.get(&node.name).map(String::as_str);
+        bundles_in(found).into_iter().chain(logged).map(str::to_owned).collect()
+    };
+    let owned: Vec<BTreeSet<String>> = ours.iter().map(offered).collect();
+    let texts: Vec<BTreeSet<&str>> =
+        owned.iter().map(|texts| texts.iter().map(String::as_str).collect()).collect();
+    let verified = keys.verify_all(texts.iter().flatten().copied().collect());
+    let mut notes = Vec::new();
+    for ((node, found), texts) in ours.iter().zip(&texts) {
+        if (found.log || found.running.is_some())
+            && texts.iter().any(|it| !verified.contains_key(it))
+        {
+            let name = &node.name;
+            notes.push(format!(
+                "a trust bundle on {name} is ignored: no current root key signed it"
+            ));
+        }
+    }
+    let unknown = ours.iter().filter(|(_, it)| Identity::of(keys, it) == Identity::UnknownRoot);
+    let unknown: Vec<&String> = unknown.map(|(node, _)| &node.name).collect();
+    let result = if (unknown.len() + strangers.len()) * 2 > hosts.len() {
+        Err(Stuck::UnknownRoot(unknown[0].clone()))
+    } else {
+        keys.caught_up(&texts, &verified)?.map_err(Stuck::Conflict)
+    };
+    let stuck = result.as_ref().err().cloned();
+    let after = result.unwrap_or_else(|_| keys.clone());
+    let is_changed = after.trust_bundle() != keys.trust_bundle();
+    if is_changed {
+        notes.extend(describe(keys, &after)?);
+    }
+    let foreign_rotation =
+        verified.values().chain([after.trust_bundle()]).find_map(|it| after.foreign_rotation(it));
+    Ok(CatchUp { keys: after, is_changed, stuck, strangers, foreign_rotation, notes })
+}
+
+/// Describes the change from the keys `before` to the keys `after` catching up.
+fn describe(before: &ClusterKeys, after: &ClusterKeys) -> Result<Vec<String>, Failure> {
+    let (old, new) = (before.trust_bundle().epoch, after.trust_bundle().epoch);
+    if !after.needs_merge {
+        return Ok(vec![format!(
+            "this keys directory catches up from trust bundle {old} to {new}"
+        )]);
+    }
+    let mut notes = vec![format!(
+        "this keys directory and the hosts have different revocations or CAs; trust bundle {new} \
+         merges them"
+    )];
+    let (now, issued) = (SystemTime::now(), before.issued()?);
+    let known = &before.trust_bundle().revocations;
+    let lines = after.trust_bundle().revoked_names().filter(|it| it.is_from_merge());
+    for line in lines.filter(|line| !known.contains(&Revocation::Name((*line).clone()))) {
+        let name = &line.name;
+        let valid = issued
+            .iter()
+            .filter(|it| it.person.as_ref() == Some(name) && it.state(now) == IssuedState::Valid);
+        let listed: String = valid.map(|it| format!("\n  {}", it.key_id)).collect();
+        notes.push(format!(
+            "two copies have revoked {name}, so every certificate that either has issued for that \
+             name since then must be issued again{listed}"
+        ));
+    }
+    Ok(notes)
+}

@@ -1,0 +1,334 @@
+//! Decides which trust bundle a copy of the keys directory continues with, given the bundles of the
+//! hosts. This module does no I/O, and expects bundles whose signatures have been verified.
+//!
+//! Revocations are merged by union. The CAs of a role cannot be merged, so one bundle's list wins:
+//! that of the hosts' highest bundle without a withdrawn CA, unless this copy has changed its own
+//! list later. A union would not do, because release 0.5.0 dropped CAs without revoking them.
+
+use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
+use crate::transport::pki::revocations::merged_revocations;
+use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// What a copy of the keys directory knows about its own past. Keys are given as fingerprints.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OwnHistory {
+    /// For each epoch whose bundle this copy signed for a revocation, one of the added lines.
+    pub(super) revocations: BTreeMap<u64, String>,
+    /// The CAs that have signed certificates in this copy.
+    pub(super) signers: BTreeSet<String>,
+    /// The CAs that unfinished rotations of this copy have created.
+    pub(super) created: BTreeSet<String>,
+}
+
+/// Why a copy of the keys directory cannot catch up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Conflict {
+    /// Every CA of the role is revoked. The bundle is the merge, without a CA for that role.
+    NoCa(CaRole, Box<Bundle>),
+    /// Most hosts use a CA that this copy has never seen, but their bundle does not prove that the
+    /// CA is newer than the local one. The string is its fingerprint.
+    UnknownCa(CaRole, String),
+}
+
+fn cas_of(bundle: &Bundle, role: CaRole) -> Vec<&Ca> {
+    bundle.ca_keys.iter().filter(|ca| ca.role == role).collect()
+}
+
+fn prints(cas: &[&Ca]) -> BTreeSet<String> {
+    cas.iter().map(|ca| fingerprint(&ca.key)).collect()
+}
+
+struct Merge<'a> {
+    local: &'a Bundle,
+    history: &'a OwnHistory,
+    hosts: &'a [Vec<Bundle>],
+    revoked: HashSet<&'a Revocation>,
+    /// The epoch since which the local bundle has listed the same CAs. Revocations that were signed
+    /// offline raise the epoch, but do not make the list any newer.
+    cas_since: u64,
+}
+
+impl<'a> Merge<'a> {
+    fn is_revoked(&self, print: &str) -> bool {
+        self.revoked.contains(&Revocation::Fingerprint(print.to_owned()))
+    }
+
+    /// Returns whether a host's bundle has a list of CAs for the role that could be the right one.
+    fn is_candidate(&self, bundle: &Bundle, role: CaRole) -> bool {
+        let (theirs, ours) = (cas_of(bundle, role), cas_of(self.local, role));
+        let listed_here = prints(&ours);
+        let was_dropped =
+            |print| self.history.signers.contains(print) && !listed_here.contains(print);
+        let own_line = self.history.revocations.get(&bundle.epoch).filter(|_| theirs == ours);
+        let is_own =
+            own_line.is_some_and(|own| bundle.revocations.iter().any(|it| it.to_string() == *own));
+        let listed = prints(&theirs);
+        !is_own
+            && !listed.is_empty()
+            && !listed.iter().any(|it| self.is_revoked(it) || was_dropped(it))
+    }
+
+    /// Chooses the CAs of a role. The list is empty if all known lists have a revoked CA.
+    fn choose(&self, role: CaRole) -> Result<Vec<&'a Ca>, Conflict> {
+        let candidates = self.hosts.iter().flatten().filter(|it| self.is_candidate(it, role));
+        let highest = candidates.max_by_key(|it| (it.epoch, prints(&cas_of(it, role))));
+        let (ours, theirs) = (cas_of(self.local, role), highest.map(|it| cas_of(it, role)));
+        if prints(&ours).iter().any(|print| self.is_revoked(print)) {
+            return Ok(theirs.unwrap_or_default());
+        }
+        let is_later = highest.is_some_and(|it| it.epoch >= self.cas_since);
+        let Some(theirs) = theirs.filter(|theirs| is_later && *theirs != ours) else {
+            return self.unknown_signer(role).map_or(Ok(ours), Err);
+        };
+        // Keep a rotation of this copy that the hosts' bundle has not seen yet.
+        let inherited = &prints(&ours) - &self.history.created;
+        Ok(if ours.len() > theirs.len() && inherited == prints(&theirs) { ours } else { theirs })
+    }
+
+    /// Finds a signing CA that most hosts list and the local bundle does not. A minority proves
+    /// nothing, because a compromised host can present any bundle that was ever signed.
+    fn unknown_signer(&self, role: CaRole) -> Option<Conflict> {
+        let (ours, mut counts) = (prints(&cas_of(self.local, role)), BTreeMap::new());
+        for bundles in self.hosts {
+            let newest = bundles.iter().max_by_key(|it| it.epoch);
+            let newest = newest.filter(|it| self.is_candidate(it, role));
+            let cas = newest.into_iter().flat_map(|it| cas_of(it, role));
+            for ca in cas.filter(|ca| ca.stage == CaStage::Current) {
+                *counts.entry(fingerprint(&ca.key)).or_insert(0) += 1;
+            }
+        }
+        let is_unknown = |(print, count): &(String, usize)| {
+            count * 2 > self.hosts.len() && !ours.contains(print)
+        };
+        counts.into_iter().find(is_unknown).map(|(print, _)| Conflict::UnknownCa(role, print))
+    }
+}
+
+/// Returns the bundle to continue with. `hosts` has the bundles of each host that was reached.
+///
+/// The result is `local` or a host's bundle if that one has everything. Otherwise it is a new
+/// bundle above all epochs, which must be signed.
+pub(crate) fn merge(
+    local: &Bundle,
+    history: &OwnHistory,
+    hosts: &[Vec<Bundle>],
+) -> Result<Bundle, Conflict> {
+    let all: Vec<&Bundle> = [local].into_iter().chain(hosts.iter().flatten()).collect();
+    let revocations = merged_revocations(&all);
+    let mut epochs = (1..=local.epoch).rev();
+    let cas_since = epochs.find(|epoch| !history.revocations.contains_key(epoch)).unwrap_or(1);
+    let merge = Merge { local, history, hosts, revoked: revocations.iter().collect(), cas_since };
+    let (mut ca_keys, mut lost) = (Vec::new(), None);
+    for role in CaRole::ALL {
+        let chosen = merge.choose(role)?;
+        if chosen.is_empty() && !cas_of(local, role).is_empty() {
+            lost = lost.or(Some(role));
+        }
+        ca_keys.extend(chosen.into_iter().cloned());
+    }
+    let listed: Vec<&Ca> = all.iter().flat_map(|it| &it.ca_keys).collect();
+    let dropped = &prints(&listed) - &prints(&Vec::from_iter(&ca_keys));
+    let dropped: Vec<String> = dropped.into_iter().filter(|it| !merge.is_revoked(it)).collect();
+
+    let highest = all.iter().copied().max_by_key(|it| it.epoch).unwrap_or(local);
+    let epoch = highest.epoch.saturating_add(1);
+    let mut merged = Bundle { epoch, ca_keys, revocations, ..local.clone() };
+    if all.iter().all(|it| it.epoch < highest.epoch || *it == highest)
+        && CaRole::ALL.into_iter().all(|role| cas_of(highest, role) == cas_of(&merged, role))
+        && highest.lacks_revocation_of(&merged).is_none()
+    {
+        return Ok(highest.clone());
+    }
+    merged.revocations.extend(dropped.into_iter().map(Revocation::Fingerprint));
+    match lost {
+        Some(role) => Err(Conflict::NoCa(role, Box::new(merged))),
+        None => Ok(merged),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::ClusterId;
+    use crate::transport::pki::certify::{self, PublicKey};
+    use crate::transport::pki::revoked_names::RevokedName;
+    use rand::rngs::StdRng;
+    use rand::seq::{IndexedRandom, SliceRandom};
+    use rand::{RngExt, SeedableRng};
+
+    const SEEDS: u64 = 500;
+    const NAMES: [&str; 2] = ["alice", "bob"];
+
+    fn new_key() -> PublicKey {
+        certify::new_key("test").unwrap().public_key().clone()
+    }
+
+    fn first_bundle() -> Bundle {
+        let ca = |role| Ca { role, stage: CaStage::Current, key: new_key() };
+        let (cluster, cluster_id, ca_keys) = ("c".into(), ClusterId(1), CaRole::ALL.map(ca).into());
+        Bundle { epoch: 1, cluster, cluster_id, ca_keys, revocations: Vec::new() }
+    }
+
+    /// A copy of the keys directory.
+    #[derive(Clone)]
+    struct Directory {
+        bundle: Bundle,
+        history: OwnHistory,
+    }
+
+    impl Directory {
+        fn of(bundle: &Bundle) -> Directory {
+            Directory { bundle: bundle.clone(), history: OwnHistory::default() }
+        }
+
+        fn revoke(&mut self, random: &mut StdRng) {
+            self.bundle.epoch += 1;
+            let line = match NAMES.get(random.random_range(0..=NAMES.len())) {
+                Some(name) => Revocation::Name(RevokedName::new(name, self.bundle.epoch)),
+                None => Revocation::Serial(CaRole::Operator, random.random()),
+            };
+            self.history.revocations.insert(self.bundle.epoch, line.to_string());
+            self.bundle.revocations.push(line);
+        }
+
+        /// Takes the next step of a rotation. Release 0.5.0 does not revoke the CA that it drops.
+        fn rotate(&mut self, role: CaRole, is_released: bool) {
+            let Bundle { epoch, ca_keys, revocations, .. } = &mut self.bundle;
+            *epoch += 1;
+            let own: Vec<usize> =
+                (0..ca_keys.len()).filter(|at| ca_keys[*at].role == role).collect();
+            match own[..] {
+                [old, new] if ca_keys[new].stage == CaStage::Next => {
+                    (ca_keys[old].stage, ca_keys[new].stage) =
+                        (CaStage::Retiring, CaStage::Current);
+                }
+                [old, _] => {
+                    let print = fingerprint(&ca_keys.remove(old).key);
+                    revocations.extend((!is_released).then_some(Revocation::Fingerprint(print)));
+                }
+                _ => ca_keys.push(Ca { role, stage: CaStage::Next, key: new_key() }),
+            }
+        }
+
+        fn catch_up(&mut self, other: &Bundle) {
+            self.bundle = merge(&self.bundle, &self.history, &[vec![other.clone()]]).unwrap();
+        }
+    }
+
+    fn all_cas(bundle: &Bundle) -> BTreeSet<String> {
+        prints(&Vec::from_iter(&bundle.ca_keys))
+    }
+
+    /// A person's name, and the stamps in the certificate.
+    type Issued = (&'static str, Option<String>);
+
+    /// Returns the bundle's lines other than names, and the certificates that it revokes by name.
+    fn effect(bundle: &Bundle, issued: &BTreeSet<Issued>) -> (BTreeSet<String>, BTreeSet<Issued>) {
+        let lines = bundle.revocations.iter().filter(|line| line.as_name().is_none());
+        let is_revoked = |it: &&Issued| bundle.revokes_name(it.0, it.1.as_deref()).is_some();
+        (
+            lines.map(ToString::to_string).collect(),
+            issued.iter().filter(is_revoked).cloned().collect(),
+        )
+    }
+
+    /// Returns three copies that have revoked, issued and sometimes merged, and their certificates.
+    fn diverge(random: &mut StdRng) -> (Vec<Directory>, BTreeSet<Issued>) {
+        let (mut copies, mut issued) = (vec![Directory::of(&first_bundle()); 3], BTreeSet::new());
+        for _ in 0..random.random_range(1..12) {
+            let other = copies.choose(random).unwrap().bundle.clone();
+            let copy = &mut copies[random.random_range(0..3)];
+            if random.random_bool(0.7) {
+                copy.revoke(random)
+            } else {
+                copy.catch_up(&other)
+            }
+            issued.extend(NAMES.map(|name| (name, copy.bundle.revocation_stamps(name))));
+        }
+        (copies, issued)
+    }
+
+    #[test]
+    fn the_order_and_repetition_of_merges_do_not_change_what_is_revoked() {
+        for seed in 0..SEEDS {
+            let random = &mut StdRng::seed_from_u64(seed);
+            let (copies, issued) = diverge(random);
+            let mut effects = BTreeSet::new();
+            for _ in 0..4 {
+                let mut order =
+                    [copies.clone(), copies[..random.random_range(0..=3)].to_vec()].concat();
+                order.shuffle(random);
+                while order.len() > 1 {
+                    let other = order.remove(random.random_range(0..order.len()));
+                    let at = random.random_range(0..order.len());
+                    order[at].catch_up(&other.bundle);
+                }
+                effects.insert(effect(&order[0].bundle, &issued));
+            }
+            assert_eq!(effects.len(), 1, "seed {seed}: {effects:#?}");
+        }
+    }
+
+    #[test]
+    fn a_merge_restores_no_certificate_and_nodes_accept_it() {
+        for seed in 0..SEEDS {
+            let (copies, issued) = diverge(&mut StdRng::seed_from_u64(seed));
+            let hosts = Vec::from_iter(copies[1..].iter().map(|it| vec![it.bundle.clone()]));
+            let merged = merge(&copies[0].bundle, &copies[0].history, &hosts).unwrap();
+            let (_, revoked) = effect(&merged, &issued);
+            for Directory { bundle, .. } in &copies {
+                assert_eq!(merged.lacks_revocation_of(bundle), None, "seed {seed}");
+                assert!(merged == *bundle || merged.epoch > bundle.epoch, "seed {seed}");
+                // A certificate may be valid again only if its issuer had seen every revocation.
+                for (name, stamps) in effect(bundle, &issued).1.difference(&revoked) {
+                    let seen = Vec::from_iter(stamps.iter().flat_map(|it| it.split(',')));
+                    let mut lines = bundle.revoked_names().filter(|it| it.name == *name);
+                    let has_seen = |line: &RevokedName| {
+                        line.is_from_merge() || seen.iter().any(|it| line.to_string().ends_with(it))
+                    };
+                    assert!(lines.all(has_seen), "seed {seed}: {name} {stamps:?}");
+                }
+            }
+        }
+    }
+
+    /// One copy rotates CAs. Another is made at some point, and then signs revocations that reach
+    /// no host. One host lies, by presenting any bundle that was ever signed.
+    #[test]
+    fn a_merge_never_restores_a_dropped_ca() {
+        let mut merges = 0;
+        for seed in 0..SEEDS {
+            let random = &mut StdRng::seed_from_u64(seed);
+            let (role, is_released) = (*CaRole::ALL[1..].choose(random).unwrap(), random.random());
+            let mut timeline = vec![Directory::of(&first_bundle())];
+            for _ in 0..random.random_range(1..10) {
+                let mut next = timeline[timeline.len() - 1].clone();
+                if random.random_bool(0.7) {
+                    next.rotate(role, is_released)
+                } else {
+                    next.revoke(random)
+                }
+                timeline.push(next);
+            }
+            let newest = &timeline[timeline.len() - 1].bundle;
+            let mut signed = Vec::from_iter(timeline.iter().map(|it| it.bundle.clone()));
+            let mut local = timeline.choose(random).unwrap().clone();
+            for _ in 0..random.random_range(0..12) {
+                local.revoke(random);
+                signed.push(local.bundle.clone());
+            }
+            let lie = signed.choose(random).unwrap();
+            let mut hosts = [newest, newest, lie].map(|it| vec![it.clone()]);
+            let merged = merge(&local.bundle, &local.history, &hosts);
+            let merged = merged.unwrap_or_else(|conflict| panic!("seed {seed}: {conflict:?}"));
+            assert_eq!(all_cas(&merged), all_cas(newest), "seed {seed}");
+            assert_eq!(merged.lacks_revocation_of(&local.bundle), None, "seed {seed}");
+            merges += u64::from(!signed.contains(&merged));
+            hosts.reverse();
+            let again = merge(&merged, &local.history, &hosts);
+            assert_eq!(again.as_ref(), Ok(&merged), "seed {seed}");
+        }
+        assert!(merges > SEEDS / 2, "only {merges} cases needed a merge");
+    }
+}

@@ -200,7 +200,7 @@ impl ClusterKeys {
     }
 
     /// Returns whether this key is revoked.
-    pub(super) fn revokes(&self, key: &PublicKey) -> bool {
+    pub(crate) fn revokes(&self, key: &PublicKey) -> bool {
         self.bundle.revokes_key(&certify::print(key)).is_some()
     }
 

@@ -29,7 +29,7 @@ impl KeyManager<'_> {
     /// rotation, it does not trust the other host CA.
     pub(super) fn strict_client(&self, keys: &ClusterKeys) -> Result<NodeClient, Failure> {
         let node_client = NodeClient::new(keys, &self.cluster.topology.cluster)?;
-        Ok(node_client.trusting_only(keys.signing_key(CaRole::Host)?.clone()))
+        Ok(node_client.trusting(vec![keys.signing_key(CaRole::Host)?.clone()]))
     }
 
     /// Logs in to each of `nodes` as the operator, and has each of them log in to all `others`.

@@ -19,6 +19,8 @@ use crate::desired::NodeSpec;
 use crate::facts::cluster::Say;
 use crate::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use crate::keys::ClusterKeys;
+use crate::keys::files::read_key;
+use crate::keys::nodes::NODE_KEY;
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
@@ -45,14 +47,25 @@ impl KeyManager<'_> {
         })
     }
 
+    /// Asks the leader first. If that fails, all other nodes are asked at once, and forward the
+    /// command.
     fn publish_by(&self, keys: &ClusterKeys, nodes: &[&NodeSpec]) -> Result<(), String> {
-        let node_client = NodeClient::new(keys, &self.cluster.topology.cluster);
-        let node_client = node_client.map_err(|failure| failure.message)?;
-        let leader =
-            leader(&node_client.query(nodes, QUERY_TIMEOUT)).ok_or("no leader is known")?;
-        // Prefer the leader. Any other node forwards the command to it.
-        let node = nodes.iter().find(|node| node.name == leader).unwrap_or(&nodes[0]);
+        // A revoked node may be the only one that serves, if it leads and a follower has not got the
+        // bundle. Logging in to it gives it nothing, but its word that it has published is not enough.
+        let client = NodeClient::new(keys, &self.cluster.topology.cluster);
+        let client = client.map_err(|failure| failure.message)?.trusting(keys.host_ca_keys());
+        let leader = leader(&client.query(nodes, QUERY_TIMEOUT)).ok_or("no leader is known")?;
+        let is_revoked = |node: &NodeSpec| {
+            read_key(&keys.node_path(&node.name, NODE_KEY))
+                .is_ok_and(|key| key.iter().any(|it| keys.revokes(it)))
+        };
+        let (first, others): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
+            nodes.iter().partition(|node| node.name == leader && !is_revoked(node));
         let command = format!("paxos trust publish --timeout {}ms", QUERY_TIMEOUT.as_millis());
-        node_client.run_command(node, &command, QUERY_TIMEOUT)
+        let mut outcome = Err(String::new());
+        for group in [first, others].iter().filter(|group| !group.is_empty()) {
+            outcome = outcome.or_else(|_| client.run_on_all(group, &command, QUERY_TIMEOUT));
+        }
+        outcome
     }
 }

@@ -105,9 +105,9 @@ impl NodeClient {
         })
     }
 
-    /// Restricts the client to trusting host certificates signed by `ca`.
-    pub(crate) fn trusting_only(mut self, ca: PublicKey) -> NodeClient {
-        self.check = HostCheck::by(vec![ca]);
+    /// Makes the client accept exactly the host certificates that one of `cas` has signed.
+    pub(crate) fn trusting(mut self, cas: Vec<PublicKey>) -> NodeClient {
+        self.check = HostCheck::by(cas);
         self
     }
 
@@ -210,12 +210,29 @@ impl NodeClient {
         command: &str,
         limit: Duration,
     ) -> Result<(), String> {
-        let endpoint = self.endpoint(&Contact::of(node));
-        let output = self.runtime.block_on(run_on_node(&endpoint, command, limit + ROUND_TRIP))?;
-        match output.exit {
-            Some(0) => Ok(()),
-            _ => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
-        }
+        self.run_on_all(&[node], command, limit)
+    }
+
+    /// Like [`NodeClient::run_command`], on several nodes at once. Waits for all of them, and
+    /// succeeds if one does.
+    pub(crate) fn run_on_all(
+        &self,
+        nodes: &[&NodeSpec],
+        command: &str,
+        limit: Duration,
+    ) -> Result<(), String> {
+        let run = |node: &&NodeSpec| {
+            let endpoint = self.endpoint(&Contact::of(node));
+            async move {
+                let output = run_on_node(&endpoint, command, limit + ROUND_TRIP).await?;
+                match output.exit {
+                    Some(0) => Ok(()),
+                    _ => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
+                }
+            }
+        };
+        let results = self.runtime.block_on(futures::future::join_all(nodes.iter().map(run)));
+        results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 }
 

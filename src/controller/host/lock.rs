@@ -154,6 +154,14 @@ fn began(pid: u32) -> Option<u64> {
     fields.nth(22 - 4)?.parse().ok()
 }
 
+/// Returns whether a living run holds the lock at `path`.
+pub(crate) fn is_held(path: &Path) -> bool {
+    locked(path, false).is_ok_and(|mut file| {
+        read(&mut file).line.is_some_and(|line| !line.process.is_some_and(|it| it.is_gone()))
+            && since_renewal(&file).is_ok_and(|age| age < TTL)
+    })
+}
+
 /// The locks that this process holds, by path. An entry is removed when its lock is released or its
 /// node's directory is deleted.
 #[derive(Debug, Default)]

@@ -143,6 +143,9 @@ pub mod names {
     /// `u16`.
     pub(crate) const CLUSTER_VERSION: &str = "/survey/cluster-version";
 
+    /// A virtual file that exists while a run of `paxos-ctl` holds the host's [`LOCK`].
+    pub(crate) const LOCK_HELD: &str = "/survey/lock-held";
+
     /// The file in which the node saves the newest trust bundle (CA keys and revocations) that it
     /// has put into effect.
     pub const BUNDLE: &str = crate::transport::pki::keyring::KEPT;

@@ -41,6 +41,9 @@ pub(crate) fn find(
         if name == names::CLUSTER_VERSION {
             return Ok(Some(survey::<u16>(paths, SURVEY_VERSION)?.to_be_bytes().into()));
         }
+        if name == names::LOCK_HELD {
+            return Ok(crate::host::lock::is_held(&paths.path(names::LOCK)).then(Vec::new));
+        }
         if let Some(found) = system::look_up(name) {
             return context(paths, "look up its accounts", found);
         }

@@ -1,8 +1,9 @@
 //! `paxos-ctl status`: the state of a cluster's hosts and nodes.
 //!
 //! `overview` summarizes the nodes' status reports. `advice` suggests disaster recovery if too many
-//! nodes are lost. `logs` merges the logs of all nodes.
+//! nodes are lost. `access` reports nodes that admit different users. `logs` merges the logs of all nodes.
 
+mod access;
 pub(crate) mod advice;
 pub(crate) mod logs;
 pub(crate) mod overview;
@@ -107,6 +108,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     if overview.health != "healthy" {
         advise(cluster, &seen, &mut overview);
     }
+    access::check(cluster, &notes.access, &mut overview);
     if overview.health == "healthy"
         && let Some(advice) = raise_advice(&seen)
     {

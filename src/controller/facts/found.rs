@@ -154,6 +154,8 @@ pub(crate) struct Facts {
     /// The state of each node in the inventory, by name.
     pub nodes: BTreeMap<String, NodeFacts>,
     pub sidecars: Vec<Result<SidecarFacts, Failure>>,
+    /// A warning for each connected sidecar that is not in `sidecars`.
+    pub unknown_sidecars: Vec<String>,
     /// The leader, if a node reported one.
     pub leader: Option<String>,
     /// The members, if a node reported them.

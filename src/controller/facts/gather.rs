@@ -14,6 +14,7 @@ use super::placement::homes::{elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
 use super::sidecar_files::inspect;
+use super::sidecars::warn_about_unknown;
 use super::state::ClusterState;
 use super::trust::compare as compare_trust;
 use crate::config::{Environment, Loaded, overlaps};
@@ -72,6 +73,7 @@ pub(crate) fn gather(
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
+    facts.unknown_sidecars = warn_about_unknown(cluster, &facts.access);
     facts.sidecars = inspect(cluster, keys, &desired.sidecars, sidecars);
     Ok(facts)
 }

@@ -92,6 +92,28 @@ impl Sidecar {
         Ok(read_certificate(&keys.config_files(&self.key_name()).certificate)?)
     }
 
+    /// Returns the certificate in `installed`, the files on the sidecar's host, if it can take the
+    /// place of the local one. It must be valid, be issued for this sidecar, and not be older.
+    pub(crate) fn installed_successor(
+        &self,
+        keys: &ClusterKeys,
+        installed: &Files,
+    ) -> Option<Certificate> {
+        let local = self.certificate(keys).ok().flatten();
+        certificate_in(installed).filter(|it| {
+            is_accepted(keys, it)
+                && PersonGrant::of(it, &self.paths.cluster)
+                    .is_some_and(|it| it.name == self.key_name())
+                && local.is_none_or(|local| it.valid_after() >= local.valid_after())
+        })
+    }
+
+    /// Returns whether the sidecar's newest certificate is revoked, here and on its host.
+    pub(crate) fn has_lost_access(&self, keys: &ClusterKeys, installed: &Files) -> bool {
+        self.certificate(keys).ok().flatten().is_some_and(|it| is_revoked(keys, &it))
+            && self.installed_successor(keys, installed).is_none()
+    }
+
     fn grant(&self, rights: Rights) -> PersonGrant {
         PersonGrant { name: self.key_name(), rights, source_addresses: None, force_command: None }
     }
@@ -230,6 +252,8 @@ pub(crate) struct SidecarFacts {
     /// Whether the newest certificate matches the key on the host and does not need renewal.
     pub is_certified: bool,
     pub is_revoked: bool,
+    /// Whether the certificate on the host is revoked too, or cannot take the newest one's place.
+    pub has_lost_access: bool,
     /// Whether the sidecar is being removed but still has a certificate that nodes may accept.
     pub needs_revocation: bool,
     /// Whether all the files from [`Sidecar::files`] are up to date on the host.
@@ -348,6 +372,7 @@ pub(crate) fn inspect(
                 !needs_renewal(keys, one) && key.key_data() == one.public_key()
             }),
             is_revoked: issued.is_some_and(|(keys, one)| is_revoked(keys, one)),
+            has_lost_access: keys.iter().any(|keys| sidecar.has_lost_access(keys, &there.files)),
             needs_revocation: match valid {
                 Some(_) if keys.iter().any(|it| has_valid_certificate(it, &there.files)) => true,
                 None | Some(Err(KeysError::NotIssued(_) | KeysError::RanOut(_))) => false,

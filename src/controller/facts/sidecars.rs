@@ -15,9 +15,11 @@ use crate::keys::ClusterKeys;
 use crate::keys::files::{list, make_directory};
 use crate::paxos::members::change::is_node_name;
 use crate::transport::pki::certify;
+use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::access::AccessReport;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -77,6 +79,31 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
         records.push(record);
     }
     Ok(records)
+}
+
+/// Returns a warning for each sidecar that is connected to a node, but is known neither from the
+/// inventory nor from the keys directory. Its host is not contacted, because a node could name any
+/// host.
+pub(crate) fn warn_about_unknown(
+    cluster: &Cluster,
+    reports: &BTreeMap<String, AccessReport>,
+) -> Vec<String> {
+    let mut unknown: BTreeSet<&String> = reports.values().flat_map(|it| &it.sidecars).collect();
+    let (Ok(known), Ok(keys)) = (Sidecar::all(cluster), cluster.existing_keys()) else {
+        return Vec::new();
+    };
+    let known: BTreeSet<String> = known.iter().map(Sidecar::key_name).collect();
+    unknown.retain(|name| {
+        is_person_name(name) && !known.contains(*name) && !matches!(keys.has_person(name), Ok(true))
+    });
+    let warning = |name| {
+        ctl_hint!(
+            "warning: {name} is connected, but is neither in the inventory nor in this keys \
+             directory. Add it to the inventory, or end its access: {}",
+            "keys revoke person:{name}"
+        )
+    };
+    unknown.into_iter().map(warning).collect()
 }
 
 impl Sidecar {

@@ -186,9 +186,19 @@ impl Issuer {
         let signed = certify::person_certificate_after(
             stamps, &signer, subject, grant, cluster, serial, validity,
         )?;
-        write_text(&self.keys.person_path(name, ".pub"), &certify::public_line(subject))?;
-        self.save_certificate(&self.keys.person_path(name, CERTIFICATE), &signed)?;
+        self.save_person(name, &signed)?;
         Ok(signed)
+    }
+
+    /// Saves a person's newest certificate and its public key.
+    pub(crate) fn save_person(
+        &self,
+        name: &str,
+        certificate: &Certificate,
+    ) -> Result<(), KeysError> {
+        let key = PublicKey::from(certificate.public_key().clone());
+        write_text(&self.keys.person_path(name, ".pub"), &certify::public_line(&key))?;
+        self.save_certificate(&self.keys.person_path(name, CERTIFICATE), certificate)
     }
 
     /// Loads the private key at `path`. Generates a new key if it is missing or revoked.

@@ -24,6 +24,7 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     let all = facts.sidecars.iter().flatten().map(|one| (one, specs.get(one.sidecar.name())));
     // Plan removals first, because a new sidecar may reuse a removed sidecar's port or directory.
     all.clone().filter(|(_, spec)| spec.is_none()).for_each(|(one, _)| remove(one, plan));
+    plan.notes.extend(facts.unknown_sidecars.iter().cloned());
     for (one, spec) in all {
         if let Some(Err(failure)) = spec.map(|spec| deploy(one, spec, facts, plan)) {
             plan.blockers.push(Blocker::Skipped(None, failure));
@@ -84,7 +85,7 @@ fn deploy(
         return refused(&format!("cannot move it from {} to a new directory", directory.display()));
     }
     let found = one.found.clone()?;
-    if one.is_revoked {
+    if one.has_lost_access {
         return refused("its certificate is revoked");
     }
     let (setup, rights) = (setup(paths, spec), &spec.rights);

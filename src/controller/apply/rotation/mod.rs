@@ -12,6 +12,8 @@
 //!   replicated log.
 //! * `catch_up` brings the operator's copy of the keys directory up to date before a command signs
 //!   or delivers anything.
+//! * `sidecars` renews the sidecars' credentials. `sidecar_discovery` first finds the sidecars that
+//!   another copy of the keys directory has installed.
 //! * `clock` detects clock skew.
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
@@ -31,5 +33,6 @@ pub(crate) mod revoke;
 pub mod rotate;
 pub mod rotate_node;
 pub mod schedule;
+mod sidecar_discovery;
 pub(crate) mod sidecars;
 mod test_cluster;

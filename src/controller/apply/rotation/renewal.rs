@@ -10,6 +10,7 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
+use super::sidecar_discovery::discover;
 use super::sidecars;
 use crate::apply::kubernetes::ApplicationSecret;
 use crate::apply::nodes::exclusive::ClusterLock;
@@ -168,10 +169,11 @@ impl KeyManager<'_> {
 
     /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
     pub(crate) fn deliver_to_sidecars(&self, on_step: Say<'_>) -> Result<(), Failure> {
-        if !sidecars::are_deployed(self.cluster) {
+        if !sidecars::are_deployed(self.cluster) && self.cluster.topology.sidecars.is_empty() {
             return Ok(());
         }
         let issuer = self.open_issuer()?;
+        discover(self.cluster, &issuer, self.left_out).iter().try_for_each(|it| on_step(it))?;
         let missed = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
         if missed.is_empty() {
             return Ok(());

@@ -11,9 +11,10 @@
 //! therefore read the certificate on the host twice: before signing a new one, and before
 //! delivering it. See [`current_permissions`].
 
+use super::sidecar_discovery::discover;
 use crate::facts::cluster::{Cluster, Say};
 use crate::facts::sidecar_files::{
-    RENEW_BEFORE, certificate_in, checksum, is_accepted, is_revoked, needs_renewal,
+    RENEW_BEFORE, certificate_in, checksum, is_revoked, needs_renewal,
 };
 use crate::facts::sidecars::{self as record, Sidecar};
 use crate::host::sidecar::call::{Files, SidecarState, Task};
@@ -123,8 +124,7 @@ fn warn_about_revoked(
         if matches!(sidecar.certificate(keys), Ok(Some(newest)) if is_revoked(keys, &newest)) {
             on_step(&format!(
                 "sidecar {}: warning: it is not renewed, because its newest certificate in this \
-                 keys directory is revoked. If another copy of the directory has given it a new \
-                 one, use that copy (--keys-dir)",
+                 keys directory is revoked",
                 sidecar.name()
             ))?;
         }
@@ -184,10 +184,8 @@ fn current_permissions(
     if ours.rights.covers(&theirs.rights) {
         return Ok(Some(theirs.rights));
     }
-    let is_successor = theirs.name == ours.name
+    let is_successor = sidecar.installed_successor(keys, installed).is_some()
         && on_host.public_key() == local.public_key()
-        && on_host.valid_after() >= local.valid_after()
-        && is_accepted(keys, &on_host)
         && keys.issued()?.iter().all(|issued| issued.key_id != on_host.key_id());
     Ok(if is_successor {
         Some(theirs.rights)
@@ -251,6 +249,8 @@ pub(super) fn adopt_permissions(
     left_out: &[String],
     is_selected: impl Fn(&Sidecar, &Certificate) -> bool,
 ) -> Unchecked {
+    // The command reports the warnings when it delivers the credentials.
+    let _warnings = discover(cluster, issuer, left_out);
     let (excluded, selected): (Vec<_>, Vec<_>) = certified(cluster, issuer.keys(), &mut Vec::new())
         .into_iter()
         .filter(|(sidecar, local)| is_selected(sidecar, local))

@@ -14,7 +14,7 @@ use crate::apply::nodes::{self, NodeManager, stop};
 use crate::apply::rotation::sidecars;
 use crate::cli::{exit, output};
 use crate::facts::cluster::{Cluster, Say};
-use crate::facts::sidecars::Sidecar;
+use crate::facts::sidecars::{Sidecar, warn_about_unknown};
 use crate::host::Halt;
 use crate::tools::status::{self, is_known};
 use crate::tools::verify::streams::verify_running;
@@ -52,6 +52,11 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
             text.push_str(&format!("\nsidecars: {}\n  next: {}\n", failure.message, failure.hint));
             json["sidecars_error"] = json!(failure);
         }
+    }
+    let warnings = warn_about_unknown(cluster, &notes.access);
+    if !warnings.is_empty() {
+        text.push_str(&format!("\n{}\n", warnings.join("\n")));
+        json["warnings"] = json!(warnings);
     }
     Ok(Reply { exit: overview.exit(), text, json })
 }

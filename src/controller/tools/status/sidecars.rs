@@ -2,7 +2,6 @@
 
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
-use crate::facts::sidecar_files::is_revoked;
 use crate::facts::sidecar_ports::PortSettings;
 use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::{SidecarState, Task};
@@ -62,9 +61,9 @@ fn describe(
     keys: Option<&ClusterKeys>,
     found: Result<SidecarState, Failure>,
 ) -> SidecarStatus {
-    let has_lost_access = keys.is_some_and(|keys| {
-        sidecar.certificate(keys).ok().flatten().is_some_and(|one| is_revoked(keys, &one))
-    });
+    let has_lost_access = keys
+        .zip(found.as_ref().ok())
+        .is_some_and(|(keys, it)| sidecar.has_lost_access(keys, &it.files));
     let (name, copies) = (sidecar.name(), found.iter().flat_map(|found| &found.copies));
     let time = |seconds: u64| UNIX_EPOCH + Duration::from_secs(seconds.min(SECONDS_MAX));
     let text = |seconds| humantime::format_rfc3339_seconds(time(seconds)).to_string();

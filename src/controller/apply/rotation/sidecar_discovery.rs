@@ -1,0 +1,55 @@
+//! Finds sidecars that another copy of the keys directory has installed or certified, and records
+//! them in this copy, which can then renew them and include them in a rotation.
+
+use crate::facts::cluster::Cluster;
+use crate::facts::sidecar_files::{certificate_in, checksum, is_revoked};
+use crate::facts::sidecars::Sidecar;
+use crate::host::sidecar::call::{SidecarState, Task};
+use crate::host::wait::in_parallel;
+use crate::keys::Issuer;
+use crate::transport::pki::bundle::CaRole;
+use crate::wire::error::{Code, Failure};
+
+/// Looks on the hosts for the inventory's sidecars that have no record or no trusted certificate in
+/// this copy. Returns a warning for each one that may be installed, but could not be recorded.
+pub(super) fn discover(cluster: &Cluster, issuer: &Issuer, left_out: &[String]) -> Vec<String> {
+    let keys = issuer.keys();
+    let is_known = |sidecar: &Sidecar| {
+        let local = sidecar.certificate(keys).ok().flatten();
+        sidecar.record.is_some() && local.is_some_and(|it| keys.is_trusted(CaRole::Operator, &it))
+    };
+    // The caller reports unreadable records when it lists the installed sidecars.
+    let mut unknown = Sidecar::all(cluster).unwrap_or_default();
+    unknown.retain(|it| {
+        it.wanted.is_some() && !is_known(it) && !left_out.iter().any(|name| name == it.name())
+    });
+    let states = in_parallel(&unknown, |it| it.execute(cluster, Some(keys), Task::Look(None)));
+    let warning = |(mut sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
+        let why = found.and_then(|found| record(cluster, issuer, &mut sidecar, &found)).err()?;
+        let name = sidecar.name();
+        Some(format!(
+            "sidecar {name}: warning: it got no credentials: {}; {}",
+            why.message, why.hint
+        ))
+    };
+    unknown.into_iter().zip(states).filter_map(warning).collect()
+}
+
+fn record(
+    cluster: &Cluster,
+    issuer: &Issuer,
+    sidecar: &mut Sidecar,
+    found: &SidecarState,
+) -> Result<(), Failure> {
+    let keys = issuer.keys();
+    // A sidecar that is not installed, or whose access was revoked, needs no credentials.
+    if certificate_in(&found.files).is_none_or(|it| is_revoked(keys, &it)) {
+        return Ok(());
+    }
+    let Some(certificate) = sidecar.installed_successor(keys, &found.files) else {
+        let hint = ctl_hint!("run {}", "deploy --limit" + sidecar.name());
+        return Err(Failure::new(Code::BadSettings, "its certificate is not valid", hint));
+    };
+    issuer.save_person(&sidecar.key_name(), &certificate)?;
+    sidecar.save(cluster, keys, |record| record.delivered = Some(checksum(&found.files)))
+}

@@ -86,6 +86,7 @@ pub fn check_locally(
         backup: None,
         host,
         prompt: nobody,
+        plain_keys: Vec::new(),
         force: false,
     };
     preflight::check(&cluster, progress)

@@ -13,6 +13,7 @@ use crate::keys::issuer::Issuer;
 use crate::keys::newer::bundles_in;
 use crate::keys::signers::AskPassphrase;
 use crate::keys::{ClusterKeys, SshTarget};
+use crate::transport::pki::certify::PublicKey;
 use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,6 +38,8 @@ pub(crate) struct Cluster {
     pub host: Arc<dyn Host>,
     /// Prompts for the passphrase of a CA's private key.
     pub prompt: AskPassphrase,
+    /// The inventory's plain keys. A revocation of a name leaves these keys alone.
+    pub plain_keys: Vec<PublicKey>,
     /// Whether to take a node out of service even if that makes the cluster unavailable
     /// (`--force`).
     pub force: bool,
@@ -108,7 +111,9 @@ impl Cluster {
     /// Opens the cluster's keys, creating them if necessary, and locks them against other
     /// controllers.
     pub(crate) fn open_or_make_keys(&self) -> Result<Issuer, Failure> {
-        Ok(Issuer::open_or_init(&self.keys_dir, &self.topology.cluster, self.prompt)?)
+        let mut issuer = Issuer::open_or_init(&self.keys_dir, &self.topology.cluster, self.prompt)?;
+        issuer.plain_keys.clone_from(&self.plain_keys);
+        Ok(issuer)
     }
 
     /// Loads the controller's saved state. Returns `None` if no cluster has been deployed with this

@@ -9,10 +9,11 @@ use crate::desired::NodeSpec;
 use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths, Wanted, names};
-use crate::keys::ClusterKeys;
 use crate::keys::issued::IssuedState;
 use crate::keys::merge::Conflict;
 use crate::keys::newer::{Newer, bundles_in, text_in};
+use crate::keys::people::new_key_note;
+use crate::keys::{ClusterKeys, OPERATOR};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
@@ -209,6 +210,7 @@ pub(crate) fn compare(
     if is_changed {
         notes.extend(describe(keys, &after)?);
     }
+    notes.extend(after.must_replace_key(OPERATOR, &[]).then(|| new_key_note(OPERATOR)));
     let foreign_rotation =
         verified.values().chain([after.trust_bundle()]).find_map(|it| after.foreign_rotation(it));
     Ok(CatchUp { keys: after, is_changed, stuck, strangers, foreign_rotation, notes })

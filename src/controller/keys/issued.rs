@@ -460,7 +460,13 @@ impl Issuer {
                 return Ok(earlier);
             }
         }
-        let wanted = self.keys.revocations(target, coverage, now)?;
+        let mut wanted = self.keys.revocations(target, coverage, now)?;
+        // Otherwise the next certificate for the name would be for the same key, which may have leaked.
+        let generated = self.keys.person_in(target)?.and_then(|name| self.keys.generated_key(name));
+        let is_plain =
+            |key: &PublicKey| self.plain_keys.iter().any(|it| it.key_data() == key.key_data());
+        let generated = generated.filter(|key| !is_plain(key));
+        wanted.extend(generated.map(|key| Revocation::Fingerprint(certify::print(&key))));
         let misses_other_copies =
             coverage == Coverage::Recorded && self.keys.person_in(target)?.is_some();
         let known = &self.keys.bundle.revocations;

@@ -52,6 +52,8 @@ pub(super) fn new_serial() -> u64 {
 pub struct Issuer {
     pub(crate) keys: ClusterKeys,
     pub(crate) signers: Signers,
+    /// The keys that log in without a certificate.
+    pub(crate) plain_keys: Vec<PublicKey>,
     _lock: FileLock,
 }
 
@@ -72,7 +74,7 @@ impl Issuer {
             init(directory, cluster, &signers)?;
         }
         let keys = ClusterKeys::open_existing(directory, cluster)?;
-        let issuer = Issuer { keys, signers, _lock: lock };
+        let issuer = Issuer { keys, signers, plain_keys: Vec::new(), _lock: lock };
         for folder in ["people", "nodes"] {
             make_directory(&issuer.keys.directory.join(folder))?;
         }

@@ -9,7 +9,7 @@ use crate::transport::pki::certify::{
 };
 use crate::transport::pki::identity;
 use crate::transport::pki::rights::Rights;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Lifetime of the operator's certificate, which `paxos-ctl` itself uses.
@@ -102,6 +102,25 @@ impl ClusterKeys {
         Ok(valid)
     }
 
+    /// Returns the public half of the key that this directory has generated for a person.
+    pub(super) fn generated_key(&self, name: &str) -> Option<PublicKey> {
+        let key = certify::load_key_file(&self.person_path(name, "")).ok()?;
+        Some(key.public_key().clone())
+    }
+
+    /// Returns whether a person's next certificate needs a new key pair, because the generated key
+    /// is revoked. A revocation of the name is enough, unless the key is among `plain_keys`: the
+    /// copy that signed it may not have known this key.
+    pub(crate) fn must_replace_key(&self, name: &str, plain_keys: &[PublicKey]) -> bool {
+        let Some(key) = self.generated_key(name) else { return false };
+        let certificate = read_certificate(&self.person_path(name, CERTIFICATE)).ok().flatten();
+        let is_name_revoked = certificate.is_some_and(|it| {
+            it.public_key() == key.key_data() && self.bundle.revokes_holder(&it).is_some()
+        });
+        let is_plain = plain_keys.iter().any(|it| it.key_data() == key.key_data());
+        self.revokes(&key) || (is_name_revoked && !is_plain)
+    }
+
     pub(super) fn person_path(&self, name: &str, suffix: &str) -> PathBuf {
         self.directory.join("people").join(format!("{name}{suffix}"))
     }
@@ -163,7 +182,10 @@ impl Issuer {
             None => {
                 let path = self.keys.person_path(name, "");
                 let comment = format!("{name}@{}", self.keys.bundle.cluster);
-                (self.unrevoked(&path, &comment)?.public_key().clone(), Some(path))
+                if self.keys.must_replace_key(name, &self.plain_keys) {
+                    certify::write_private_key(&path, &certify::new_key(&comment)?)?;
+                }
+                (ensure_private(&path, &comment)?.public_key().clone(), Some(path))
             }
         };
         self.must_not_be_revoked(name, &subject, "certify another key")?;
@@ -199,17 +221,6 @@ impl Issuer {
         let key = PublicKey::from(certificate.public_key().clone());
         write_text(&self.keys.person_path(name, ".pub"), &certify::public_line(&key))?;
         self.save_certificate(&self.keys.person_path(name, CERTIFICATE), certificate)
-    }
-
-    /// Loads the private key at `path`. Generates a new key if it is missing or revoked.
-    fn unrevoked(&self, path: &Path, comment: &str) -> Result<PrivateKey, KeysError> {
-        let key = ensure_private(path, comment)?;
-        if !self.keys.revokes(key.public_key()) {
-            return Ok(key);
-        }
-        let key = certify::new_key(comment)?;
-        certify::write_private_key(path, &key)?;
-        Ok(key)
     }
 
     /// Renews a certificate that is due or expired, keeping its permissions and lifetime. Returns
@@ -282,6 +293,11 @@ impl Issuer {
         }
         Ok(names)
     }
+}
+
+/// Tells the operator that [`ClusterKeys::must_replace_key`] applies to `name`.
+pub(crate) fn new_key_note(name: &str) -> String {
+    format!("{name} gets a new private key, because the previous one is revoked")
 }
 
 /// Returns a certificate's total lifetime.

@@ -52,6 +52,7 @@ impl Cluster {
             backup: self.backup.clone(),
             host: Arc::new(HostAdapter(self.host.clone())),
             prompt: self.ask,
+            plain_keys: Vec::new(),
             force: false,
         }
     }

@@ -44,6 +44,7 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
         own_binary: PathBuf::from("/bin/true"),
         binary: None,
         backup: None,
+        plain_keys: Vec::new(),
         force: false,
         host: Arc::new(LocalHost::default()),
         prompt: nobody,

@@ -6,7 +6,8 @@ use super::commands::{KeyManager, Signing, defer_key_error};
 use super::delivery::Delivered;
 use crate::facts::cluster::Say;
 use crate::keys::issued::{RevocationCause, Revoked, Target};
-use crate::keys::{Issuer, KeysError};
+use crate::keys::people::new_key_note;
+use crate::keys::{Issuer, KeysError, OPERATOR};
 use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
@@ -101,12 +102,16 @@ impl KeyManager<'_> {
         let delivered = self.deliver(issuer.keys(), on_step);
         // The revocation may include the certificate that this operator uses, which must then be
         // reissued. Do that after the delivery, so that the revocation is not delayed.
+        let replaces_key = issuer.keys().must_replace_key(OPERATOR, &issuer.plain_keys);
         let renewed = issuer.ensure_operator_for(now, Duration::ZERO).map_err(Failure::from);
         let is_renewed = matches!(renewed, Ok(true));
         let certified = Certified { unsigned: renewed.err(), ..Certified::default() };
         let delivered = delivered.map_err(|failure| certified.add_signing_error(failure))?;
         if is_renewed {
             on_step("issue the operator's certificate")?;
+            if replaces_key {
+                on_step(&new_key_note(OPERATOR))?;
+            }
             self.publish(issuer.keys(), &delivered, on_step)?;
         }
         certified.must_be_complete().map_err(|failure| {

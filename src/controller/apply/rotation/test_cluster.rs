@@ -203,6 +203,7 @@ impl TestCluster {
             backup,
             host,
             prompt: ask,
+            plain_keys: Vec::new(),
             force: false,
         };
         let fixture = TestCluster { folder, cluster, hosts };

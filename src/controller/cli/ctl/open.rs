@@ -80,6 +80,11 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
             backup,
             host,
             prompt: ask,
+            plain_keys: desired
+                .people
+                .iter()
+                .filter_map(|it| Some(it.listed().ok()?.key))
+                .collect(),
             force,
         },
         desired,

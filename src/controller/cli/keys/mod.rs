@@ -25,6 +25,7 @@ use crate::cli::output::warn;
 use crate::desired::{Desired, PlainKey};
 use crate::facts::cluster::{Cluster, Say};
 use crate::keys::issued::{Issued, IssuedState, RevocationCause, Target};
+use crate::keys::people::new_key_note;
 use crate::keys::{ConfigFiles, OPERATOR};
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
@@ -350,8 +351,10 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let ssh_config =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
     let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
+    let replaces_key = line.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys);
     let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
     let mut warnings: Vec<String> = wider.iter().map(wider_certificate_warning).collect();
+    warnings.extend(replaces_key.then(|| new_key_note(name)));
     if !report.reached_any_host {
         warnings.push(NO_HOST_REACHED.to_owned());
     }

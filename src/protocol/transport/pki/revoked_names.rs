@@ -120,12 +120,16 @@ impl Bundle {
         role: CaRole,
         certificate: &Certificate,
     ) -> Option<&Revocation> {
-        self.revokes_issue(role, certificate.serial(), certificate.key_id()).or_else(|| {
-            let prefix = person_principal("", &self.cluster);
-            let mut principals = certificate.valid_principals().iter();
-            let name = principals.find_map(|principal| principal.strip_prefix(&prefix))?;
-            let stamps = certificate.extensions().get(EPOCH_EXTENSION);
-            self.revokes_name(name, stamps.map(String::as_str))
-        })
+        self.revokes_issue(role, certificate.serial(), certificate.key_id())
+            .or_else(|| self.revokes_holder(certificate))
+    }
+
+    /// Returns the revocation of the certificate's name, if it covers the certificate.
+    pub fn revokes_holder(&self, certificate: &Certificate) -> Option<&Revocation> {
+        let prefix = person_principal("", &self.cluster);
+        let mut principals = certificate.valid_principals().iter();
+        let name = principals.find_map(|principal| principal.strip_prefix(&prefix))?;
+        let stamps = certificate.extensions().get(EPOCH_EXTENSION);
+        self.revokes_name(name, stamps.map(String::as_str))
     }
 }

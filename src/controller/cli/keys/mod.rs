@@ -1,7 +1,7 @@
 //! `paxos-ctl keys` issues, lists and revokes keys. `paxos-ctl ssh-config` prints an OpenSSH
 //! configuration that uses these keys.
 //!
-//! The modules `rotate`, `renew` and `diagnose` implement the corresponding subcommands.
+//! The modules `revoke`, `rotate`, `renew` and `diagnose` implement the corresponding subcommands.
 //! `given_key` reads a public key file supplied by the user, and `passphrase` prompts for the
 //! passphrase of a CA.
 
@@ -9,27 +9,26 @@ mod diagnose;
 mod given_key;
 pub(crate) mod passphrase;
 pub(crate) mod renew;
+mod revoke;
 pub(crate) mod rotate;
 
 use super::exit;
 use crate::apply::rotation::commands::KeyManager;
 use crate::apply::rotation::delivery::Delivered;
 use crate::apply::rotation::operation::KeyOperation;
-use crate::apply::rotation::revoke::other_copies_warning;
 use crate::apply::rotation::rotate::Goal;
 use crate::cli::ctl::audit::journaled;
 use crate::cli::ctl::positional::{InventoryArg, NodeArgs};
 use crate::cli::ctl::progress::reporter;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output::warn;
-use crate::desired::{Desired, PlainKey};
+use crate::desired::Desired;
 use crate::facts::cluster::{Cluster, Say};
-use crate::keys::issued::{Issued, IssuedState, RevocationCause, Target};
+use crate::keys::issued::{Issued, IssuedState};
 use crate::keys::people::new_key_note;
 use crate::keys::{ConfigFiles, OPERATOR};
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
-use crate::transport::pki::trust_bundle::Revocation;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
@@ -468,107 +467,6 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// Interprets the argument of `keys revoke` as a serial number, a key ID, a file path or a name, in
-/// that order.
-fn target(what: &str, cluster: &str) -> Target {
-    if let Ok(serial) = what.parse() {
-        return Target::Serial(serial);
-    }
-    let is_key_id = what.split_once('/').is_some_and(|(owner, serial)| {
-        let is_ours = owner.ends_with(&format!("@{cluster}"))
-            || owner.ends_with(&format!(".{cluster}.paxos"))
-            || owner.starts_with(&format!("node:{cluster}:"));
-        is_ours && serial.parse::<u64>().is_ok()
-    });
-    if is_key_id && !Path::new(what).is_file() {
-        Target::KeyId(what.to_owned())
-    } else if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
-        Target::File(PathBuf::from(what))
-    } else if let Some(name) = what.strip_prefix("person:") {
-        Target::Person(name.to_owned())
-    } else {
-        Target::Name(what.to_owned())
-    }
-}
-
-/// Returns a warning if the revocation may fail to lock the user out. For example, the name may be
-/// misspelled, or the inventory may list a public key with which the user can log in without a
-/// certificate.
-fn target_warning(
-    cluster: &Cluster,
-    listed: &[PlainKey],
-    target: &Target,
-) -> Result<Option<String>, Failure> {
-    let issued = cluster.existing_keys()?.issued()?;
-    let is_listed = |name: &str| listed.iter().any(|one| one.name == name);
-    Ok(match target {
-        Target::Name(name) | Target::Person(name) if is_listed(name) => Some(format!(
-            "revoking a name does not affect the key that paxos_people lists for {name}; revoke \
-             that key's file, or remove the entry and deploy"
-        )),
-        Target::Person(name) if issued.iter().all(|one| one.person.as_ref() != Some(name)) => {
-            Some(format!(
-                "this copy of the keys directory has no record of {name}; check its spelling. \
-                 Unix accounts and certificates from other CAs are not affected"
-            ))
-        }
-        Target::KeyId(key_id) if issued.iter().all(|one| one.key_id != *key_id) => Some(format!(
-            "this copy of the keys directory has no record of {key_id}; check its spelling"
-        )),
-        _ => None,
-    })
-}
-
-/// Formats a revocation for display.
-fn revocation_text(revocation: &Revocation) -> String {
-    match revocation {
-        Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
-        Revocation::KeyId(key_id) => format!("certificate {key_id}"),
-        Revocation::Fingerprint(_) => revocation.to_string(),
-        Revocation::Name(it) => format!("every certificate issued for {} so far", it.name),
-    }
-}
-
-impl KeysCommand<'_> {
-    /// Runs `keys revoke`. `resumed` identifies the interrupted command to continue, if any.
-    pub(super) fn revoke(
-        self,
-        what: &str,
-        reason: &str,
-        resumed: Option<String>,
-        take_over: bool,
-        listed: &[PlainKey],
-    ) -> Result<Reply, Failure> {
-        let target = target(what, &self.cluster.topology.cluster);
-        let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
-        let cause = RevocationCause { reason, request: Some(&request) };
-        let operation = KeyOperation::Revoke {
-            target: what.to_owned(),
-            reason: reason.to_owned(),
-            request: Some(request.clone()),
-        };
-        let (revoked, delivered) =
-            self.run(&operation, |keys, on_step| keys.revoke(&target, cause, take_over, on_step))?;
-        let epoch = revoked.epoch;
-        let word = if revoked.changed { "revoked" } else { "already revoked:" };
-        let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
-        let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
-        let mut warnings = Vec::new();
-        if revoked.misses_other_copies {
-            warnings.push(other_copies_warning());
-        }
-        warnings.extend(target_warning(self.cluster, listed, &target)?);
-        warn(&warnings);
-        let json = json!({
-            "changed": revoked.changed,
-            "revoked": revoked.lines(),
-            "epoch": epoch,
-            "warnings": warnings,
-        });
-        Ok(delivered_reply(text, json, &delivered))
-    }
-}
-
 /// Builds a reply from `text` and `json`, adding the key delivery status of each node.
 pub(super) fn delivered_reply(mut text: String, mut json: Value, delivered: &[Delivered]) -> Reply {
     let mut nodes = Vec::new();
@@ -580,23 +478,4 @@ pub(super) fn delivered_reply(mut text: String, mut json: Value, delivered: &[De
     json["nodes"] = nodes.into();
     json["ok"] = true.into();
     Reply { exit: exit::DONE, text, json }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_target_of_a_revocation_is_recognised_by_its_form() {
-        let file = |path: &str| Target::File(PathBuf::from(path));
-        let target = |what| target(what, "c");
-        assert_eq!(target("alice@c/17"), Target::KeyId("alice@c/17".to_owned()));
-        assert_eq!(target("person:alice"), Target::Person("alice".to_owned()));
-        assert_eq!(target("17"), Target::Serial(17));
-        assert_eq!(target("alice"), Target::Name("alice".to_owned()));
-        assert_eq!(target("./alice"), file("./alice"));
-        assert_eq!(target("alice.pub"), file("alice.pub"));
-        assert_eq!(target("keys/c/people/alice"), file("keys/c/people/alice"));
-        assert_eq!(target("-3"), Target::Name("-3".to_owned()));
-    }
 }

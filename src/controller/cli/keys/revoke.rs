@@ -7,11 +7,19 @@ use crate::cli::ctl::reply::Reply;
 use crate::cli::output::warn;
 use crate::desired::PlainKey;
 use crate::facts::cluster::Cluster;
+use crate::files::encoding;
+use crate::keys::files::read_key;
 use crate::keys::issued::{RevocationCause, Target};
+use crate::keys::nodes::NODE_KEY;
+use crate::transport::pki::bundle::fingerprint;
+use crate::transport::pki::diagnosis::Presented;
+use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::trust_bundle::Revocation;
 use crate::wire::error::Failure;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// Interprets the argument of `keys revoke` as a serial number, a key ID, a file path or a name, in
 /// that order.
@@ -34,6 +42,65 @@ fn target(what: &str, cluster: &str) -> Target {
     } else {
         Target::Name(what.to_owned())
     }
+}
+
+/// Refuses the user names of the history that do not belong to a certificate of the cluster.
+fn must_be_revocable(what: &str) -> Result<(), Failure> {
+    let (kind, hint) = match what.split_once(':') {
+        _ if Path::new(what).is_file() => return Ok(()),
+        Some(("ca", _)) => (
+            "a user of a company's CA",
+            ctl_hint!(
+                "revoke the user's public key or certificate: {}; or remove the principal from \
+                 paxos_user_cas and deploy",
+                "keys revoke FILE.pub"
+            ),
+        ),
+        Some(("unix", _)) => {
+            ("a Unix account", ctl_hint!("remove it from paxos_accounts, and run {}", "deploy"))
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(format!("{what} is {kind}, and cannot be revoked by name"), hint))
+}
+
+/// Interprets a word that is the name of a file, and may also be that of a person or a node. It
+/// stands for the file only if revoking the file's key ends all access of that name.
+fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Target, Failure> {
+    let (keys, now) = (cluster.existing_keys()?, SystemTime::now());
+    let node_key = keys.node_path(word, NODE_KEY);
+    let mut issued = keys.issued()?;
+    issued.retain(|it| it.person.as_deref() == Some(word));
+    let plain =
+        listed.iter().filter(|it| it.name == word).filter_map(|it| Some(it.listed().ok()?.key));
+    let mut in_use: BTreeSet<String> =
+        plain.chain(read_key(&node_key)?).map(|it| fingerprint(&it)).collect();
+    let valid = issued.iter().filter(|it| it.revoked_by.is_none() && it.valid_before > now);
+    in_use.extend(valid.chain(issued.last()).map(|it| it.key.clone()));
+    if in_use.is_empty() {
+        return Ok(Target::File(word.into()));
+    }
+    let text = encoding::read_to_string(Path::new(word)).unwrap_or_default();
+    let in_file = match Presented::parse(&text) {
+        Ok(Presented::Key(key)) => key,
+        Ok(Presented::Certificate(certificate)) => certificate.public_key().clone().into(),
+        Err(_not_a_key) => return Ok(Target::Name(word.to_owned())),
+    };
+    if in_use.iter().all(|key| *key == fingerprint(&in_file)) {
+        return Ok(Target::File(word.into()));
+    }
+    let by_name = match node_key.exists() {
+        true => shell_words::quote(&node_key.to_string_lossy()).into_owned(),
+        false => format!("person:{word}"),
+    };
+    let message =
+        format!("{word} is both a known name and a file with another key; nothing was revoked");
+    let hint = ctl_hint!(
+        "for the name, run {}; for the key in the file, run {}",
+        "keys revoke {by_name}",
+        "keys revoke ./{word}"
+    );
+    Err(Failure::usage(message, hint))
 }
 
 /// Returns a warning if the revocation may fail to lock the user out. For example, the name may be
@@ -84,7 +151,11 @@ impl KeysCommand<'_> {
         take_over: bool,
         listed: &[PlainKey],
     ) -> Result<Reply, Failure> {
-        let target = target(what, &self.cluster.topology.cluster);
+        must_be_revocable(what)?;
+        let target = match target(what, &self.cluster.topology.cluster) {
+            Target::File(_) if is_person_name(what) => name_or_file(self.cluster, listed, what)?,
+            target => target,
+        };
         let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
         let cause = RevocationCause { reason, request: Some(&request) };
         let operation = KeyOperation::Revoke {

@@ -106,6 +106,8 @@ pub(crate) enum Target {
     Name(String),
     /// Every certificate of a person, who need not be known to this copy of the keys directory.
     Person(String),
+    /// The key with this SHA-256 fingerprint.
+    Fingerprint(String),
     /// A file with a certificate or a public key. Revoking a key invalidates all its certificates.
     File(PathBuf),
 }
@@ -338,6 +340,7 @@ impl ClusterKeys {
                 Ok(vec![self.revocation_of_one(issued.role, *serial, &issued.key_id)])
             }
             Target::KeyId(key_id) => Ok(vec![Revocation::KeyId(key_id.clone())]),
+            Target::Fingerprint(print) => Ok(vec![self.revocation_of_key(print.clone())?]),
             Target::Name(name) => self.revocations_of_node(name),
             Target::Person(name) => Err(certify::IssueError::Name(name.clone()).into()),
             Target::File(path) => Ok(vec![self.revocation_of_file(path)?]),
@@ -364,12 +367,7 @@ impl ClusterKeys {
     fn revocation_of_file(&self, path: &Path) -> Result<Revocation, KeysError> {
         let malformed = |reason: String| KeysError::malformed(path, reason);
         let text = read_optional(path)?.ok_or_else(|| malformed("it is missing".to_owned()))?;
-        let role_of = |key: &PublicKey| {
-            let ca = self.bundle.ca_keys.iter().find(|ca| ca.key.key_data() == key.key_data());
-            // Bundles from older releases do not list the root key.
-            let is_root = key.key_data() == self.root().key_data();
-            ca.map(|ca| ca.role).or(is_root.then_some(CaRole::Root))
-        };
+        let role_of = |key: &PublicKey| self.role_of(&certify::print(key));
         let key = match Presented::parse(&text).map_err(malformed)? {
             Presented::Key(key) => key,
             Presented::Certificate(it) => match role_of(&it.signature_key().clone().into()) {
@@ -379,10 +377,22 @@ impl ClusterKeys {
                 None => return Err(KeysError::NotIssued(format!("certificate {:?}", it.key_id()))),
             },
         };
-        match (role_of(&key), certify::print(&key)) {
-            (Some(role), print) => Err(KeysError::RevokedCa { print, role }),
-            (None, print) => Ok(Revocation::Fingerprint(print)),
+        self.revocation_of_key(certify::print(&key))
+    }
+
+    fn revocation_of_key(&self, print: String) -> Result<Revocation, KeysError> {
+        match self.role_of(&print) {
+            Some(role) => Err(KeysError::RevokedCa { print, role }),
+            None => Ok(Revocation::Fingerprint(print)),
         }
+    }
+
+    /// Returns the role of the cluster's CA that has this fingerprint.
+    pub(super) fn role_of(&self, print: &str) -> Option<CaRole> {
+        let ca = self.bundle.ca_keys.iter().find(|ca| certify::print(&ca.key) == print);
+        // Bundles from older releases do not list the root key.
+        let is_root = certify::print(self.root()) == print;
+        ca.map(|ca| ca.role).or(is_root.then_some(CaRole::Root))
     }
 
     /// Returns the entries that revoke a node's key, and thereby all of its certificates. During a

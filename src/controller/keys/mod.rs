@@ -30,7 +30,8 @@
 //! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
 //! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
 //! and `archive` keeps replaced certificates. `newer` brings the directory up to date with the
-//! hosts, using `merge`. `files`, `lock`, `ignored` and `error` are helpers.
+//! hosts, using `merge`. `inherited` keeps revocations across a restore.
+//! `files`, `lock`, `ignored` and `error` are helpers.
 //!
 //! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
@@ -39,6 +40,7 @@ pub mod ca_stages;
 mod error;
 pub(super) mod files;
 pub(super) mod ignored;
+pub(crate) mod inherited;
 pub mod issued;
 pub mod issuer;
 mod lock;

@@ -102,6 +102,8 @@ pub(crate) enum Action {
     SendProgram,
     /// Signs the trust bundle of this epoch, which merges the local bundle with those of the hosts.
     Merge(u64),
+    /// Revokes the keys with these fingerprints, which the cluster of a backup had revoked.
+    InheritRevocations(BTreeSet<String>),
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
     /// Makes or renews the operator's key and certificate.
@@ -270,6 +272,9 @@ impl fmt::Display for Step {
             Action::CreateKeys => f.write_str("make the root key, three CAs and the bundle"),
             Action::SendProgram => write!(f, "send the program to {nodes}"),
             Action::Merge(epoch) => write!(f, "sign the merged trust bundle {epoch}"),
+            Action::InheritRevocations(_) => {
+                f.write_str("revoke the keys that were revoked before")
+            }
             Action::Certify => write!(f, "certify {nodes}"),
             Action::IssueOperator => f.write_str("issue the operator's certificate"),
             Action::Form => f.write_str("create the cluster's identity"),

@@ -181,7 +181,10 @@ impl Action {
                 let parts = [keys.then_some("keys and certificates"), settings.map(|_| "settings")];
                 Action::Install(parts.into_iter().flatten().collect())
             }
-            step::Action::SetAccess(_) | step::Action::Sidecar(..) | step::Action::Merge(_) => {
+            step::Action::SetAccess(_)
+            | step::Action::Sidecar(..)
+            | step::Action::Merge(_)
+            | step::Action::InheritRevocations(_) => {
                 return None;
             }
         })

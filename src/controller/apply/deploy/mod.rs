@@ -39,6 +39,7 @@ pub(crate) mod upgrade;
 use super::nodes::NodeManager;
 use super::nodes::exclusive::ClusterLock;
 use super::rotation::commands::KeyManager;
+use super::rotation::delivery::{Delivered, DeliveryState};
 use crate::desired::NodeSpec;
 use crate::facts::access::look_up;
 use crate::facts::cluster::{Cluster, Say};
@@ -200,6 +201,12 @@ impl<'a> Deployer<'a> {
         if self.facts.reported.is_some() && self.facts.can_change_members() {
             self.remember_members()?;
         }
+        if steps
+            .iter()
+            .any(|it| matches!(it.action, Action::Merge(_) | Action::InheritRevocations(_)))
+        {
+            self.publish_bundle(on_step)?;
+        }
         record_directories(self.cluster);
         record_hosts(self.cluster);
         let ssh_config = self.issuer.write_ssh_config(&self.cluster.ssh_targets())?;
@@ -243,6 +250,7 @@ impl<'a> Deployer<'a> {
                 });
             }
             Action::Merge(_) => self.issuer.merge()?,
+            Action::InheritRevocations(prints) => self.issuer.inherit(prints)?,
             Action::Certify => {
                 self.revoke_lost_keys(&nodes, on_step)?;
                 outcomes = self.certify(&nodes)?;
@@ -283,6 +291,20 @@ impl<'a> Deployer<'a> {
         }
         let outcomes = step.nodes.iter().zip(outcomes);
         Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
+    }
+
+    /// Writes the new trust bundle to the log, for unreachable nodes and for later backups.
+    fn publish_bundle(&self, on_step: Say<'_>) -> Result<(), Failure> {
+        let nodes =
+            self.cluster.node_names().into_iter().filter(|it| !self.failed.contains_key(it));
+        let nodes =
+            nodes.filter(|it| self.facts.nodes.get(it).is_some_and(|it| it.unreachable.is_none()));
+        let delivered = nodes.map(|node| Delivered { node, reached: DeliveryState::Active });
+        KeyManager::of(self.cluster).publish(
+            self.issuer.keys(),
+            &Vec::from_iter(delivered),
+            on_step,
+        )
     }
 
     /// Saves a copy of the binary that this deployment is about to replace, so that `rollback` can

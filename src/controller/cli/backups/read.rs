@@ -4,12 +4,14 @@ use super::unpack::{self, Unpacked, read_error};
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::backup::{digest_text, store_in};
 use crate::disk::snapshots::reader::{Contents, Purpose, SnapshotError, read_whole};
+use crate::paxos::ballot::ClusterId;
 use crate::store::engine::Engine;
 use crate::store::range::Item;
 use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::wire::error::{Code, Failure};
 use crate::wire::log::genesis::Restored;
 use crate::wire::show::snapshot_file::SnapshotFileReport;
+use bytes::Bytes;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::path::Path;
@@ -26,6 +28,10 @@ pub(crate) struct CheckedFile {
     pub(crate) taken: Option<SystemTime>,
     /// The memory that the data needs once it is loaded into a store.
     pub(crate) memory_bytes: u64,
+    /// The ID of the cluster that the backup was taken from.
+    pub(crate) cluster: ClusterId,
+    /// The trust bundles in the backup, unverified, each with the epoch that it claims.
+    pub(crate) bundles: Vec<(u64, Bytes)>,
     /// A temporary, uncompressed copy of the backup, if the source is a pipe or a compressed file.
     pub(crate) copy: Option<File>,
 }
@@ -84,7 +90,8 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
     let restored = Restored { slot, time: head.time.0, cluster_version, digest };
     let taken = taken.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
     let memory_bytes = totals.bytes + totals.rows * MemoryEngine::ROW_OVERHEAD;
-    Ok(CheckedFile { report, restored, taken, memory_bytes, copy: None })
+    let (cluster, bundles) = (head.cluster, head.bundles);
+    Ok(CheckedFile { report, restored, taken, memory_bytes, cluster, bundles, copy: None })
 }
 
 /// Reads the keys that start with `prefix` from the backup, and passes them to `take` one page at a

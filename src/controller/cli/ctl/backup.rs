@@ -16,8 +16,10 @@ use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
 use crate::facts::gather::gather;
 use crate::facts::state::{Backup, UNPACKED_BACKUP};
+use crate::keys::default_directory;
+use crate::keys::inherited::{revoked_in_backup, revoked_in_folder};
 use crate::plan::planner::plan;
-use crate::plan::step::Plan;
+use crate::plan::step::{Action, Plan};
 use crate::tools::backup::{confirm_at, save_to};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::table::mebibytes;
@@ -222,6 +224,7 @@ pub(super) fn restore(
     }
     let (mut plan, facts) = plan_restore(cluster, given, is_dry_run)?;
     plan.notes.extend(memory_warning(&checked, restore::planned_limit(cluster)));
+    inherit_revocations(cluster, given, &checked, &mut plan);
     let plan = &plan;
     let heading = format!(
         "a new cluster from {}: {} keys, revision {stored}, taken {}\n",
@@ -255,6 +258,32 @@ pub(super) fn restore(
     }
     reply.text.insert_str(0, &lines);
     Ok(reply)
+}
+
+/// Adds the step that revokes the keys which the backup's cluster had revoked.
+fn inherit_revocations(
+    cluster: &Cluster,
+    given: Invocation<'_>,
+    backup: &CheckedFile,
+    plan: &mut Plan,
+) {
+    if plan.steps.iter().all(|step| step.action != Action::Form) {
+        return;
+    }
+    let mut revoked = revoked_in_backup(backup.cluster, &backup.bundles);
+    let usual = default_directory(&cluster.file, &cluster.topology.cluster);
+    for folder in [&cluster.keys_dir, &usual].into_iter().filter_map(|it| it.parent()) {
+        revoked.extend(revoked_in_folder(backup.cluster, folder));
+    }
+    let proof = "The backup is the only proof of what was revoked, unless the old keys directory \
+        still exists. Later revocations are unknown, so repeat them";
+    if !revoked.is_empty() {
+        let listed: String = revoked.iter().map(|print| format!("\n  {print}")).collect();
+        plan.notes.push(format!("the keys below stay revoked. {proof}.{listed}"));
+        plan.insert_early(Action::InheritRevocations(revoked).into());
+    } else if !given.desired.people.is_empty() || !given.desired.logins.user_cas.is_empty() {
+        plan.notes.push(format!("no key was revoked before this backup. {proof}"));
+    }
 }
 
 /// Returns a warning if the backup's data would use more than 90% of the store's memory limit.

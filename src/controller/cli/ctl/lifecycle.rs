@@ -200,6 +200,8 @@ pub(super) fn destroy(
         return Err(Failure::usage(message, format!("to proceed, add --confirm {name}")));
     };
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
+    let keys = cluster.open_keys().ok().flatten();
+    let revoked = keys.and_then(|keys| keys.revoked_user_keys().ok()).unwrap_or_default();
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
     let destroy = |on_step: Say<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
     let left = with_progress(cluster, &mut reporter(format), None, again, |_step| {}, destroy)?;
@@ -227,6 +229,14 @@ pub(super) fn destroy(
     }
     let mut json =
         json!({"ok": true, "cluster": name, "left": left.files, "left_nodes": left.nodes});
+    if !revoked.is_empty() {
+        text.push_str(
+            "these revoked keys are forgotten, except in backups. If a new cluster would admit them \
+             through paxos_people or paxos_user_cas, revoke them again:\n",
+        );
+        text.extend(revoked.iter().map(|print| ctl_hint!("  {}\n", "keys revoke {print}")));
+        json["revoked_keys"] = json!(revoked);
+    }
     for Failure { message, hint, .. } in &left.sidecars {
         text.push_str(&format!("not removed: {message}\n  next: {hint}\n"));
     }

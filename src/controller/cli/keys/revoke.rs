@@ -16,16 +16,22 @@ use crate::transport::pki::diagnosis::Presented;
 use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::trust_bundle::Revocation;
 use crate::wire::error::Failure;
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use serde_json::json;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Interprets the argument of `keys revoke` as a serial number, a key ID, a file path or a name, in
-/// that order.
+/// Interprets the argument of `keys revoke` as a serial number, a fingerprint, a key ID, a file
+/// path or a name, in that order.
 fn target(what: &str, cluster: &str) -> Target {
     if let Ok(serial) = what.parse() {
         return Target::Serial(serial);
+    }
+    let digest = what.strip_prefix("SHA256:").and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok());
+    if digest.is_some_and(|digest| digest.len() == Sha256::output_size()) {
+        return Target::Fingerprint(what.to_owned());
     }
     let is_key_id = what.split_once('/').is_some_and(|(owner, serial)| {
         let is_ours = owner.ends_with(&format!("@{cluster}"))
@@ -195,6 +201,8 @@ mod tests {
         let target = |what| target(what, "c");
         assert_eq!(target("alice@c/17"), Target::KeyId("alice@c/17".to_owned()));
         assert_eq!(target("person:alice"), Target::Person("alice".to_owned()));
+        let print = "SHA256:zWbtLxHNT++0Wzrm/1TV6NN7Zwg1vHlbINTZ60+KdNY";
+        assert_eq!(target(print), Target::Fingerprint(print.to_owned()));
         assert_eq!(target("17"), Target::Serial(17));
         assert_eq!(target("alice"), Target::Name("alice".to_owned()));
         assert_eq!(target("./alice"), file("./alice"));

@@ -413,12 +413,16 @@ impl Bundle {
     /// # Errors
     /// See [`Bundle::verify`].
     pub fn verify_own(signed: &str, pinned: &PublicKey) -> Result<Bundle, BundleError> {
-        let text = signed.find(SIGNATURE_START).map(|start| &signed[..start]);
-        let claimed = text.filter(|text| text.len() <= BUNDLE_BYTES_MAX).map(parse);
-        let Some(Ok(claimed)) = claimed else { return Bundle::verify(signed, pinned) };
+        let Some(claimed) = parse_unverified(signed) else { return Bundle::verify(signed, pinned) };
         let mut roots = claimed.roots(pinned);
         roots.push(pinned);
         Bundle::verify_by_any(signed, &roots)
+    }
+
+    /// Like [`Bundle::verify_own`], for a caller that knows no root key.
+    pub fn verify_self_signed(signed: &str) -> Option<Bundle> {
+        let claimed = parse_unverified(signed)?;
+        Bundle::verify_by_any(signed, &Vec::from_iter(claimed.ca_keys(CaRole::Root))).ok()
     }
 
     /// Returns the root keys that may sign the next bundle. These are the root keys listed in this
@@ -427,6 +431,11 @@ impl Bundle {
         let named: Vec<_> = self.ca_keys(CaRole::Root).collect();
         if named.is_empty() { vec![pinned] } else { named }
     }
+}
+
+fn parse_unverified(signed: &str) -> Option<Bundle> {
+    let text = &signed[..signed.find(SIGNATURE_START)?];
+    (text.len() <= BUNDLE_BYTES_MAX).then(|| parse(text).ok())?
 }
 
 /// Parses the signatures in `text`. Malformed signatures are skipped, since they could never

@@ -1,0 +1,70 @@
+//! Carries revoked keys over to a cluster that is restored from a backup.
+//!
+//! The new cluster has new CAs, so the old certificates are worthless in it. But plain keys and
+//! company CAs come back from the inventory, and would let a revoked key in again.
+
+use super::{ClusterKeys, Issuer, KeysError, read_keys};
+use crate::paxos::ballot::ClusterId;
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
+    bundle.revocations.iter().filter_map(|line| match line {
+        Revocation::Fingerprint(print) => Some(print.clone()),
+        _ => None,
+    })
+}
+
+/// Returns the fingerprints that a backup's bundles revoke, as far as the bundles form a signed chain.
+/// The chain begins with the first bundle that is signed by its own root key.
+pub(crate) fn revoked_in_backup(
+    cluster: ClusterId,
+    published: &[(u64, Bytes)],
+) -> BTreeSet<String> {
+    let (mut revoked, mut roots) = (BTreeSet::new(), None::<Bundle>);
+    for text in published.iter().filter_map(|(_, signed)| std::str::from_utf8(signed).ok()) {
+        let verified = match &roots {
+            Some(last) => {
+                Bundle::verify_by_any(text, &Vec::from_iter(last.ca_keys(CaRole::Root))).ok()
+            }
+            None => Bundle::verify_self_signed(text),
+        };
+        let Some(bundle) = verified.filter(|it| it.cluster_id == cluster) else { continue };
+        revoked.extend(revoked_keys(&bundle));
+        if roots.as_ref().is_none_or(|last| bundle.epoch > last.epoch) {
+            roots = Some(bundle);
+        }
+    }
+    revoked
+}
+
+/// Returns the fingerprints that the keys directory of `cluster` revokes, if that is in `folder`.
+pub(crate) fn revoked_in_folder(cluster: ClusterId, folder: &Path) -> BTreeSet<String> {
+    let directories = super::files::list(folder).unwrap_or_default();
+    let all = directories.iter().filter_map(|directory| read_keys(directory).ok().flatten());
+    let own: Vec<ClusterKeys> = all.filter(|keys| keys.cluster_id() == cluster).collect();
+    own.iter().flat_map(|keys| revoked_keys(&keys.bundle)).collect()
+}
+
+impl ClusterKeys {
+    /// Returns the fingerprints of the revoked keys that could log in to another cluster. The keys of
+    /// this cluster's nodes and CAs are left out, as far as this directory knows them.
+    pub(crate) fn revoked_user_keys(&self) -> Result<BTreeSet<String>, KeysError> {
+        let mut own = self.past_signers()?;
+        own.extend(self.issued()?.into_iter().filter(|it| it.person.is_none()).map(|it| it.key));
+        Ok(revoked_keys(&self.bundle).filter(|print| !own.contains(print)).collect())
+    }
+}
+
+impl Issuer {
+    /// Signs a bundle that revokes those of `prints` that are neither revoked nor a CA of this cluster.
+    pub(crate) fn inherit(&mut self, prints: &BTreeSet<String>) -> Result<(), KeysError> {
+        let known: BTreeSet<String> = revoked_keys(&self.keys.bundle).collect();
+        let new = prints.difference(&known).filter(|print| self.keys.role_of(print).is_none());
+        let new: Vec<Revocation> = new.cloned().map(Revocation::Fingerprint).collect();
+        if new.is_empty() { Ok(()) } else { self.advance(|bundle| bundle.revocations.extend(new)) }
+    }
+}

@@ -220,8 +220,10 @@ impl ClusterKeys {
         let mut wider = self.issued_to(&grant.name)?;
         wider.retain(|issued| {
             let older = certificates.get(&issued.key_id).and_then(|one| self.grant_of(one));
+            // A connection outlives its certificate, so a recently expired one counts too.
+            let earlier = now.checked_sub(EXPIRY_MARGIN).unwrap_or(now);
             matches!(
-                issued.state(now),
+                issued.state(earlier),
                 IssuedState::Valid | IssuedState::NotValidYet | IssuedState::CaUnknown
             ) && older.is_none_or(|older| !grant.covers(&older))
         });

@@ -397,9 +397,13 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
 fn wider_certificate_warning(older: &Issued) -> String {
     let (key_id, until) = (&older.key_id, time(older.valid_before));
     let rights = older.permissions.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
+    let works = match older.valid_before > SystemTime::now() {
+        true => format!("still works until {until}"),
+        false => format!("expired at {until}, but still works on open connections"),
+    };
     ctl_hint!(
-        "the older certificate {key_id} (permissions: {rights}) still works until {until}, without \
-         the limits of the new one; to revoke only that certificate, run: {}",
+        "the older certificate {key_id} (permissions: {rights}) {works}, without the limits of the \
+         new one; to revoke only that certificate, run: {}",
         "keys revoke {key_id}"
     )
 }

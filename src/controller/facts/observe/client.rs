@@ -85,7 +85,8 @@ impl NodeClient {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if certificate.valid_before() <= now.as_secs() {
             let message = "the operator's certificate has expired";
-            return Err(Failure::new(Code::BadSettings, message, "deploy again to renew it"));
+            let hint = ctl_hint!("renew it: {}", "keys renew");
+            return Err(Failure::new(Code::BadSettings, message, hint));
         }
         if certificate.valid_after() > now.as_secs() {
             let message =

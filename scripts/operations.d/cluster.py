@@ -6,18 +6,24 @@ network namespace.
 
 from __future__ import annotations
 
+import base64
 import fcntl
+import hashlib
 import json
 import os
 import re
 import select
+import signal
 import subprocess
 import time
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any, Callable, Iterable
 
 from connections import PASSWORD
-from sequence import COMPANY_CAS, FIRST_NODE, PRINCIPALS, Inventory
+from defects import command_line
+from sequence import (COMPANY_CAS, FIRST_NODE, LOCAL, PRINCIPALS, REMOTE, REMOTE_NODES, SYSTEM,
+                      Inventory)
 
 NAME = "ops"
 COMMAND_SECONDS_MAX = 180
@@ -58,11 +64,31 @@ def public_key(name: str) -> str:
     return Path(f"{key_file(name)}.pub").read_text().strip()
 
 
-def bundle_epoch(keys: Path) -> int:
-    return int(re.findall(r"^epoch (\d+)", (keys / "bundle").read_text(), re.M)[0])
+def print_of(public_line: str) -> str:
+    """Returns a key's fingerprint, as trust bundles write it."""
+    digest = hashlib.sha256(base64.b64decode(public_line.split()[1])).digest()
+    return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
 
 
-def start_sshd() -> None:
+@dataclass(frozen=True)
+class Bundle:
+    """The CAs of a trust bundle as (role, stage, fingerprint), and its revocations."""
+
+    cas: frozenset[tuple[str, str, str]]
+    revocations: frozenset[str]
+
+    @staticmethod
+    def read(path: Path) -> Bundle:
+        text = path.read_text()
+        cas = re.findall(r"^authority (\w+) (\w+) (.*)", text, re.M)
+        return Bundle(frozenset((role, stage, print_of(key)) for role, stage, key in cas),
+                      frozenset(re.findall(r"^revoked (.*)", text, re.M)))
+
+    def keys(self) -> set[str]:
+        return {key for _, _, key in self.cas}
+
+
+def hide_system_directories() -> None:
     """Makes the namespace a host for an installation as root, without changing the machine."""
     here = Path.cwd()
     for directory in SYSTEM_DIRECTORIES:
@@ -71,6 +97,12 @@ def start_sshd() -> None:
             (layer / part).mkdir(parents=True)
         run("mount", "--no-mtab", "-t", "overlay", "overlay", directory, "-o",
             f"lowerdir={directory},upperdir={layer}/upper,workdir={layer}/work")
+
+
+def start_sshd() -> None:
+    """Starts one sshd for all hosts. A login fails while the file unreachable/HOST exists."""
+    here = Path.cwd()
+    hide_system_directories()
     Path("/run/sshd").mkdir()
     Path("sshd_known_hosts").write_text(f"* {public_key('sshd')}\n")
     Path("sshd_config").write_text(
@@ -80,25 +112,48 @@ def start_sshd() -> None:
     Path("login_config").write_text(
         f"IdentityFile {key_file('root')}\nIdentitiesOnly yes\nKexAlgorithms curve25519-sha256\n"
         f"Ciphers aes128-gcm@openssh.com\nConnectionAttempts 10\n"
-        f"UserKnownHostsFile {here}/sshd_known_hosts\nGlobalKnownHostsFile none\n")
+        f"UserKnownHostsFile {here}/sshd_known_hosts\nGlobalKnownHostsFile none\n"
+        f"HostName 127.0.0.1\nMatch exec \"test -e {here}/unreachable/%n\"\nProxyCommand false\n")
     run("/usr/sbin/sshd", "-f", f"{here}/sshd_config", "-E", f"{here}/sshd.log")
 
 
 class Cluster:
-    def __init__(self, uses_sshd: bool) -> None:
-        self.uses_sshd = uses_sshd
-        self.node_directory = Path(f"/var/lib/paxos/{NAME}" if uses_sshd
-                                   else f"state/paxos/{NAME}/{FIRST_NODE}").absolute()
-        self.node_socket = self.node_directory / "paxos.sock"
+    def __init__(self, layout: str) -> None:
+        self.layout = layout
+        self.node_socket = self.directory(FIRST_NODE) / "paxos.sock"
+        self.down: tuple[str, ...] = ()
         self.known_hosts: set[str] = set()
-        for folder in ("users", "inventory", "keys"):
+        for folder in ("users", "inventory", "keys", "unreachable"):
             Path(folder).mkdir(mode=0o700)
         Path("password").touch(mode=0o600)
         Path("password").write_text(PASSWORD)
-        if uses_sshd:
+        if layout != LOCAL:
             start_sshd()
 
+    def directory(self, node: str) -> Path:
+        if self.layout == SYSTEM and node == FIRST_NODE:
+            return Path(f"/var/lib/paxos/{NAME}")
+        return Path(f"state/paxos/{NAME}/{node}").absolute()
+
+    def active_bundles(self, nodes: Iterable[str]) -> dict[str, Bundle]:
+        paths = {node: self.directory(node) / "bundle.kept" for node in nodes}
+        return {node: Bundle.read(path) for node, path in paths.items() if path.exists()}
+
+    def set_outage(self, unreachable: tuple[str, ...], down: tuple[str, ...]) -> None:
+        """A node that is down is suspended, which its peers cannot tell from a cut link."""
+        for path in Path("unreachable").iterdir():
+            path.unlink()
+        for node in unreachable:
+            Path("unreachable", node).touch()
+        for nodes, number in (({*down} - {*self.down}, signal.SIGSTOP),
+                              ({*self.down} - {*down}, signal.SIGCONT)):
+            for node in nodes:
+                os.kill(int((self.directory(node) / "paxos.pid").read_text()), number)
+        self.down = down
+
     def members(self) -> list[str]:
+        if self.layout == REMOTE:
+            return list(REMOTE_NODES)
         if not self.node_socket.exists():
             return []
         output = run("paxos", "--socket", str(self.node_socket), "members", "--json")
@@ -108,10 +163,14 @@ class Cluster:
         nodes: dict[str, dict[str, Any]] = {
             node: {"paxos_id": int(node[1:]), "paxos_port": node_port(node)}
             for node in inventory.section("member")}
-        if self.uses_sshd:
+        login = {"ansible_connection": "ssh",
+                 "ansible_ssh_common_args": f"-F {Path('login_config').absolute()}"}
+        if self.layout == REMOTE:
+            for node, variables in nodes.items():
+                variables.update(login, paxos_data_dir=str(self.directory(node)))
+        if self.layout == SYSTEM:
             nodes[FIRST_NODE].update(
-                ansible_connection="ssh", ansible_host="127.0.0.1", ansible_user="root",
-                ansible_ssh_common_args=f"-F {Path('login_config').absolute()}",
+                login, ansible_host="127.0.0.1", ansible_user="root",
                 paxos_accounts={who.replace("account ", "").replace("group ", "%"): value
                                 for who, value in inventory.section("account").items()})
         sidecars: dict[str, dict[str, Any]] = {}
@@ -172,12 +231,14 @@ class Controller:
     ahead of the reader, and a signal arrives near the chosen step even on a busy machine.
     """
 
+    defect = ""
+
     def __init__(self, words: list[str]) -> None:
         self.pipe, writer = os.pipe2(os.O_DIRECT | os.O_CLOEXEC)
         fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PAGE_BYTES)
         self.keyboard, terminal = os.openpty()
-        self.process = subprocess.Popen(["paxos-ctl", *words], stdin=terminal, stdout=writer,
-                                        stderr=writer)
+        self.process = subprocess.Popen(command_line(words, self.defect), stdin=terminal,
+                                        stdout=writer, stderr=writer)
         os.close(writer)
         os.close(terminal)
         self.output = ""

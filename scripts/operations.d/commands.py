@@ -10,12 +10,16 @@ import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from cluster import Cluster, bundle_epoch, key_file, sidecar_directory
-from model import ABSENT, MAYBE, NO, YES, Bounds, Certificate, Model, Plan, narrows, steps_begun
-from sequence import CERTIFIED_PEOPLE, FIRST_NODE, SIDECARS, Command
+from cluster import Bundle, Cluster, key_file, print_of, sidecar_directory
+from model import (ABSENT, MAYBE, NO, NOTHING, YES, Bounds, Certificate, Model, Plan, narrows,
+                   steps_begun)
+from sequence import CERTIFIED_PEOPLE, FIRST_NODE, REMOTE_NODES, SIDECARS, Command
 
 # How long a certificate certainly stays valid, with a margin for the duration of a check.
 VALID_SECONDS = {"2m": 90.0, "30d": float("inf")}
+FAILED, PENDING, NOT_FOUND, NO_QUORUM, BUSY, BAD_SETTINGS = 1, 2, 3, 69, 75, 78
+# How long the log may take to carry a revocation to a running node.
+PUBLISH_SECONDS = 20
 RUN_NAME = r"\d{8}T\d{6}\.\d+Z"
 RESUMED_RUN = re.compile(f"^resuming .*?({RUN_NAME})", re.M)
 UNFINISHED_RUN = re.compile(f"warning: run ({RUN_NAME}) .* is unfinished")
@@ -23,6 +27,13 @@ UNFINISHED_RUN = re.compile(f"warning: run ({RUN_NAME}) .* is unfinished")
 
 def decode(key_or_certificate: str) -> bytes:
     return base64.b64decode(key_or_certificate.split()[1])
+
+
+def signer(certificate: Certificate) -> str:
+    """Returns the fingerprint of the CA. Its Ed25519 key is the last field but the signature."""
+    key_bytes, signature_bytes = 51, 4 + 83
+    key = decode(certificate.text)[-key_bytes - signature_bytes:-signature_bytes]
+    return print_of(f"ssh-ed25519 {base64.b64encode(key).decode()}")
 
 
 def serial(certificate: Certificate) -> int:
@@ -47,8 +58,20 @@ class KeysDirectory:
     def sidecars(self) -> set[str]:
         return {path.stem for path in self.path.glob("sidecars/*.yaml")}
 
-    def operator_ca(self) -> bytes:
-        return decode((self.path / "operator-authority.pub").read_text())
+    def bundle(self) -> Bundle:
+        return Bundle.read(self.path / "bundle")
+
+    def own_keys(self) -> set[str]:
+        """Returns the fingerprints of the CAs whose private keys this copy has."""
+        paths = [*self.path.glob("*-authority*.pub"), *self.path.glob("root*.pub")]
+        private = {path.with_suffix(""): print_of(path.read_text()) for path in paths}
+        return {key for path, key in private.items() if path.exists()}
+
+    def is_rotating(self) -> bool:
+        return any(self.path.glob("*.new.pub"))
+
+    def members(self) -> set[str]:
+        return {path.parent.name for path in self.path.glob("nodes/*/host-cert.pub")}
 
     def record_journal(self, operation: Operation) -> None:
         for path in self.path.glob("runs/*.jsonl"):
@@ -62,15 +85,55 @@ class World:
     violations: list[tuple[str, str]] = field(default_factory=list)
     # The names whose revocation was interrupted, and may still reach the nodes.
     pending_revocations: set[str] = field(default_factory=set)
-    may_be_rotating: bool = False
+    # The revocations that are signed in some copy, but may not have reached all nodes.
+    undelivered: list[Revoke] = field(default_factory=list)
+    # The CAs that all nodes have stopped trusting.
+    dropped_cas: set[str] = field(default_factory=set)
+    revoked_nodes: set[str] = field(default_factory=set)
+    revoked_sidecars: set[str] = field(default_factory=set)
     keys_made: int = 0
 
     def new_key(self) -> str:
         self.keys_made += 1
         return f"key{self.keys_made}"
 
-    def is_outdated(self, keys: KeysDirectory) -> bool:
-        return bundle_epoch(keys.path) < bundle_epoch(self.cluster.node_directory / "keys")
+    def bundles(self) -> list[Bundle]:
+        return list(self.cluster.active_bundles(self.cluster.members()).values())
+
+    def lacks_revocations(self, keys: KeysDirectory) -> bool:
+        return any(it.revocations - keys.bundle().revocations for it in self.bundles())
+
+    def needs_merge(self, keys: KeysDirectory) -> bool:
+        """Returns whether no single bundle has all revocations, or two have different CAs."""
+        bundles = [keys.bundle(), *self.bundles()]
+        everything = frozenset().union(*(it.revocations for it in bundles))
+        is_mixed = len({it.cas for it in bundles}) > 1 and len(set(self.bundles())) > 1
+        return is_mixed or all(it.revocations != everything for it in bundles) or (
+            keys.bundle().revocations == everything and len({it.cas for it in bundles}) > 1)
+
+    def lacks_private_keys(self, keys: KeysDirectory) -> bool:
+        """Returns whether a node lists an unrevoked CA whose private key is in another copy."""
+        bundles = self.bundles()
+        revoked = {line.removeprefix("key ") for it in [keys.bundle(), *bundles]
+                   for line in it.revocations}
+        return any(it.keys() - revoked - self.dropped_cas - keys.own_keys() for it in bundles)
+
+    def lacks_members(self, keys: KeysDirectory) -> bool:
+        return not keys.members().issuperset(self.cluster.members())
+
+    def has_no_ca(self, keys: KeysDirectory) -> bool:
+        """Returns whether two copies have revoked each other's CA."""
+        bundles = [keys.bundle(), *self.bundles()]
+        revoked = {line.removeprefix("key ") for it in bundles for line in it.revocations}
+        cas = {ca for it in bundles for ca in it.cas}
+        return {role for role, _, _ in cas} != {role for role, _, key in cas if key not in revoked}
+
+    def update_trust(self) -> None:
+        """Bounds each certificate by the operator CAs that the nodes list now."""
+        listed = [{key for role, _, key in it.cas if role == "operator"} for it in self.bundles()]
+        for certificate in self.model.certificates:
+            trusting = [signer(certificate) in cas for cas in listed]
+            certificate.trusted = YES if all(trusting) else MAYBE if any(trusting) else NO
 
     def certificates_of(self, name: str) -> list[Certificate]:
         return [it for it in self.model.certificates if it.name == name]
@@ -81,7 +144,7 @@ class World:
             path = keys.path / f"people/{name}-cert.pub"
             if path.exists() and path.read_text() != old.text:
                 new = keys.people[name] = replace(old, text=path.read_text())
-                if self.is_outdated(keys):
+                if self.lacks_revocations(keys) or self.undelivered:
                     # This copy cannot know that the single old certificate was revoked.
                     new.serial_unrevoked |= MAYBE
                 self.model.certificates.append(new)
@@ -100,6 +163,24 @@ class Operation:
         """Records the state before the command, and returns the command line."""
         return self.command.verb.split()
 
+    def expected_failures(self) -> set[int]:
+        """Returns the exit codes of the refusals that the manual allows. Runs before start()."""
+        world, keys, command = self.world, self.keys, self.command
+        if not (keys.path / "bundle").exists():
+            return set()
+        lacks_key = world.lacks_private_keys(keys) or (
+            command.lacks_root_key and self.needs_root_key())
+        is_refused = lacks_key or world.lacks_members(keys) or world.has_no_ca(keys)
+        is_incomplete = command.unreachable or world.revoked_nodes
+        return {*[BAD_SETTINGS, FAILED] * is_refused,
+                *[FAILED, NO_QUORUM, BAD_SETTINGS] * bool(is_incomplete)}
+
+    def needs_root_key(self) -> bool:
+        return self.world.needs_merge(self.keys)
+
+    def failed(self, output: str) -> None:
+        """Requires what a command promises even if it fails."""
+
     def confirmed_late(self, output: str) -> None:
         """Is called when another command has run since this one printed its plan."""
 
@@ -114,6 +195,11 @@ class Operation:
 
 
 class Deploy(Operation):
+    def expected_failures(self) -> set[int]:
+        lists_revoked = self.world.revoked_sidecars & set(self.command.inventory.section("sidecar"))
+        is_refused = bool(lists_revoked) or self.command.lacks_root_key
+        return super().expected_failures() | {*[BAD_SETTINGS] * is_refused}
+
     def start(self) -> list[str]:
         inventory = self.command.inventory
         self.goal = self.model.goal(inventory, self.keys.sidecars())
@@ -150,6 +236,13 @@ class Deploy(Operation):
             self.report("late confirmation", f"{who} on {host} changed after the plan was shown")
         self.model.apply({**self.goal, **plan.after})
         self.model.serving |= self.hosts
+        self.world.revoked_sidecars -= {host for host in SIDECARS if host not in self.hosts
+                                        and not (sidecar_directory(host) / "key").exists()}
+        self.model.serving -= self.world.revoked_sidecars
+        for host in self.model.serving.intersection(SIDECARS) - self.hosts:
+            is_running = self.model.granted(host, f"sidecar {host}").must
+            if is_running and f"keys revoke person:sidecar@{host}" not in output:
+                self.report("plan", f"no warning says that sidecar {host} keeps its access")
         # If the deployment cannot revoke a certificate, it must print the command that does.
         self.revoke_sidecar_certificates(plan, MAYBE if "keys revoke" in output else NO)
         for host in self.command.inventory.section("sidecar"):
@@ -179,32 +272,45 @@ class Deploy(Operation):
 class Issue(Operation):
     has_journal = False
 
+    def needs_root_key(self) -> bool:
+        return False
+
     def start(self) -> list[str]:
         name, permissions, lifetime = self.command.arguments
         self.key = self.world.new_key()
         self.valid_until = time.monotonic() + VALID_SECONDS[lifetime]
-        self.was_outdated = self.world.is_outdated(self.keys)
         return ["keys", "issue", name, "--role", permissions, "--valid", lifetime,
                 "--public-key", f"{key_file(self.key)}.pub"]
 
     def succeeded(self, output: str) -> None:
         name, permissions, _ = self.command.arguments
-        if self.was_outdated:
-            self.report("outdated keys", "a certificate was issued although a newer bundle exists")
         older = self.keys.people.get(name)
         if (older and self.model.certified(older, time.monotonic()).must
                 and narrows(older.permissions, permissions) and "keys revoke" not in output):
             self.report("warning", f"no warning says that an older certificate allows {name} more")
         text = (self.keys.path / f"people/{name}-cert.pub").read_text()
-        is_doubtful = self.was_outdated or name in self.world.pending_revocations
+        is_doubtful = name in self.world.pending_revocations or (
+            bool(self.command.unreachable) and self.world.lacks_revocations(self.keys))
         self.keys.people[name] = Certificate(name, permissions, self.key, text,
                                              MAYBE if is_doubtful else YES, YES, self.valid_until)
         self.model.certificates.append(self.keys.people[name])
 
 
 class Revoke(Operation):
+    def needs_root_key(self) -> bool:
+        return True
+
+    def expected_failures(self) -> set[int]:
+        by, name = self.command.arguments
+        is_unknown = by == "serial" and name not in self.keys.people
+        # If no node tells the cluster version, a name must be known to this copy.
+        is_unknown |= by != "key" and len(self.command.unreachable) == len(REMOTE_NODES)
+        return super().expected_failures() | {*[NOT_FOUND] * is_unknown}
+
     def start(self) -> list[str]:
         self.by, self.name = self.command.arguments
+        if self.by == "sidecar":
+            self.by, self.name = "name", f"sidecar@{self.name}"
         self.covered = self.world.certificates_of(self.name)
         if self.name in CERTIFIED_PEOPLE and not self.covered:
             self.by = "name"
@@ -223,6 +329,10 @@ class Revoke(Operation):
                 certificate.serial_unrevoked &= state
             else:
                 certificate.unrevoked &= state
+        host = self.name.removeprefix("sidecar@")
+        if host in SIDECARS and (sidecar_directory(host) / "key").exists():
+            self.world.revoked_sidecars.add(host)
+            self.model.serving.discard(host)
         if self.by == "key":
             self.model.unrevoked_keys[self.key] = self.model.key_is_valid(self.key) & state
 
@@ -233,48 +343,99 @@ class Revoke(Operation):
             for certificate in self.world.certificates_of(self.name):
                 certificate.unrevoked &= MAYBE
 
+    def failed(self, output: str) -> None:
+        """A signed revocation takes effect once its copy has delivered everything."""
+        if "is signed, but not active" in output:
+            if len(self.command.unreachable) == len(REMOTE_NODES):
+                # Without the cluster version, only the recorded certificates are revoked.
+                self.covered = [it for it in self.covered if it is self.keys.people.get(self.name)]
+            self.world.undelivered.append(self)
+
     def succeeded(self, output: str) -> None:
         self.revoke(NO)
-        if self.by == "name":
+        if self.by == "name" and all(it.name != self.name for it in self.world.undelivered):
             self.world.pending_revocations.discard(self.name)
 
 
-class Rotate(Operation):
-    """`keys rotate`, and `keys resume`, which finishes a rotation."""
+class RevokeNode(Operation):
+    def needs_root_key(self) -> bool:
+        return True
 
     def start(self) -> list[str]:
-        arguments = self.command.arguments
-        self.drops_operator_ca = arguments in ((), ("--ca", "operator"))
-        self.replaced_ca = None
-        if arguments and self.drops_operator_ca and not self.world.may_be_rotating:
-            self.replaced_ca = self.keys.operator_ca()
-        self.concerns_a_ca = not arguments or "--ca" in arguments
-        return ["keys", "rotate" if arguments else "resume", *arguments]
+        self.node, = self.command.arguments
+        key = (self.world.cluster.directory(self.node) / "keys/node_key.pub").read_text()
+        self.line = f"key {print_of(key)}"
+        self.can_publish = not self.world.needs_merge(self.keys) and not (
+            self.world.lacks_private_keys(self.keys) or self.world.revoked_nodes)
+        return ["keys", "revoke", self.node]
 
     def ran_partly(self, output: str) -> None:
-        if "--ca" in self.command.arguments:
-            self.world.may_be_rotating = True
-        if self.concerns_a_ca:
-            self.keys.has_interrupted_rotation = 1 < steps_begun(output) < Plan.parse(output).steps
-        if self.world.may_be_rotating:
-            # A rotation cannot deliver credentials to a sidecar that this copy has no record of.
-            self.model.serving -= set(SIDECARS) - self.keys.sidecars()
-            if self.drops_operator_ca:
-                for certificate in self.model.certificates:
-                    certificate.trusted &= MAYBE
+        if any(self.line in it.revocations for it in self.world.bundles()):
+            self.world.revoked_nodes.add(self.node)
+
+    def failed(self, output: str) -> None:
+        """The log carries the revocation to the nodes whose hosts are unreachable."""
+        if self.can_publish and "is signed, but not active" in output:
+            self.succeeded(output)
 
     def succeeded(self, output: str) -> None:
+        deadline = time.monotonic() + PUBLISH_SECONDS
+        while any(self.line not in it.revocations for it in self.world.bundles()):
+            if time.monotonic() > deadline:
+                self.report("revocation", f"a running node still accepts {self.node}")
+                return
+            time.sleep(0.2)
+
+
+class Rotate(Operation):
+    """`keys rotate`, and `keys resume` and `keys rollback`, which finish a rotation."""
+
+    def needs_root_key(self) -> bool:
+        return self.replaces_a_key() or self.keys.is_rotating() or super().needs_root_key()
+
+    def replaces_a_key(self) -> bool:
+        return self.command.arguments[:1] in (("--ca",), ("--node",))
+
+    def expected_failures(self) -> set[int]:
+        verb = self.command.verb
+        is_rotating = self.keys.is_rotating() or any(len(it.cas) > 4 for it in self.world.bundles())
+        must_wait = is_rotating and (verb == "keys rollback" or self.replaces_a_key())
+        return super().expected_failures() | {*[BAD_SETTINGS] * must_wait,
+                                              *[NOT_FOUND] * (verb == "keys rollback")}
+
+    def start(self) -> list[str]:
+        verb, arguments = self.command.verb, self.command.arguments
+        self.concerns_a_ca = not arguments or "--ca" in arguments
+        self.signers = {ca for it in self.world.bundles() for ca in it.cas if ca[1] == "current"}
+        self.was_rotating = self.keys.is_rotating()
+        return ["keys", "rotate", *arguments] if arguments else verb.split()
+
+    def ran_partly(self, output: str) -> None:
+        if self.concerns_a_ca:
+            self.keys.has_interrupted_rotation = 1 < steps_begun(output) < Plan.parse(output).steps
+
+    def succeeded(self, output: str) -> None:
+        arguments = self.command.arguments
         if self.concerns_a_ca:
             self.keys.has_interrupted_rotation = False
-        if self.drops_operator_ca:
-            self.world.may_be_rotating = False
-            ca = self.keys.operator_ca()
-            for certificate in self.model.certificates:
-                is_trusted = ca != self.replaced_ca and ca in decode(certificate.text)
-                certificate.trusted = YES if is_trusted else NO
+        if arguments[:1] == ("--node",):
+            self.world.revoked_nodes.discard(arguments[1])
+        if len(arguments) == 2 and arguments[0] == "--ca" and not self.was_rotating:
+            self.world.dropped_cas |= {key for role, _, key in self.signers if role == arguments[1]}
+        if self.command.verb == "keys resume":
+            for revocation in self.world.undelivered[:]:
+                if revocation.keys is self.keys:
+                    self.world.undelivered.remove(revocation)
+                    revocation.revoke(NO)
 
 
 class Renew(Operation):
+    def expected_failures(self) -> set[int]:
+        now = time.monotonic()
+        is_refused = any(self.model.certified(replace(it, permissions="read"), now).must == NOTHING
+                         for it in self.keys.people.values())
+        return super().expected_failures() | {*[BAD_SETTINGS] * is_refused}
+
     def start(self) -> list[str]:
         people = ",".join(self.keys.people)
         return ["keys", "renew", *(["--person", people] if people else [])]
@@ -285,8 +446,17 @@ class Restart(Operation):
         return ["restart", FIRST_NODE]
 
 
-class ShowPlan(Operation):
+class ShowPlan(Deploy):
     has_journal = False
+
+    def expected_failures(self) -> set[int]:
+        return super().expected_failures() | {PENDING}
+
+    def start(self) -> list[str]:
+        return ["plan"]
+
+    def ran_partly(self, output: str) -> None:
+        """A plan changes nothing."""
 
     def succeeded(self, output: str) -> None:
         """Exit code 0 means that there is nothing to do."""
@@ -304,6 +474,13 @@ class Resume(Operation):
     """
 
     has_journal = False
+
+    def expected_failures(self) -> set[int]:
+        """The run that is resumed may be any earlier one of this copy."""
+        runs = [OPERATIONS[run.command.verb](self.world, self.keys, replace(
+                    run.command, unreachable=(), lacks_root_key=self.command.lacks_root_key))
+                for run in self.keys.runs.values() if run.has_journal]
+        return {NOT_FOUND}.union(*(run.expected_failures() for run in runs))
 
     def start(self) -> list[str]:
         # A resumed deployment plans again, with the inventory that it is given now.
@@ -340,4 +517,5 @@ class Resume(Operation):
 
 OPERATIONS: dict[str, type[Operation]] = {
     "deploy": Deploy, "issue": Issue, "revoke": Revoke, "rotate": Rotate, "keys resume": Rotate,
-    "renew": Renew, "restart": Restart, "plan": ShowPlan, "resume": Resume}
+    "keys rollback": Rotate, "revoke node": RevokeNode, "renew": Renew, "restart": Restart,
+    "plan": ShowPlan, "resume": Resume}

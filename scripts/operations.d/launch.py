@@ -28,8 +28,10 @@ import unittest
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
+from defects import DEFECTS
 from isolation import BASE_PACKAGES, ROOT, copy_code, isolated, missing
 from sequence import draw
 
@@ -71,6 +73,8 @@ def parse() -> argparse.Namespace:
     add("--keep", action="store_true", help="keep the transcript, logs and keys of each sequence")
     add("--plans", action="store_true", help="print the sequences without running them")
     add("--self-test", action="store_true", help="test the generator and the model")
+    add("--defects", action="store_true",
+        help="check that each of three simulated defects of paxos-ctl fails a sequence")
     return parser.parse_args()
 
 
@@ -100,7 +104,8 @@ def fill(workspace: Path, programs: Path) -> None:
     compileall.compile_dir(workspace / "lib", quiet=1)
 
 
-def run_sequence(workspace: Path, seed: int, keep: bool, stop: threading.Event) -> Result:
+def run_sequence(workspace: Path, seed: int | str, keep: bool, stop: threading.Event) -> Result:
+    """`seed` may also be the name of a defect."""
     folder = workspace / str(seed)
     folder.mkdir()
     environment = {"PATH": f"{workspace}/bin:{os.environ['PATH']}", "HOME": str(folder),
@@ -145,6 +150,15 @@ def summarize(results: dict[int, Result]) -> int:
     return FAILED if failed else PASSED
 
 
+def check_defects(results: dict[str, Result]) -> int:
+    missed = 0
+    for name, result in results.items():
+        found = [it for it in result.violations if f": {DEFECTS[name]}: " in it]
+        print(f"{name}: {found[0] if found else f'NOT NOTICED; only {result.violations}'}")
+        missed += not found
+    return FAILED if missed else PASSED
+
+
 def run_all(options: argparse.Namespace, seeds: range) -> int:
     workspace = make_workspace(options.jobs)
     threads, stop, results = ThreadPoolExecutor(options.jobs), threading.Event(), {}
@@ -152,8 +166,10 @@ def run_all(options: argparse.Namespace, seeds: range) -> int:
         fill(workspace, options.programs)
         if options.keep:
             print(f"transcripts and logs will stay in {workspace}", flush=True)
-        pending = threads.map(lambda seed: run_sequence(workspace, seed, options.keep, stop), seeds)
-        for seed, result in zip(seeds, pending):
+        run = partial(run_sequence, workspace, keep=options.keep, stop=stop)
+        if options.defects:
+            return check_defects(dict(zip(DEFECTS, threads.map(run, DEFECTS))))
+        for seed, result in zip(seeds, threads.map(run, seeds)):
             results[seed] = result
             print(f"seed {seed} {'failed' if result.violations else 'passed'} "
                   f"({result.cpu_seconds:.1f} CPU seconds)", *result.violations, sep="\n  ")

@@ -10,7 +10,7 @@ from commands import OPERATIONS, KeysDirectory, Resume, World
 from connections import Connection, Marker
 from model import (ABSENT, EVERYTHING, MAYBE, NO, NOTHING, YES, Actions, Bounds, Certificate, Model,
                    Plan, actions, narrows)
-from sequence import EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, draw
+from sequence import COMPOUND_COMMANDS, EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, REMOTE, draw
 from users import Channel, User
 
 OUTPUT = """\
@@ -35,11 +35,14 @@ class GeneratorTest(unittest.TestCase):
 
     def test_every_command_edit_and_disturbance_is_drawn(self) -> None:
         steps = [step for seed in range(200) for step in draw(seed).steps]
-        self.assertEqual({it.command.verb for it in steps}, {*OPERATIONS, "copy"})
+        self.assertEqual({it.command.verb for it in steps}, {*OPERATIONS, *COMPOUND_COMMANDS})
         self.assertEqual({it.command.verb for it in steps if it.signal}, set(INTERRUPTIBLE))
         self.assertEqual({it.command.verb for it in steps if it.confirms_late}, set(PROMPTING))
         self.assertEqual({key[0] for it in steps for key in it.command.inventory.values},
                          set(EDIT_WEIGHTS))
+
+    def test_at_least_half_of_the_sequences_have_three_nodes(self) -> None:
+        self.assertGreaterEqual(sum(draw(seed).layout == REMOTE for seed in range(200)), 100)
 
 
 class ModelTest(unittest.TestCase):

@@ -15,8 +15,11 @@ from typing import Iterator
 # the other commands, which cost 1 each.
 BUDGET, DEPLOYMENT_COST = 12, 3
 NODES_MAX = 3
-# Only a node that was installed over sshd serves Unix accounts. Commands cost much more CPU there.
-SSHD_SHARE = 0.125
+# In the layout LOCAL, the members change. In SYSTEM, the first node is installed as root over sshd,
+# and serves Unix accounts. In REMOTE, three nodes are on hosts that can fail.
+LOCAL, SYSTEM, REMOTE = "local", "system", "remote"
+LAYOUT_WEIGHTS = {LOCAL: 3.0, SYSTEM: 1.0, REMOTE: 6.0}
+REMOTE_NODES = ("n1", "n2", "n3")
 
 OPERATORS = ("A", "B")
 FIRST_NODE = "n1"
@@ -31,14 +34,20 @@ ACCOUNTS = (f"account {UID}", f"group {GID}")
 PERMISSIONS = ("write", "read", "write:a/", "write:b/", "read:a/", "write:a/,read:b/")
 
 COMMAND_WEIGHTS = {"deploy": 12, "issue": 7, "revoke": 6, "rotate": 5, "renew": 2, "copy": 1,
-                   "keys resume": 1, "restart": 0.3}
+                   "keys resume": 1, "keys rollback": 1, "restart": 0.3}
+# The weights of the episodes. Only the layout REMOTE has outages.
+EPISODE_WEIGHTS = {"command": 10.0, "outage": 9.0, "revoked node": 1.5, "revoked sidecar": 0.5,
+                   "restore": 1.5, "second cluster": 0.5}
 EDIT_WEIGHTS = {"member": 1, "person": 2, "account": 6, "ca": 2, "sidecar": 3, "user": 4,
                 "setting": 1}
 ROTATIONS = ("--ca operator", "--ca operator", "--ca operator --until switched", "--ca host",
-             "--ca host --until learned", "--ca peer", "--ca root", f"--node {FIRST_NODE}",
+             "--ca host --until learned", "--ca peer --until learned", "--ca peer",
+             "--ca root", f"--node {FIRST_NODE}",
              "--operators", "--operators", "--hosts", "--peers")
 # These commands print a plan. If one does not ask for confirmation, the colleague runs after it.
 PROMPTING = ("deploy", "rotate")
+# These stand for several commands, or for none of paxos-ctl.
+COMPOUND_COMMANDS = ("copy", "status", "restore", "second cluster")
 INTERRUPTIBLE = ("deploy", "rotate", "revoke", "renew", "keys resume")
 
 
@@ -64,10 +73,17 @@ class Command:
     arguments: tuple[str, ...]
     inventory: Inventory
     edits: str = ""
+    # The hosts whose sshd this operator cannot reach, and those among them whose nodes are down.
+    unreachable: tuple[str, ...] = ()
+    down: tuple[str, ...] = ()
+    lacks_root_key: bool = False
 
     def __str__(self) -> str:
-        edits = f" [{self.edits}]" if self.edits else ""
-        return " ".join((f"{self.operator}:", self.verb, *self.arguments)) + edits
+        notes = [self.edits, "without the root key" * self.lacks_root_key,
+                 *(f"{node} is {'down' if node in self.down else 'unreachable'}"
+                   for node in self.unreachable)]
+        return " ".join((f"{self.operator}:", self.verb, *self.arguments,
+                         *(f"[{note}]" for note in notes if note)))
 
 
 @dataclass(frozen=True)
@@ -89,27 +105,33 @@ class Step:
 
 @dataclass(frozen=True)
 class Sequence:
-    uses_sshd: bool
+    layout: str
     steps: list[Step]
+    last_inventory: Inventory
 
     def __str__(self) -> str:
-        first = f"{FIRST_NODE} is " + ("installed over sshd" if self.uses_sshd else "local")
-        return "\n".join([first, *(f"  {n}. {step}" for n, step in enumerate(self.steps, 1))])
+        steps = (f"  {number}. {step}" for number, step in enumerate(self.steps, 1))
+        return "\n".join([f"layout {self.layout}", *steps])
 
 
 class Generator:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.uses_sshd = self.chance(SSHD_SHARE)
+        self.layout = self.weighted(LAYOUT_WEIGHTS)
+        self.episodes = {kind: weight * self.random.uniform(0.1, 1)
+                         for kind, weight in EPISODE_WEIGHTS.items()
+                         if kind != "outage" or self.layout == REMOTE}
         self.commands = {verb: weight * self.random.uniform(0.1, 1)
                          for verb, weight in COMMAND_WEIGHTS.items()}
         self.edits = {kind: weight * self.random.expovariate(1)
                       for kind, weight in EDIT_WEIGHTS.items()
-                      if kind != "account" or self.uses_sshd}
+                      if (kind != "account" or self.layout == SYSTEM)
+                      and (kind != "member" or self.layout != REMOTE)}
         self.cost = 0
         self.last_node_id = 1
         self.issued: list[str] = []
-        self.latest = Inventory({("member", "", FIRST_NODE): "present",
+        nodes = REMOTE_NODES if self.layout == REMOTE else (FIRST_NODE,)
+        self.latest = Inventory({**{("member", "", node): "present" for node in nodes},
                                  ("sidecar", "", SIDECARS[0]): self.random.choice(PERMISSIONS)})
         for kind in ("person", "ca", "user", "account"):
             if kind in self.edits:
@@ -170,9 +192,64 @@ class Generator:
                 inventory = self.edit(inventory, self.weighted(self.edits))
             edits, self.latest = inventory.changes_since(self.latest), inventory
         self.checkouts[operator] = inventory
-        return Command(operator, verb, self.arguments(verb), inventory, edits)
+        lacks_root_key = self.chance(0.4 if verb == "renew" else 0.05)
+        return Command(operator, verb, self.arguments(verb), inventory, edits,
+                       lacks_root_key=lacks_root_key)
+
+    def plain(self, operator: str, verb: str, *arguments: str) -> Command:
+        self.cost += 1
+        self.checkouts[operator] = self.latest
+        return Command(operator, verb, arguments, self.latest)
 
     def episode(self) -> Iterator[Step]:
+        kind, operator = self.weighted(self.episodes), self.random.choice(OPERATORS)
+        if kind == "command":
+            yield from self.disturbed_command()
+        elif kind == "outage":
+            yield from self.outage()
+        elif kind == "revoked node":
+            node, *others = self.random.sample(sorted(self.latest.section("member")),
+                                               len(self.latest.section("member")))
+            unreachable = tuple(others[:1]) if self.layout == REMOTE else ()
+            yield Step(replace(self.plain(operator, "revoke node", node), unreachable=unreachable))
+            yield Step(self.plain(operator, "rotate", "--node", node))
+        elif kind == "revoked sidecar":
+            yield Step(self.plain(operator, "revoke", "sidecar", self.random.choice(SIDECARS)))
+        elif kind == "restore":
+            if self.chance(0.7):
+                owners = [*self.latest.section("person"), *COMPANY_CAS]
+                yield Step(self.plain(operator, "revoke", "key", self.random.choice(owners)))
+            self.cost += DEPLOYMENT_COST
+            yield Step(self.plain(operator, "restore"))
+        else:
+            yield Step(self.plain(operator, "second cluster"))
+
+    def outage(self) -> Iterator[Step]:
+        """Yields commands of both operators while each of them reaches only some hosts."""
+        nodes = self.random.sample(REMOTE_NODES, len(REMOTE_NODES))
+        one, others = tuple(nodes[:1]), tuple(sorted(nodes[1:]))
+        # For each operator, the unreachable hosts and whether their nodes are down.
+        views = self.random.choice([
+            [(others, True), (one, True)],  # A network split.
+            [(others, True), (one, True)],
+            [(one, True), (one, True)],  # A host is down.
+            [(one, False), ((), False)],  # One operator cannot log in to a host.
+            [((), False), (REMOTE_NODES, False)],  # One operator is offline.
+            [((), False), (REMOTE_NODES, False)]])
+        for operator, (unreachable, is_down) in zip(self.random.sample(OPERATORS, 2), views):
+            weights = {"revoke": 6.0, "issue": 1.0, "renew": 1.0, "rotate": 2.0, "deploy": 3.0}
+            if not unreachable:
+                weights["rotate"] = 12.0
+            elif len(unreachable) > 1:
+                del weights["deploy"]
+            for _ in range(self.random.randint(1, 2)):
+                command = self.command(operator, self.weighted(weights))
+                command = replace(command, unreachable=unreachable, down=unreachable * is_down)
+                is_repeated = command.verb == "revoke" and unreachable and self.chance(0.5)
+                yield from [Step(command)] * (self.random.randint(2, 4) if is_repeated else 1)
+        yield Step(self.plain(self.random.choice(OPERATORS), "status"))
+
+    def disturbed_command(self) -> Iterator[Step]:
         """Yields a command, and the commands with which its operator reacts to an interruption."""
         operator, colleague = self.random.sample(OPERATORS, 2)
         command = self.command(operator, self.weighted(self.commands))
@@ -189,6 +266,8 @@ class Generator:
                     yield Step(replace(command, verb=verb, arguments=(), edits=""))
         else:
             yield Step(command)
+            if "--until" in command.arguments and self.chance(0.5):
+                yield Step(self.plain(operator, "keys rollback"))
 
 
 def draw(seed: int) -> Sequence:
@@ -196,8 +275,8 @@ def draw(seed: int) -> Sequence:
     first = generator.latest
     steps = [Step(Command(OPERATORS[0], "deploy", (), first, first.changes_since(Inventory())))]
     steps.append(Step(generator.command(OPERATORS[0], "issue")))
-    if generator.chance(0.5):
+    if generator.chance(0.75):
         steps.append(Step(generator.command(OPERATORS[1], "copy")))
     while generator.cost < BUDGET:
         steps.extend(generator.episode())
-    return Sequence(generator.uses_sshd, steps)
+    return Sequence(generator.layout, steps, generator.latest)

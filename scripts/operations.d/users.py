@@ -16,7 +16,7 @@ from connections import (CLOSED, RESPONSE_SECONDS_MAX, Batch, Connection, Etcd, 
                          Marker, Watch)
 from model import (EVERYTHING, EXCESS, MAYBE, NOTHING, PREFIXES, TOKEN_HOLDERS, YES, Actions,
                    Bounds, Certificate, Model)
-from sequence import ACCOUNTS, FIRST_NODE, PRINCIPALS
+from sequence import ACCOUNTS, FIRST_NODE, PRINCIPALS, REMOTE_NODES
 
 # Access must match the model this long after a command has exited.
 SETTLE_SECONDS = 5.0
@@ -81,6 +81,8 @@ class User:
     bounds: Callable[[], Bounds]
     channels: list[Channel]
     probes: Counter[str] = field(default_factory=Counter)
+    # What the last new connection of the first channel could do.
+    observed: Actions = NOTHING
 
     def mismatches(self, marker: Marker, must_serve: bool) -> str:
         bounds = self.bounds() & (YES if must_serve else MAYBE)
@@ -90,6 +92,8 @@ class User:
             for age, succeeded in channel.observe(marker, bounds).items():
                 self.probes[f"connections: {channel.kind}"] += 1
                 self.probes[f"predictions: {precision}"] += 1
+                if age == "new" and channel is self.channels[0]:
+                    self.observed = succeeded
                 mismatch = bounds.mismatch(channel.tries, succeeded)
                 if mismatch:
                     found.setdefault(mismatch, []).append(f"{age} {channel.kind}")
@@ -181,6 +185,14 @@ class Users:
         for user in self.users.values():
             if user.host.startswith("n") and user.host not in members:
                 user.retire()
+
+    def disagreements(self) -> list[str]:
+        """Returns the users who could do more through one node than through another."""
+        observed: dict[str, set[Actions]] = {}
+        for name, user in self.users.items():
+            if user.channels and user.host in REMOTE_NODES:
+                observed.setdefault(name.rpartition(" on ")[0], set()).add(user.observed)
+        return [name for name, results in observed.items() if len(results) > 1]
 
     def write_marker(self) -> Marker:
         self.rounds += 1

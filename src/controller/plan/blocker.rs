@@ -8,6 +8,7 @@ use super::drift::changed;
 use crate::desired::NodeSpec;
 use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::placement::homes::Elsewhere;
+use crate::facts::trust::IF_KEYS_ARE_LOST;
 use crate::host::found::PortHolder;
 use crate::keys::newer::Newer;
 use crate::wire::error::{Code, Failure};
@@ -310,7 +311,8 @@ fn describe_lost_credentials() -> (String, String) {
     let message =
         "the cluster exists, but its credentials are gone; the nodes would reject new ones";
     let hint = format!(
-        "restore the keys directory from your copy of it, or specify it with --keys-dir; {GIVE_UP}"
+        "restore the keys directory from your copy of it, or specify it with --keys-dir; \
+         {IF_KEYS_ARE_LOST}; {GIVE_UP}"
     );
     (message.to_owned(), hint)
 }

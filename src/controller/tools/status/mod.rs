@@ -1,7 +1,8 @@
 //! `paxos-ctl status`: the state of a cluster's hosts and nodes.
 //!
 //! `overview` summarizes the nodes' status reports. `advice` suggests disaster recovery if too many
-//! nodes are lost. `access` reports nodes that admit different users. `logs` merges the logs of all nodes.
+//! nodes are lost. `access` reports nodes that admit different users. `logs` merges the logs of all
+//! nodes.
 
 mod access;
 pub(crate) mod advice;
@@ -21,7 +22,7 @@ use crate::facts::observe::starting::{LINES, progress};
 use crate::facts::placement::homes::elsewhere;
 use crate::facts::placement::locate::recorded_members;
 use crate::facts::state::KnownMember;
-use crate::facts::trust::must_be_one_cluster;
+use crate::facts::trust::{IF_KEYS_ARE_LOST, must_be_one_cluster};
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths};
 use crate::plan::planner::plan_nodes;
@@ -180,7 +181,8 @@ fn credentials_error(cluster: &Cluster, failure: Failure) -> Failure {
     let message = format!(
         "cluster {name} is running, but {directory} lacks its CAs, so its nodes cannot be queried"
     );
-    Failure::new(Code::BadSettings, message, "specify its keys directory with --keys-dir")
+    let hint = format!("specify its keys directory with --keys-dir; {IF_KEYS_ARE_LOST}");
+    Failure::new(Code::BadSettings, message, hint)
 }
 
 /// Converts the observations into input for the deployment planner.

@@ -18,8 +18,8 @@ fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the fingerprints that a backup's bundles revoke, as far as the bundles form a signed chain.
-/// The chain begins with the first bundle that is signed by its own root key.
+/// Returns the fingerprints that a backup's bundles revoke, as far as the bundles form a signed
+/// chain. The chain begins with the first bundle that is signed by its own root key.
 pub(crate) fn revoked_in_backup(
     cluster: ClusterId,
     published: &[(u64, Bytes)],
@@ -50,8 +50,8 @@ pub(crate) fn revoked_in_folder(cluster: ClusterId, folder: &Path) -> BTreeSet<S
 }
 
 impl ClusterKeys {
-    /// Returns the fingerprints of the revoked keys that could log in to another cluster. The keys of
-    /// this cluster's nodes and CAs are left out, as far as this directory knows them.
+    /// Returns the fingerprints of the revoked keys that could log in to another cluster. The keys
+    /// of this cluster's nodes and CAs are left out, as far as this directory knows them.
     pub(crate) fn revoked_user_keys(&self) -> Result<BTreeSet<String>, KeysError> {
         let mut own = self.past_signers()?;
         own.extend(self.issued()?.into_iter().filter(|it| it.person.is_none()).map(|it| it.key));
@@ -60,7 +60,8 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Signs a bundle that revokes those of `prints` that are neither revoked nor a CA of this cluster.
+    /// Signs a bundle that revokes those of `prints` that are neither revoked nor a CA of this
+    /// cluster.
     pub(crate) fn inherit(&mut self, prints: &BTreeSet<String>) -> Result<(), KeysError> {
         let known: BTreeSet<String> = revoked_keys(&self.keys.bundle).collect();
         let new = prints.difference(&known).filter(|print| self.keys.role_of(print).is_none());

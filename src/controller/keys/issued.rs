@@ -473,7 +473,8 @@ impl Issuer {
             }
         }
         let mut wanted = self.keys.revocations(target, coverage, now)?;
-        // Otherwise the next certificate for the name would be for the same key, which may have leaked.
+        // Otherwise the next certificate for the name would be for the same key, which may have
+        // leaked.
         let generated = self.keys.person_in(target)?.and_then(|name| self.keys.generated_key(name));
         let is_plain =
             |key: &PublicKey| self.plain_keys.iter().any(|it| it.key_data() == key.key_data());

@@ -136,8 +136,8 @@ impl Issuer {
         self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
     }
 
-    /// Saves the public root key that has signed a bundle, if no file has it yet, and returns whether
-    /// it did. This happens when another copy has finished a rotation of the root key.
+    /// Saves the public root key that has signed a bundle, if no file has it yet, and returns
+    /// whether it did. This happens when another copy has finished a rotation of the root key.
     fn pin_new_root(&self, signed: &str) -> Result<bool, KeysError> {
         let (directory, new) = (&self.keys.directory, new_ca_file(CaRole::Root));
         let pinned = [read_public(directory, ROOT)?, read_public(directory, &new)?];

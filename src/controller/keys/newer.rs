@@ -152,7 +152,8 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Continues with the result of [`ClusterKeys::caught_up`], and saves its bundle if it is signed.
+    /// Continues with the result of [`ClusterKeys::caught_up`], and saves its bundle if it is
+    /// signed.
     pub(crate) fn continue_with(&mut self, keys: ClusterKeys) -> Result<(), KeysError> {
         if keys.needs_merge {
             self.keys = keys;

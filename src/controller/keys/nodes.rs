@@ -141,8 +141,8 @@ impl ClusterKeys {
         Ok(files)
     }
 
-    /// Like [`ClusterKeys::credentials`], for a host that has the files `found`. Another copy of the
-    /// keys directory may have installed better certificates there, and those are kept.
+    /// Like [`ClusterKeys::credentials`], for a host that has the files `found`. Another copy of
+    /// the keys directory may have installed better certificates there, and those are kept.
     pub(crate) fn credentials_for(
         &self,
         name: &str,
@@ -172,8 +172,8 @@ impl ClusterKeys {
         vec![self.bundle_file(), self.root_file()]
     }
 
-    /// Returns the certificates in `local`, each replaced by that of the same node in `installed` if
-    /// that is better. With `keeps_others`, the trusted certificates of further nodes are added.
+    /// Returns the certificates in `local`, each replaced by that of the same node in `installed`
+    /// if that is better. With `keeps_others`, the trusted certificates of further nodes are added.
     fn best_certificates(
         &self,
         role: CaRole,
@@ -224,8 +224,8 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Records the key that a node has now, if another copy of the keys directory has added the node
-    /// or replaced its key. `known` holds peer certificates from the hosts.
+    /// Records the key that a node has now, if another copy of the keys directory has added the
+    /// node or replaced its key. `known` holds peer certificates from the hosts.
     pub(crate) fn learn_node_key(
         &self,
         name: &str,

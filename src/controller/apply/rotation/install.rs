@@ -146,8 +146,8 @@ impl KeyManager<'_> {
     }
 }
 
-/// Checks that a host holds this cluster and, if it gets the bundle, that it loses nothing by it. The
-/// host may have been unreachable while the keys directory caught up.
+/// Checks that a host holds this cluster and, if it gets the bundle, that it loses nothing by it.
+/// The host may have been unreachable while the keys directory caught up.
 fn must_be_replaceable(
     keys: &ClusterKeys,
     node: &NodeSpec,

@@ -63,8 +63,8 @@ pub(super) enum KeysVerb {
     /// Revokes a certificate or a key on every node, and closes its connections
     Revoke {
         /// What to revoke: a person or node name, a certificate's serial or key ID, a key's
-        /// fingerprint, or a key or certificate file. Use person:NAME for a name that is recorded only in another copy of
-        /// the keys directory
+        /// fingerprint, or a key or certificate file. Use person:NAME for a name that is recorded
+        /// only in another copy of the keys directory
         #[arg(value_name = "NAME|SERIAL|KEYFILE")]
         what: String,
         #[command(flatten)]

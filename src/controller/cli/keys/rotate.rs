@@ -123,7 +123,8 @@ impl KeysCommand<'_> {
     /// Returns the epoch of the bundle that the operation starts from.
     pub(super) fn show_plan(self, operation: &KeyOperation) -> Result<u64, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
-        // The operation repeats this step, and then reports any error and records it in the journal.
+        // The operation repeats this step, and then reports any error and records it in the
+        // journal.
         let report = manager.open_issuer().and_then(|mut issuer| manager.catch_up(&mut issuer));
         let Ok(HostsReport { catch_up, .. }) = report else { return epoch(self.cluster) };
         if self.format == Format::Table {

@@ -3,6 +3,7 @@
 mod access;
 mod company_ca;
 pub mod copied_inventory;
+mod copies;
 mod names;
 pub mod revocation;
 pub mod rotation;

@@ -3,7 +3,7 @@
 
 use super::observe::client::{Contact, NodeClient};
 use super::state::{Backup, ClusterState};
-use super::trust::{Identity, compare};
+use super::trust::Identity;
 use crate::desired::{NodeSpec, Topology};
 use crate::host::error::HostError;
 use crate::host::interface::Host;
@@ -191,9 +191,6 @@ impl Cluster {
         // A pod is reached only by its name, so a response from it proves which cluster it holds.
         let mut nodes = self.named_nodes(&[])?;
         nodes.retain(|node| node.connection.pod().is_none());
-        let keys = self.existing_keys()?;
-        let current =
-            self.with_hosts(&nodes, |hosts| compare(&keys, hosts, &Default::default()))?;
-        NodeClient::new(&current.keys, &self.topology.cluster)
+        NodeClient::new(&self.current_keys(&nodes)?, &self.topology.cluster)
     }
 }

@@ -110,7 +110,8 @@ impl Sidecar {
 
     /// Returns whether the sidecar's newest certificate is revoked, here and on its host.
     pub(crate) fn has_lost_access(&self, keys: &ClusterKeys, installed: &Files) -> bool {
-        self.certificate(keys).ok().flatten().is_some_and(|it| is_revoked(keys, &it))
+        let newest = self.certificate(keys).ok().flatten().or_else(|| certificate_in(installed));
+        newest.is_some_and(|it| is_revoked(keys, &it))
             && self.installed_successor(keys, installed).is_none()
     }
 

@@ -17,7 +17,7 @@ use crate::paxos::members::change::is_node_name;
 use crate::transport::pki::certify;
 use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::access::AccessReport;
+use crate::wire::show::access::{AccessReport, SIDECAR_PREFIX};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -94,7 +94,10 @@ pub(crate) fn warn_about_unknown(
     };
     let known: BTreeSet<String> = known.iter().map(Sidecar::key_name).collect();
     unknown.retain(|name| {
-        is_person_name(name) && !known.contains(*name) && !matches!(keys.has_person(name), Ok(true))
+        name.starts_with(SIDECAR_PREFIX)
+            && is_person_name(name)
+            && !known.contains(*name)
+            && !matches!(keys.has_person(name), Ok(true))
     });
     let warning = |name| {
         ctl_hint!(

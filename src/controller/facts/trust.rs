@@ -73,6 +73,12 @@ impl Cluster {
             .find(&NodePaths::of(node), &Wanted { executable: None, files: &names::of_trust() })
     }
 
+    /// Returns the keys as they would be after catching up with the hosts of `nodes`.
+    pub(crate) fn current_keys(&self, nodes: &[&NodeSpec]) -> Result<ClusterKeys, Failure> {
+        let keys = self.existing_keys()?;
+        Ok(self.with_hosts(nodes, |hosts| compare(&keys, hosts, &BTreeMap::new()))?.keys)
+    }
+
     /// Calls `read` with those of `nodes` whose hosts can be inspected.
     pub(crate) fn with_hosts<T>(
         &self,
@@ -106,8 +112,8 @@ pub(crate) fn must_be_one_cluster(
 
 pub(crate) fn other_cluster(keys: &ClusterKeys, nodes: &str, id: u128) -> Failure {
     let message = format!(
-        "the keys in {} belong to the cluster with the ID {}, but the cluster with the ID {id:032x} \
-         is installed for {nodes}: two clusters share a name or a keys directory",
+        "the keys in {} belong to the cluster with the ID {}, but the cluster with the ID \
+         {id:032x} is installed for {nodes}: two clusters share a name or a keys directory",
         keys.directory().display(),
         keys.cluster_id()
     );
@@ -130,13 +136,14 @@ impl Stuck {
             Stuck::UnknownRoot(node) => {
                 (format!("{node}: {}", Newer::Root), NEWEST_COPY.to_owned())
             }
-            Stuck::Conflict(Conflict::UnknownCa(role, print)) => (
+            Stuck::Conflict(Conflict::UnknownCa(role, print) | Conflict::LocalCa(role, print)) => (
                 format!(
-                    "this keys directory conflicts with the hosts, which use the {role} CA {print} \
-                     from another copy"
+                    "this keys directory and the hosts disagree about the {role} CA {print}, which \
+                     is from another copy"
                 ),
                 ctl_hint!(
-                    "with the copy that has that CA, run {}; then copy it here",
+                    "with the copy that has that CA, run {}; then copy it here. If no copy has it, \
+                     {NEWEST_COPY}",
                     "keys resume"
                 ),
             ),
@@ -185,7 +192,9 @@ pub(crate) fn compare(
     let owned: Vec<BTreeSet<String>> = ours.iter().map(offered).collect();
     let texts: Vec<BTreeSet<&str>> =
         owned.iter().map(|texts| texts.iter().map(String::as_str).collect()).collect();
-    let verified = keys.verify_all(texts.iter().flatten().copied().collect());
+    let verified = keys.verify_all(&texts);
+    let has_no_root = verified.is_none();
+    let verified = verified.unwrap_or_default();
     let mut notes = Vec::new();
     for ((node, found), texts) in ours.iter().zip(&texts) {
         if (found.log || found.running.is_some())
@@ -199,11 +208,23 @@ pub(crate) fn compare(
     }
     let unknown = ours.iter().filter(|(_, it)| Identity::of(keys, it) == Identity::UnknownRoot);
     let unknown: Vec<&String> = unknown.map(|(node, _)| &node.name).collect();
-    let result = if (unknown.len() + strangers.len()) * 2 > hosts.len() {
-        Err(Stuck::UnknownRoot(unknown[0].clone()))
+    let result = if has_no_root {
+        Err(Stuck::Conflict(Conflict::NoCa(CaRole::Root, Box::new(keys.trust_bundle().clone()))))
     } else {
         keys.caught_up(&texts, &verified)?.map_err(Stuck::Conflict)
     };
+    // A host with an unknown root key may be the only sign that the local root key was retired. The
+    // thief of that key could sign any CAs, so a change of CAs then needs most hosts.
+    let is_vouched_for = |after: &ClusterKeys| {
+        let cas = &after.trust_bundle().ca_keys;
+        let lists = |text: &&str| verified.get(text).is_some_and(|it| it.ca_keys == *cas);
+        let agreeing = texts.iter().filter(|texts| texts.iter().any(lists)).count();
+        *cas == keys.trust_bundle().ca_keys || agreeing * 2 > hosts.len()
+    };
+    let is_outdated = (unknown.len() + strangers.len()) * 2 > hosts.len()
+        || result.as_ref().is_ok_and(|after| !is_vouched_for(after));
+    let outdated = unknown.first().filter(|_| is_outdated);
+    let result = outdated.map_or(result, |node| Err(Stuck::UnknownRoot((*node).clone())));
     let stuck = result.as_ref().err().cloned();
     let after = result.unwrap_or_else(|_| keys.clone());
     let is_changed = after.trust_bundle() != keys.trust_bundle();

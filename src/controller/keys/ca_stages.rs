@@ -172,17 +172,20 @@ impl Issuer {
         })
     }
 
-    /// Signs `merged`, in which no CA of `role` is left, with a new CA that signs at once.
+    /// Signs `merged` with a new CA for each of `roles`, which have none left. It signs at once.
     pub(crate) fn replace_revoked_cas(
         &mut self,
-        role: CaRole,
-        merged: Bundle,
+        roles: &[CaRole],
+        mut merged: Bundle,
     ) -> Result<(), KeysError> {
-        let revoked = self.keys.directory.join(new_ca_file(role));
-        unless_missing(fs::remove_file(&revoked)).map_err(KeysError::file("remove", &revoked))?;
-        let key = self.create_successor(role)?;
+        for role in roles.iter().copied() {
+            let revoked = self.keys.directory.join(new_ca_file(role));
+            unless_missing(fs::remove_file(&revoked))
+                .map_err(KeysError::file("remove", &revoked))?;
+            let key = self.create_successor(role)?;
+            merged.ca_keys.push(Ca { role, stage: CaStage::Current, key });
+        }
         self.keys = self.keys.with_bundle(merged, None);
-        self.keys.bundle.ca_keys.push(Ca { role, stage: CaStage::Current, key });
         self.sign_merge()
     }
 
@@ -322,7 +325,8 @@ mod tests {
         stages.begin_rotation(ROLE).unwrap();
         stages.revert_rotation(ROLE).unwrap();
         assert_eq!(phase(&stages), Phase::DroppingNew);
-        // The abandoned CA never reached a node, so the next rotation may reuse its key.
+        assert!(stages.begin_rotation(ROLE).is_err(), "the abandoned CA is revoked");
+        stages.settle(ROLE).unwrap();
         stages.begin_rotation(ROLE).unwrap();
         stages.switch(ROLE).unwrap();
         stages.drop_ca(ROLE).unwrap();

@@ -7,38 +7,52 @@ use super::{ClusterKeys, Issuer, KeysError, read_keys};
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use bytes::Bytes;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// Returns whether `word` is a key's SHA-256 fingerprint. A bundle's parser checks only its prefix.
+pub(crate) fn is_fingerprint(word: &str) -> bool {
+    let digest = word.strip_prefix("SHA256:").and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok());
+    digest.is_some_and(|digest| digest.len() == Sha256::output_size())
+}
+
 fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
     bundle.revocations.iter().filter_map(|line| match line {
-        Revocation::Fingerprint(print) => Some(print.clone()),
+        Revocation::Fingerprint(print) if is_fingerprint(print) => Some(print.clone()),
         _ => None,
     })
 }
 
-/// Returns the fingerprints that a backup's bundles revoke, as far as the bundles form a signed
-/// chain. The chain begins with the first bundle that is signed by its own root key.
+/// Returns the fingerprints that a backup's bundles revoke, and the number of signed chains that the
+/// bundles form. A chain begins with a bundle that is signed by its own root key.
+///
+/// A second chain comes from a compromised node. The backup cannot show which chain is the forged
+/// one, so all of them count: a forgery can then revoke keys, but cannot hide a revocation.
 pub(crate) fn revoked_in_backup(
     cluster: ClusterId,
     published: &[(u64, Bytes)],
-) -> BTreeSet<String> {
-    let (mut revoked, mut roots) = (BTreeSet::new(), None::<Bundle>);
+) -> (BTreeSet<String>, usize) {
+    let (mut revoked, mut chains) = (BTreeSet::new(), Vec::<Bundle>::new());
     for text in published.iter().filter_map(|(_, signed)| std::str::from_utf8(signed).ok()) {
-        let verified = match &roots {
-            Some(last) => {
-                Bundle::verify_by_any(text, &Vec::from_iter(last.ca_keys(CaRole::Root))).ok()
-            }
-            None => Bundle::verify_self_signed(text),
+        let continued = chains.iter_mut().find_map(|last| {
+            let roots = Vec::from_iter(last.ca_keys(CaRole::Root));
+            Some((Bundle::verify_by_any(text, &roots).ok()?, Some(last)))
+        });
+        let verified = continued.or_else(|| Some((Bundle::verify_self_signed(text)?, None)));
+        let Some((bundle, last)) = verified.filter(|(it, _)| it.cluster_id == cluster) else {
+            continue;
         };
-        let Some(bundle) = verified.filter(|it| it.cluster_id == cluster) else { continue };
         revoked.extend(revoked_keys(&bundle));
-        if roots.as_ref().is_none_or(|last| bundle.epoch > last.epoch) {
-            roots = Some(bundle);
+        match last {
+            Some(last) if bundle.epoch > last.epoch => *last = bundle,
+            Some(_) => {}
+            None => chains.push(bundle),
         }
     }
-    revoked
+    (revoked, chains.len())
 }
 
 /// Returns the fingerprints that the keys directory of `cluster` revokes, if that is in `folder`.

@@ -314,7 +314,7 @@ impl ClusterKeys {
         }
     }
 
-    fn node_key(&self, name: &str) -> Result<Option<PublicKey>, KeysError> {
+    pub(super) fn node_key(&self, name: &str) -> Result<Option<PublicKey>, KeysError> {
         // Validate the name first, to prevent path traversal.
         if identity::is_person_name(name) {
             read_key(&self.node_path(name, NODE_KEY))

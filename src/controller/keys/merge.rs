@@ -29,6 +29,8 @@ pub(crate) enum Conflict {
     /// Most hosts use a CA that this copy has never seen, but their bundle does not prove that the
     /// CA is newer than the local one. The string is its fingerprint.
     UnknownCa(CaRole, String),
+    /// Only the local bundle lists the CA with this fingerprint, and this copy did not create it.
+    LocalCa(CaRole, String),
 }
 
 fn cas_of(bundle: &Bundle, role: CaRole) -> Vec<&Ca> {
@@ -79,11 +81,21 @@ impl<'a> Merge<'a> {
         }
         let is_later = highest.is_some_and(|it| it.epoch >= self.cas_since);
         let Some(theirs) = theirs.filter(|theirs| is_later && *theirs != ours) else {
-            return self.unknown_signer(role).map_or(Ok(ours), Err);
+            let conflict = self.unknown_signer(role).or(highest.and(self.local_ca(role)));
+            return conflict.map_or(Ok(ours), Err);
         };
         // Keep a rotation of this copy that the hosts' bundle has not seen yet.
         let inherited = &prints(&ours) - &self.history.created;
         Ok(if ours.len() > theirs.len() && inherited == prints(&theirs) { ours } else { theirs })
+    }
+
+    /// Finds a CA that nothing but the local bundle vouches for. This copy may have adopted it from
+    /// the thief of a root key, before it learned that the key was retired.
+    fn local_ca(&self, role: CaRole) -> Option<Conflict> {
+        let on_hosts = Vec::from_iter(self.hosts.iter().flatten().flat_map(|it| cas_of(it, role)));
+        let only_here = &prints(&cas_of(self.local, role)) - &prints(&on_hosts);
+        let print = only_here.difference(&self.history.created).next()?;
+        Some(Conflict::LocalCa(role, print.clone()))
     }
 
     /// Finds a signing CA that most hosts list and the local bundle does not. A minority proves
@@ -291,6 +303,18 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_ca_that_only_the_local_bundle_lists_stays_only_if_this_copy_created_it() {
+        let hosts = [vec![first_bundle()]];
+        let mut local = Directory::of(&hosts[0][0]);
+        local.rotate(CaRole::Operator, false);
+        let created = &all_cas(&local.bundle) - &all_cas(&hosts[0][0]);
+        let conflict = Conflict::LocalCa(CaRole::Operator, created.first().unwrap().clone());
+        assert_eq!(merge(&local.bundle, &local.history, &hosts), Err(conflict));
+        local.history.created = created;
+        assert_eq!(merge(&local.bundle, &local.history, &hosts), Ok(local.bundle));
     }
 
     /// One copy rotates CAs. Another is made at some point, and then signs revocations that reach

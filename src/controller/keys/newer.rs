@@ -83,17 +83,32 @@ impl ClusterKeys {
     }
 
     /// Parses the bundles that are signed by a root key which the local bundle lists, and which
-    /// none of these bundles revokes.
-    pub(crate) fn verify_all<'a>(&self, texts: BTreeSet<&'a str>) -> BTreeMap<&'a str, Bundle> {
+    /// none of these bundles revokes. `hosts` has the bundles of each host.
+    ///
+    /// If two root keys revoke each other, one of them is stolen. The one whose bundles are on most
+    /// hosts then counts. Returns `None` if there is no such key.
+    pub(crate) fn verify_all<'a>(
+        &self,
+        hosts: &[BTreeSet<&'a str>],
+    ) -> Option<BTreeMap<&'a str, Bundle>> {
+        let texts: BTreeSet<&str> = hosts.iter().flatten().copied().collect();
         let by = |roots: &[&PublicKey]| -> BTreeMap<&'a str, Bundle> {
             texts.iter().filter_map(|text| Some((*text, self.verify_by(text, roots)?))).collect()
         };
-        let mut roots = self.bundle.roots(&self.root);
-        let (verified, listed) = (by(&roots), roots.len());
+        let listed = self.bundle.roots(&self.root);
+        let (verified, mut roots) = (by(&listed), listed.clone());
         roots.retain(|root| {
             verified.values().all(|it| it.revokes_key(&fingerprint(root)).is_none())
         });
-        if roots.len() == listed { verified } else { by(&roots) }
+        if !roots.is_empty() {
+            return Some(if roots.len() == listed.len() { verified } else { by(&roots) });
+        }
+        let is_on_most_hosts = |signed: &BTreeMap<&str, Bundle>| {
+            let having = hosts.iter().filter(|it| it.iter().any(|text| signed.contains_key(text)));
+            having.count() * 2 > hosts.len()
+        };
+        let candidates = listed.iter().map(|root| by(&[root])).filter(is_on_most_hosts);
+        <[_; 1]>::try_from(Vec::from_iter(candidates)).ok().map(|[only]| only)
     }
 
     /// Returns the fingerprints of the CAs that have signed the archived certificates.

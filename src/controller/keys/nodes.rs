@@ -13,7 +13,7 @@ use super::{
 use crate::host::HostState;
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, Certificate, Validity};
+use crate::transport::pki::certify::{self, Certificate, PublicKey, Validity};
 use crate::transport::pki::identity;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +104,31 @@ impl ClusterKeys {
         };
         let host = serial(identity::HOST_CERTIFICATE)?;
         Ok(host.zip(serial(identity::PEER_CERTIFICATE)?))
+    }
+
+    /// Returns whether this directory has recorded the key `public_line` for a node, or the node's
+    /// host has a trusted peer certificate for that key.
+    pub(crate) fn knows_node_key(
+        &self,
+        name: &str,
+        id: NodeId,
+        public_line: &str,
+        found: &HostState,
+    ) -> bool {
+        let Ok(key) = PublicKey::from_openssh(public_line.trim()) else { return false };
+        let recorded = [self.node_key(name), self.replaced(name)];
+        let installed = text_in(found, identity::PEER_CERTIFICATE);
+        let certified = installed.and_then(|line| self.peer_certificate(line, id));
+        recorded.iter().flatten().flatten().any(|it| it.key_data() == key.key_data())
+            || certified.is_some_and(|it| it.public_key() == key.key_data())
+    }
+
+    /// Parses a peer certificate, if it is trusted and belongs to the node `id`.
+    fn peer_certificate(&self, line: &str, id: NodeId) -> Option<Certificate> {
+        let principal = [identity::node_principal(id, &self.bundle.cluster)];
+        let certificate = Certificate::from_openssh(line.trim()).ok();
+        certificate
+            .filter(|it| it.valid_principals() == principal && self.is_trusted(CaRole::Peer, it))
     }
 
     /// Returns whether either of the node's certificates is not yet valid.
@@ -236,12 +261,8 @@ impl Issuer {
         if read_optional(&path)?.is_some_and(|line| !self.keys.is_revoked(&line)) {
             return Ok(());
         }
-        let principal = [identity::node_principal(id, &self.keys.bundle.cluster)];
-        let newest = (known.iter().filter_map(|line| Certificate::from_openssh(line.trim()).ok()))
-            .filter(|it| {
-                it.valid_principals() == principal && self.keys.is_trusted(CaRole::Peer, it)
-            })
-            .max_by_key(Certificate::valid_after);
+        let certificates = known.iter().filter_map(|line| self.keys.peer_certificate(line, id));
+        let newest = certificates.max_by_key(Certificate::valid_after);
         let Some(newest) = newest else { return Ok(()) };
         make_directory(&self.keys.directory.join("nodes").join(name))?;
         write_text(&path, &certify::public_line(&newest.public_key().clone().into()))?;

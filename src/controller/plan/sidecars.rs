@@ -74,9 +74,13 @@ fn deploy(
 ) -> Result<(), Failure> {
     let (name, paths) = (one.sidecar.name(), &one.sidecar.paths);
     let refused = |why: &str| {
+        let copy = match one.sidecar.record {
+            Some(_) => "",
+            None => "with the copy of the keys directory that installed it, ",
+        };
         let hint = format!(
-            "take {name} out of the group {SIDECARS} and deploy; then put it back and deploy \
-             again, which gives it a new key and token"
+            "{copy}take {name} out of the group {SIDECARS} and deploy; then put it back and \
+             deploy again, which gives it a new key and token"
         );
         Err(Failure::new(Code::BadSettings, format!("sidecar {name}: {why}"), hint))
     };

@@ -35,9 +35,10 @@ impl HostsReport {
         let nodes = || self.statuses.iter();
         // Older binaries reject a bundle that lists revoked names. A compromised node could trick
         // us into signing such a bundle by reporting too high a cluster version. Therefore also
-        // check that the binary of every responding node supports revoked names.
-        let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
-            && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
+        // require that most nodes agree, or that every responding binary supports revoked names.
+        let raised = nodes().filter(|it| it.cluster_version >= Some(REVOKED_NAMES_VERSION)).count();
+        let is_raised = raised * 2 > nodes().count()
+            || (raised > 0 && nodes().all(|it| it.cluster_versions.1 >= REVOKED_NAMES_VERSION));
         if is_raised || keys.trust_bundle().revoked_names().next().is_some() {
             Coverage::AllCopies
         } else {
@@ -118,7 +119,7 @@ mod tests {
     use super::super::test_cluster::{TestCluster, file, silent};
     use super::*;
     use crate::host::in_keys;
-    use crate::keys::tests::issuer;
+    use crate::keys::tests::{issuer, key_line};
     use crate::transport::pki::bundle::{CaRole, fingerprint};
     use crate::transport::pki::certify::new_key;
     use crate::transport::pki::trust_bundle::Bundle;
@@ -203,6 +204,47 @@ mod tests {
         assert!(missed.why.message.contains("must be merged"), "{missed:?}");
         assert_eq!(installed(&fixture), before);
         assert_ne!(fixture.each(file(identity::HOST_CERTIFICATE)), certificates);
+    }
+
+    #[test]
+    fn a_host_cannot_get_a_new_key_certified_by_a_renewal() {
+        let fixture = TestCluster::new();
+        fixture.at("n3", |host| host.running = false);
+        fixture.revoke("n3").unwrap();
+        fixture.at("n3", |host| host.key = Some(key_line()));
+        let issued = fixture.keys().issued().unwrap().len();
+        let renewal = fixture.renew(&[]).unwrap();
+        assert_eq!(Vec::from_iter(renewal.missed.iter().map(|it| &it.name)), ["n3"]);
+        fixture.resume().unwrap_err();
+        assert_eq!(fixture.keys().issued().unwrap().len(), issued);
+    }
+
+    /// The thief signs a bundle with a further CA, or one that revokes the new root key.
+    #[test]
+    fn a_retired_root_key_does_not_mislead_an_outdated_copy() {
+        for is_copied_during_rotation in [false, true] {
+            let mut fixture = TestCluster::new();
+            let (stolen, mut outdated) = (copy_of_keys(&fixture), copy_of_keys(&fixture));
+            NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
+            fixture.manager().rotate(CaRole::Root, Goal::Learned, &mut silent).unwrap();
+            if is_copied_during_rotation {
+                outdated = copy_of_keys(&fixture);
+            }
+            fixture.resume().unwrap();
+            let (genuine, mut thief) = (installed(&fixture), issuer(stolen.path()));
+            thief.begin_rotation(CaRole::Operator).unwrap();
+            thief.inherit(&BTreeSet::from([fingerprint(fixture.keys().root())])).unwrap();
+            let text = fs::read(stolen.path().join(identity::BUNDLE)).unwrap();
+            fixture.at("n2", |host| host.files.insert(in_keys(identity::BUNDLE), text));
+            fixture.at("n3", |host| host.offline = !is_copied_during_rotation);
+            fixture.at("n1", |host| host.running = true);
+            switch_keys(&mut fixture, &mut outdated);
+            let before = fixture.keys().trust_bundle().clone();
+            let result = fixture.manager().issuer().map(drop);
+            assert_eq!(result.is_ok(), is_copied_during_rotation, "{result:?}");
+            let expected = if is_copied_during_rotation { &genuine } else { &before };
+            assert_eq!(fixture.keys().trust_bundle(), expected);
+        }
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl KeyManager<'_> {
     /// operator certificates that expire soon.
     pub(crate) fn certify_outdated(&self, issuer: &Issuer) -> Result<Certified, Failure> {
         let now = SystemTime::now();
-        let key_of = |node: &NodeSpec| self.key_of(node);
+        let key_of = |node: &NodeSpec| self.certified_key_of(issuer.keys(), node);
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);
         let mut certified = self.certify_nodes(&self.cluster.named_nodes(&[])?, key_of, sign)?;
         sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |_, certificate| {

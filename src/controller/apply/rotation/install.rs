@@ -35,6 +35,24 @@ impl KeyManager<'_> {
         key_in(&self.cluster.inspect_trust(node)?, node)
     }
 
+    /// Like [`KeyManager::key_of`], but fails unless some copy of the keys directory has certified
+    /// that key. A compromised host could otherwise report a new key, and outlive its revocation.
+    pub(super) fn certified_key_of(
+        &self,
+        keys: &ClusterKeys,
+        node: &NodeSpec,
+    ) -> Result<Option<String>, HostError> {
+        let found = self.cluster.inspect_trust(node)?;
+        let Some(line) = key_in(&found, node)? else { return Ok(None) };
+        must_be_replaceable(keys, node, &found, false)?;
+        if keys.is_revoked(&line) || keys.knows_node_key(&node.name, node.id, &line, &found) {
+            return Ok(Some(line));
+        }
+        let reason = "the host reports a key that was never certified for this node";
+        let hint = ctl_hint!("if the key was replaced on purpose, certify it: {}", "deploy");
+        Err(HostError::new(&NodePaths::of(node), "renew the certificates", reason, hint))
+    }
+
     /// Delivers the node's certificates and the newest trust bundle (the signed list of CAs and
     /// revocations). While the node's key is being rotated, `next_key` is its new public key.
     /// `reload` forces a reload even if the node seems up to date.

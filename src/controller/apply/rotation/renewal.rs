@@ -120,7 +120,8 @@ impl KeyManager<'_> {
                 issuer.certify_node(None, &node.name, node.id, line, now).map(|()| true)
             }
         };
-        let mut certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
+        let key_of = |node: &NodeSpec| self.certified_key_of(issuer.keys(), node);
+        let mut certified = self.certify_nodes(&nodes, key_of, sign)?;
         let mut missed = Vec::from_iter(unmerged.into_iter().chain(certified.take_missed()));
         let mut people = wanted.people();
         let unchecked =
@@ -232,7 +233,8 @@ impl KeyManager<'_> {
                 issuer.certify_node(Some(role), &node.name, node.id, line, now).map(|()| true)
             };
             let nodes = self.cluster.named_nodes(&[])?;
-            let certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
+            let key_of = |node: &NodeSpec| self.certified_key_of(issuer.keys(), node);
+            let certified = self.certify_nodes(&nodes, key_of, sign)?;
             for node in revoked {
                 on_step(&format!("{node}: its key is revoked, and stays so"))?;
             }

@@ -223,10 +223,15 @@ impl KeyManager<'_> {
     ) -> Result<Rotated, Failure> {
         issuer.prepare(Signing::Bundle)?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
-        on_step(&Step::from(CaAction::Create(role)).to_string())?;
-        issuer.replace_revoked_cas(role, merged)?;
+        let mut lost = vec![CaRole::Host, CaRole::Peer, CaRole::Operator];
+        lost.retain(|role| merged.ca_keys(*role).next().is_none());
+        lost.iter().try_for_each(|it| on_step(&Step::from(CaAction::Create(*it)).to_string()))?;
+        issuer.replace_revoked_cas(&lost, merged)?;
         let certified = self.certify_outdated(&issuer)?;
         self.deliver(issuer.keys(), on_step).map_err(|it| certified.add_signing_error(it))?;
+        for other in lost.into_iter().filter(|other| *other != role) {
+            self.continue_rotation(&mut issuer, other, Goal::Done, on_step)?;
+        }
         self.continue_rotation(&mut issuer, role, Goal::Done, on_step)
     }
 

@@ -270,7 +270,12 @@ fn inherit_revocations(
     if plan.steps.iter().all(|step| step.action != Action::Form) {
         return;
     }
-    let mut revoked = revoked_in_backup(backup.cluster, &backup.bundles);
+    let (mut revoked, chains) = revoked_in_backup(backup.cluster, &backup.bundles);
+    if chains > 1 {
+        let warning = "warning: unrelated root keys have signed the backup's trust bundles, so a \
+            compromised node may have forged some of its revocations";
+        plan.notes.push(warning.to_owned());
+    }
     let usual = default_directory(&cluster.file, &cluster.topology.cluster);
     for folder in [&cluster.keys_dir, &usual].into_iter().filter_map(|it| it.parent()) {
         revoked.extend(revoked_in_folder(backup.cluster, folder));

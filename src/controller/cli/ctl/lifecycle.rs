@@ -200,7 +200,7 @@ pub(super) fn destroy(
         return Err(Failure::usage(message, format!("to proceed, add --confirm {name}")));
     };
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
-    let keys = cluster.open_keys().ok().flatten();
+    let keys = cluster.current_keys(&cluster.named_nodes(&[])?).ok();
     let revoked = keys.and_then(|keys| keys.revoked_user_keys().ok()).unwrap_or_default();
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
     let destroy = |on_step: Say<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
@@ -231,8 +231,8 @@ pub(super) fn destroy(
         json!({"ok": true, "cluster": name, "left": left.files, "left_nodes": left.nodes});
     if !revoked.is_empty() {
         text.push_str(
-            "these revoked keys are forgotten, except in backups. If a new cluster would admit them \
-             through paxos_people or paxos_user_cas, revoke them again:\n",
+            "these revoked keys are forgotten, except in backups. If a new cluster would admit \
+             them through paxos_people or paxos_user_cas, revoke them again:\n",
         );
         text.extend(revoked.iter().map(|print| ctl_hint!("  {}\n", "keys revoke {print}")));
         json["revoked_keys"] = json!(revoked);

@@ -9,6 +9,7 @@ use crate::desired::PlainKey;
 use crate::facts::cluster::Cluster;
 use crate::files::encoding;
 use crate::keys::files::read_key;
+use crate::keys::inherited::is_fingerprint;
 use crate::keys::issued::{RevocationCause, Target};
 use crate::keys::nodes::NODE_KEY;
 use crate::transport::pki::bundle::fingerprint;
@@ -16,9 +17,7 @@ use crate::transport::pki::diagnosis::Presented;
 use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::trust_bundle::Revocation;
 use crate::wire::error::Failure;
-use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -29,8 +28,7 @@ fn target(what: &str, cluster: &str) -> Target {
     if let Ok(serial) = what.parse() {
         return Target::Serial(serial);
     }
-    let digest = what.strip_prefix("SHA256:").and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok());
-    if digest.is_some_and(|digest| digest.len() == Sha256::output_size()) {
+    if is_fingerprint(what) {
         return Target::Fingerprint(what.to_owned());
     }
     let is_key_id = what.split_once('/').is_some_and(|(owner, serial)| {

@@ -35,15 +35,16 @@ fn disagreements(reports: &Reports) -> Vec<(String, String)> {
     revocations.map(|why| (why, merge)).into_iter().chain(logins.map(|why| (why, deploy))).collect()
 }
 
-/// Returns whether a run of `paxos-ctl` is changing the hosts.
+/// Returns whether a run of `paxos-ctl` is changing the hosts. One host could lie about that.
 fn is_being_changed(cluster: &Cluster) -> bool {
     let files = [names::LOCK_HELD.to_owned()];
     let held = in_parallel(&cluster.topology.nodes, |node| {
         let wanted = Wanted { executable: None, files: &files };
         let found = cluster.host.find(&NodePaths::of(node), &wanted);
-        found.is_ok_and(|found| found.files.iter().any(Option::is_some))
+        found.ok().map(|found| found.files.iter().any(Option::is_some))
     });
-    held.contains(&true)
+    let reached = || held.iter().flatten();
+    reached().filter(|is_held| **is_held).count() * 2 > reached().count()
 }
 
 /// Makes `overview` degraded if the nodes disagree, unless a change is being delivered.

@@ -333,6 +333,9 @@ class Revoke(Operation):
         if host in SIDECARS and (sidecar_directory(host) / "key").exists():
             self.world.revoked_sidecars.add(host)
             self.model.serving.discard(host)
+            # A plan need not show that a revoked sidecar loses its permissions.
+            entry = host, f"sidecar {host}"
+            self.model.entries[entry] = self.model.possible(entry) | {ABSENT}
         if self.by == "key":
             self.model.unrevoked_keys[self.key] = self.model.key_is_valid(self.key) & state
 

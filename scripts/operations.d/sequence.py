@@ -36,7 +36,7 @@ PERMISSIONS = ("write", "read", "write:a/", "write:b/", "read:a/", "write:a/,rea
 COMMAND_WEIGHTS = {"deploy": 12, "issue": 7, "revoke": 6, "rotate": 5, "renew": 2, "copy": 1,
                    "keys resume": 1, "keys rollback": 1, "restart": 0.3}
 # The weights of the episodes. Only the layout REMOTE has outages.
-EPISODE_WEIGHTS = {"command": 10.0, "outage": 9.0, "revoked node": 1.5, "revoked sidecar": 0.5,
+EPISODE_WEIGHTS = {"command": 10.0, "outage": 16.0, "revoked node": 1.5, "revoked sidecar": 0.5,
                    "restore": 1.5, "second cluster": 0.5}
 EDIT_WEIGHTS = {"member": 1, "person": 2, "account": 6, "ca": 2, "sidecar": 3, "user": 4,
                 "setting": 1}
@@ -237,7 +237,7 @@ class Generator:
             [((), False), (REMOTE_NODES, False)],  # One operator is offline.
             [((), False), (REMOTE_NODES, False)]])
         for operator, (unreachable, is_down) in zip(self.random.sample(OPERATORS, 2), views):
-            weights = {"revoke": 6.0, "issue": 1.0, "renew": 1.0, "rotate": 2.0, "deploy": 3.0}
+            weights = {"revoke": 10.0, "issue": 1.0, "renew": 1.0, "rotate": 2.0, "deploy": 3.0}
             if not unreachable:
                 weights["rotate"] = 12.0
             elif len(unreachable) > 1:
@@ -275,7 +275,7 @@ def draw(seed: int) -> Sequence:
     first = generator.latest
     steps = [Step(Command(OPERATORS[0], "deploy", (), first, first.changes_since(Inventory())))]
     steps.append(Step(generator.command(OPERATORS[0], "issue")))
-    if generator.chance(0.75):
+    if generator.chance(0.85):
         steps.append(Step(generator.command(OPERATORS[1], "copy")))
     while generator.cost < BUDGET:
         steps.extend(generator.episode())

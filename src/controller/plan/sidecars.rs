@@ -66,6 +66,19 @@ fn permission_changes(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change
     Vec::from_iter((before != after).then_some(Change { who, before, after }))
 }
 
+fn must_be_reinstalled(one: &SidecarFacts, why: &str) -> Failure {
+    let name = one.sidecar.name();
+    let copy = match one.sidecar.record {
+        Some(_) => "",
+        None => "with the copy of the keys directory that installed it, ",
+    };
+    let hint = format!(
+        "{copy}take {name} out of the group {SIDECARS} and deploy; then put it back and deploy \
+         again, which gives it a new key and token"
+    );
+    Failure::new(Code::BadSettings, format!("sidecar {name}: {why}"), hint)
+}
+
 fn deploy(
     one: &SidecarFacts,
     spec: &SidecarSpec,
@@ -73,17 +86,7 @@ fn deploy(
     plan: &mut Plan,
 ) -> Result<(), Failure> {
     let (name, paths) = (one.sidecar.name(), &one.sidecar.paths);
-    let refused = |why: &str| {
-        let copy = match one.sidecar.record {
-            Some(_) => "",
-            None => "with the copy of the keys directory that installed it, ",
-        };
-        let hint = format!(
-            "{copy}take {name} out of the group {SIDECARS} and deploy; then put it back and \
-             deploy again, which gives it a new key and token"
-        );
-        Err(Failure::new(Code::BadSettings, format!("sidecar {name}: {why}"), hint))
-    };
+    let refused = |why: &str| Err(must_be_reinstalled(one, why));
     if spec.host.directory != paths.directory {
         let directory = paths.settings_directory();
         return refused(&format!("cannot move it from {} to a new directory", directory.display()));

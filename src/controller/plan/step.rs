@@ -272,9 +272,7 @@ impl fmt::Display for Step {
             Action::CreateKeys => f.write_str("make the root key, three CAs and the bundle"),
             Action::SendProgram => write!(f, "send the program to {nodes}"),
             Action::Merge(epoch) => write!(f, "sign the merged trust bundle {epoch}"),
-            Action::InheritRevocations(_) => {
-                f.write_str("revoke the keys that were revoked before")
-            }
+            Action::InheritRevocations(_) => f.write_str("revoke the keys that were revoked"),
             Action::Certify => write!(f, "certify {nodes}"),
             Action::IssueOperator => f.write_str("issue the operator's certificate"),
             Action::Form => f.write_str("create the cluster's identity"),

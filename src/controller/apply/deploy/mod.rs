@@ -278,19 +278,22 @@ impl<'a> Deployer<'a> {
                 let manager = self.manager()?;
                 nodes.iter().try_for_each(|node| manager.restart(node))?;
             }
-            Action::Raise(version) => {
-                let manager = self.manager()?;
-                // All members must respond for the version to be raised. So wait for every node,
-                // and not only for those that this run started.
-                manager.wait(&cluster.named_nodes(&[])?)?;
-                manager.raise_up_to(*version)?;
-                self.record_version(Some(*version))?;
-            }
+            Action::Raise(version) => self.raise_version(*version)?,
             // Handled by `change_members` or `deploy_sidecars`.
             _ => {}
         }
         let outcomes = step.nodes.iter().zip(outcomes);
         Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
+    }
+
+    fn raise_version(&mut self, version: u16) -> Result<(), Failure> {
+        let nodes = self.cluster.named_nodes(&[])?;
+        let manager = self.manager()?;
+        // All members must respond for the version to be raised. So wait for every node, and not
+        // only for those that this run started.
+        manager.wait(&nodes)?;
+        manager.raise_up_to(version)?;
+        self.record_version(Some(version))
     }
 
     /// Writes the new trust bundle to the log, for unreachable nodes and for later backups.

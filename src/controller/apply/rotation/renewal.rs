@@ -105,10 +105,8 @@ impl KeyManager<'_> {
         let (mut issuer, report) = self.issuer()?;
         issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
         // Without the root key, the renewal still respects all revocations, but delivers no bundle.
-        let unmerged = issuer.merge().err().map(|why| Missed {
-            name: "trust bundle".to_owned(),
-            why: why.with_code(Code::Internal),
-        });
+        let unmerged = issuer.merge().err().map(|why| why.with_code(Code::Internal));
+        let unmerged = unmerged.map(|why| Missed { name: "trust bundle".to_owned(), why });
         let _exclusive = ClusterLock::of_installed(self.cluster, "keys renew", false)?;
         report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let now = SystemTime::now();

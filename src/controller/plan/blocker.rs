@@ -302,7 +302,7 @@ fn describe_formed_elsewhere(nodes: &[String]) -> (String, String) {
     );
     let hint = format!(
         "restore state.yaml in the keys directory, or specify the directory that has it with \
-         --keys-dir; {GIVE_UP}"
+         --keys-dir; {IF_KEYS_ARE_LOST}; {GIVE_UP}"
     );
     (message, hint)
 }

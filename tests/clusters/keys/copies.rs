@@ -69,7 +69,11 @@ fn a_cluster_is_formed_again_after_its_keys_directory_was_lost() {
     let refusal = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(77).said();
     let confirmation = refusal.split_whitespace().next_back().unwrap();
     cluster.ctl(&["destroy", "--confirm", confirmation]).expect(0);
-    cluster.ctl(&["restore", cluster.path("backup").to_str().unwrap(), "--yes"]).expect(0);
+    let backup = cluster.path("backup");
+    let output = cluster.ctl(&["restore", backup.to_str().unwrap(), "--yes"]).expect(78).said();
+    let owner = output.split_whitespace().find(|word| word.ends_with("/owner"));
+    fs::remove_file(owner.expect("the hint names a file")).unwrap();
+    cluster.deploy().expect(0);
     let socket = cluster.directory("sidecar@node1").join("paxos.sock");
     let value = script(&cluster, &format!("paxos --socket {socket:?} get kept")).expect(0).out();
     assert_eq!(value, "yes\n");

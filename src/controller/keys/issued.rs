@@ -543,7 +543,8 @@ mod tests {
 
         let target = Target::Name("alice".to_owned());
         let revoked = issuer.revoke(&target, "laptop lost", now).unwrap();
-        let lines = [format!("serial operator {one}"), format!("serial operator {two}")];
+        let key = format!("key {}", issued[3].key);
+        let lines = [format!("serial operator {one}"), format!("serial operator {two}"), key];
         assert_eq!((revoked.lines(), revoked.changed, revoked.epoch), (lines.to_vec(), true, 2));
         let again = issuer.revoke(&target, "", now).unwrap();
         assert_eq!((again.changed, again.epoch), (false, 2), "twice is fine");
@@ -555,7 +556,7 @@ mod tests {
             (issued.revoked_by, issued.reason)
         };
         assert_eq!(find(one), (Some(lines[0].clone()), Some("laptop lost".to_owned())));
-        assert_eq!((find(bob), find(old)), ((None, None), (None, None)));
+        assert_eq!((find(bob), find(old).0), ((None, None), Some(lines[2].clone())));
 
         let by_serial = issuer.revoke(&Target::Serial(bob), "", now).unwrap();
         assert_eq!(
@@ -637,7 +638,7 @@ mod tests {
         assert!(issuer.revoke(&old, "", now).is_err(), "it is still trusted");
         issuer.drop_ca(role).unwrap();
         issuer.settle(role).unwrap();
-        assert!(issuer.revoke(&old, "", now).unwrap().changed);
+        assert!(!issuer.revoke(&old, "", now).unwrap().changed, "dropping has revoked it");
     }
 
     #[test]

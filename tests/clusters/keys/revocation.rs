@@ -147,7 +147,9 @@ fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
     issue(&copy, "alice", "write").expect(0);
     cluster.keys(&["revoke", "alice"]).expect(0);
     assert!(!logs_in(&copy, "alice") && logs_in(&copy, "carol"));
-    issue(&copy, "dave", "write").expect(78);
+    // The copy catches up, so its new certificate for a revoked name works.
+    issue(&copy, "alice", "read").expect(0);
+    assert!(logs_in(&copy, "alice"));
     assert!(cluster.keys(&["revoke", "carol"]).expect(3).said().contains("revoke person:carol"));
     cluster.keys(&["revoke", "person:carol"]).expect(0);
     assert!(!logs_in(&copy, "carol"));
@@ -189,16 +191,13 @@ fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
     in_copy(&inventory, &["keys", "issue", "alice", "--role", "read"]).expect(0);
     assert_eq!(epochs(&cluster), [2, 2, 2]);
     assert!(is_accepted(&cluster, "keys-copy", "alice"));
-    // These bundles have a lower, the same, and a higher epoch than the copy's.
-    for _ in 0..3 {
-        cluster.keys(&["revoke", "person:alice"]).expect(0);
-        // The copy must not replace any of them with its own bundle.
-        in_copy(&inventory, &["keys", "revoke", "person:bob"]).expect(78);
-        for words in [&["keys", "renew"][..], &["keys", "resume", "--yes"]] {
-            assert_ne!(in_copy(&inventory, words).exit(), 0, "{words:?}");
-        }
-        assert!(!is_accepted(&cluster, "keys-copy", "alice"));
-    }
+    // This bundle has a lower epoch than the copy's, whose next command must merge the two.
+    cluster.keys(&["revoke", "person:alice"]).expect(0);
+    let merged = in_copy(&inventory, &["keys", "revoke", "person:bob"]).expect(0).said();
+    assert!(merged.contains("two copies have revoked alice"), "{merged}");
+    assert!(!is_accepted(&cluster, "keys-copy", "alice"));
+    cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
+    assert!(is_accepted(&cluster, "keys", "alice"));
 }
 
 /// Makes the newest run look as if it had been killed in its first step. Returns the run's name.

@@ -5,6 +5,7 @@ use crate::beside_others;
 use crate::harness::{Cluster, NODES, Ran, paxos_ctl, poll_until, run};
 use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::transport::pki::certify::{self, load_private_key};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -371,25 +372,25 @@ fn rotate_needs_to_be_told_which_key() {
     cluster.ctl(&["plan"]).expect(0);
 }
 
-/// Signs a bundle that makes nodes reject all certificates of the CA whose key is in `file`, or
-/// accept them again if `file` is `None`. `paxos-ctl` keeps signing with that CA.
-fn set_refused_ca(cluster: &Cluster, file: Option<&str>) {
+/// Activates a bundle that makes nodes reject all certificates of the CA whose key is in `file`.
+/// `paxos-ctl` keeps signing with that CA.
+fn refuse_ca(cluster: &Cluster, file: &str) {
     let keys = cluster.path("keys");
     let root = load_private_key(&keys.join("root")).expect("it is there");
     let text = |name: &str| fs::read_to_string(keys.join(name)).expect("it is there");
     let bundle = Bundle::verify(&text("bundle"), root.public_key());
     let mut bundle = bundle.expect("it is the cluster's");
-    let ca = file.map(|file| load_private_key(&keys.join(file)).expect("it is there"));
-    let refused = ca.map(|ca| Revocation::Fingerprint(certify::print(ca.public_key())));
-    bundle.revocations = refused.into_iter().collect();
+    let ca = load_private_key(&keys.join(file)).expect("it is there");
+    bundle.revocations.push(Revocation::Fingerprint(certify::print(ca.public_key())));
     bundle.epoch += 1;
     let signed = bundle.sign(&root).expect("a bundle");
     fs::write(keys.join("bundle"), &signed).expect("it is writable");
-    if file.is_none() {
-        // `paxos-ctl` refuses to install a bundle that withdraws a revocation.
-        for node in NODES {
-            fs::write(cluster.directory(node).join("keys/bundle"), &signed).unwrap();
-        }
+    for node in NODES {
+        fs::write(cluster.directory(node).join("keys/bundle"), &signed).unwrap();
+        cluster.signal(node, Signal::HUP);
+        poll_until("the bundle is active", || {
+            (cluster.status(node)?["bundle"]["epoch"] == bundle.epoch).then_some(())
+        });
     }
 }
 
@@ -399,7 +400,7 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     let _share = beside_others();
     let cluster = Cluster::found();
     rotate(&cluster, "peer", &["--until", "learned"]).expect(0);
-    set_refused_ca(&cluster, Some("peer-authority.new"));
+    refuse_ca(&cluster, "peer-authority.new");
     let stopped = rotate(&cluster, "peer", &[]).expect(1).json();
     let message = stopped["error"]["message"].as_str().unwrap_or_default();
     assert!(
@@ -407,21 +408,15 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     );
     assert_eq!(stages(&cluster), [1, 0, 1], "the way back is open");
     cluster.ssh("node2", "paxos put k v").expect(0);
-    set_refused_ca(&cluster, None);
-    let told = cluster.keys(&["resume", "-o", "json"]).expect(0).json();
-    assert_eq!(told["stage"], "settled");
-    set_refused_ca(&cluster, Some("peer-authority"));
-    cluster.keys(&["resume"]).expect(0);
+    let result = cluster.keys(&["rollback", "-o", "json"]).expect(0).json();
+    assert_eq!(result["stage"], "settled");
+    cluster.ctl(&["plan"]).expect(0);
+    refuse_ca(&cluster, "peer-authority");
     let key = cluster.directory("node2").join("keys/node_key");
     let before = fs::read(&key).expect("it is there");
     let stopped = cluster.keys(&["rotate", "--node", "node2"]).expect(1).said();
     assert!(stopped.contains("its old key was not revoked"), "{stopped}");
     assert_eq!(fs::read(&key).expect("it is there"), before, "nor gone");
-    set_refused_ca(&cluster, None);
-    cluster.keys(&["resume"]).expect(0);
-    assert_ne!(fs::read(&key).expect("it is there"), before);
-    cluster.wait_healthy();
-    cluster.ctl(&["plan"]).expect(0);
 }
 
 #[test]

@@ -81,9 +81,9 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
     fs::rename(cluster.path("keys"), cluster.path("new")).unwrap();
     fs::rename(cluster.path("old"), cluster.path("keys")).unwrap();
     let plan = cluster.ctl(&["plan"]).expect(78).out();
-    assert!(plan.contains("use the newest copy of the keys directory"), "{plan}");
+    assert!(plan.contains("node2 is not a member"), "{plan}");
     let refused = cluster.ctl(&confirmed).expect(78);
-    assert!(refused.said().contains("old copy"), "{}", refused.said());
+    assert!(refused.said().contains("no recovery is needed"), "{}", refused.said());
     fs::rename(cluster.path("keys"), cluster.path("old")).unwrap();
     fs::rename(cluster.path("new"), cluster.path("keys")).unwrap();
 

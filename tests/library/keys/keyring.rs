@@ -174,7 +174,7 @@ fn an_invalid_successor_is_refused_and_the_old_keys_stay() {
     assert!(matches!(keyring.reload(), Err(ReloadError::OtherRoot { .. })));
     assert_eq!((standing(&keyring), counts(&keyring)), ((5, false), (0, 5)));
     fs::write(scene.keys(identity::ROOT), root).unwrap();
-    scene.deliver(&scene.bundle(6, &[]));
+    scene.deliver(&scene.bundle(6, &[1]));
     keyring.reload().unwrap();
     assert_eq!((standing(&keyring), counts(&keyring)), ((6, true), (1, 5)));
 }

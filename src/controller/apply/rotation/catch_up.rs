@@ -191,11 +191,12 @@ mod tests {
     fn a_renewal_without_the_root_key_names_the_merge_and_delivers_no_bundle() {
         let mut fixture = TestCluster::new();
         let mut other = copy_of_keys(&fixture);
-        fixture.revoke("operator").unwrap();
+        // In each copy, the second command revokes a certificate that the other does not know.
+        (0..2).for_each(|_| _ = fixture.revoke("operator").unwrap());
         let before = installed(&fixture);
         switch_keys(&mut fixture, &mut other);
         set_offline(&fixture, true);
-        fixture.revoke("operator").unwrap_err();
+        (0..2).for_each(|_| _ = fixture.revoke("operator").unwrap_err());
         set_offline(&fixture, false);
         fs::remove_file(fixture.folder.path().join("root")).unwrap();
         let certificates = fixture.each(file(identity::HOST_CERTIFICATE));

@@ -136,7 +136,7 @@ impl Stuck {
             Stuck::UnknownRoot(node) => {
                 (format!("{node}: {}", Newer::Root), NEWEST_COPY.to_owned())
             }
-            Stuck::Conflict(Conflict::UnknownCa(role, print) | Conflict::LocalCa(role, print)) => (
+            Stuck::Conflict(Conflict::OnlyOnHosts(role, print) | Conflict::OnlyLocal(role, print)) => (
                 format!(
                     "this keys directory and the hosts disagree about the {role} CA {print}, which \
                      is from another copy"

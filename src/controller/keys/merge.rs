@@ -28,9 +28,9 @@ pub(crate) enum Conflict {
     NoCa(CaRole, Box<Bundle>),
     /// Most hosts use a CA that this copy has never seen, but their bundle does not prove that the
     /// CA is newer than the local one. The string is its fingerprint.
-    UnknownCa(CaRole, String),
+    OnlyOnHosts(CaRole, String),
     /// Only the local bundle lists the CA with this fingerprint, and this copy did not create it.
-    LocalCa(CaRole, String),
+    OnlyLocal(CaRole, String),
 }
 
 fn cas_of(bundle: &Bundle, role: CaRole) -> Vec<&Ca> {
@@ -95,7 +95,7 @@ impl<'a> Merge<'a> {
         let on_hosts = Vec::from_iter(self.hosts.iter().flatten().flat_map(|it| cas_of(it, role)));
         let only_here = &prints(&cas_of(self.local, role)) - &prints(&on_hosts);
         let print = only_here.difference(&self.history.created).next()?;
-        Some(Conflict::LocalCa(role, print.clone()))
+        Some(Conflict::OnlyLocal(role, print.clone()))
     }
 
     /// Finds a signing CA that most hosts list and the local bundle does not. A minority proves
@@ -113,7 +113,7 @@ impl<'a> Merge<'a> {
         let is_unknown = |(print, count): &(String, usize)| {
             count * 2 > self.hosts.len() && !ours.contains(print)
         };
-        counts.into_iter().find(is_unknown).map(|(print, _)| Conflict::UnknownCa(role, print))
+        counts.into_iter().find(is_unknown).map(|(print, _)| Conflict::OnlyOnHosts(role, print))
     }
 }
 
@@ -311,7 +311,7 @@ mod tests {
         let mut local = Directory::of(&hosts[0][0]);
         local.rotate(CaRole::Operator, false);
         let created = &all_cas(&local.bundle) - &all_cas(&hosts[0][0]);
-        let conflict = Conflict::LocalCa(CaRole::Operator, created.first().unwrap().clone());
+        let conflict = Conflict::OnlyLocal(CaRole::Operator, created.first().unwrap().clone());
         assert_eq!(merge(&local.bundle, &local.history, &hosts), Err(conflict));
         local.history.created = created;
         assert_eq!(merge(&local.bundle, &local.history, &hosts), Ok(local.bundle));

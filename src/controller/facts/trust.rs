@@ -136,7 +136,9 @@ impl Stuck {
             Stuck::UnknownRoot(node) => {
                 (format!("{node}: {}", Newer::Root), NEWEST_COPY.to_owned())
             }
-            Stuck::Conflict(Conflict::OnlyOnHosts(role, print) | Conflict::OnlyLocal(role, print)) => (
+            Stuck::Conflict(
+                Conflict::OnlyOnHosts(role, print) | Conflict::OnlyLocal(role, print),
+            ) => (
                 format!(
                     "this keys directory and the hosts disagree about the {role} CA {print}, which \
                      is from another copy"

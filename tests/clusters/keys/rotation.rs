@@ -2,7 +2,7 @@
 //! certificates are still accepted.
 
 use crate::beside_others;
-use crate::harness::{Cluster, NODES, Ran, paxos_ctl, poll_until, run};
+use crate::harness::{Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
 use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::transport::pki::certify::{self, load_private_key};
 use rustix::process::Signal;
@@ -411,12 +411,21 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     let result = cluster.keys(&["rollback", "-o", "json"]).expect(0).json();
     assert_eq!(result["stage"], "settled");
     cluster.ctl(&["plan"]).expect(0);
-    refuse_ca(&cluster, "peer-authority");
+    // With a wrong port in the inventory, the test login after a change of key fails.
+    let inventory = fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
+    let ports = inventory.split("paxos_port: ").nth(2).expect("node2 has a port");
+    let port: String = ports.chars().take_while(char::is_ascii_digit).collect();
+    cluster.edit_inventory(|text| text.replace(&port, &free_port().to_string()));
     let key = cluster.directory("node2").join("keys/node_key");
     let before = fs::read(&key).expect("it is there");
     let stopped = cluster.keys(&["rotate", "--node", "node2"]).expect(1).said();
     assert!(stopped.contains("its old key was not revoked"), "{stopped}");
     assert_eq!(fs::read(&key).expect("it is there"), before, "nor gone");
+    cluster.edit_inventory(|_| inventory);
+    cluster.keys(&["resume"]).expect(0);
+    assert_ne!(fs::read(&key).expect("it is there"), before);
+    cluster.wait_healthy();
+    cluster.ctl(&["plan"]).expect(0);
 }
 
 #[test]

@@ -2218,8 +2218,10 @@ class Call:
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
-        is_refusal = isinstance(error, (SessionExpired, Denied, Deploying, LocalError, Closed))
-        is_refusal |= error.code == "no_space" or error.reason == "version"
+        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
+        # A read's caller may need the remaining time for a request that the cluster supports.
+        is_too_new = isinstance(error, Deploying) or error.reason == "version"
+        is_refusal |= error.code == "no_space" or (is_too_new and self._lost is UnknownOutcome)
         if not (isinstance(error, RETRIED) or is_refusal):
             raise error
         self._error = error

@@ -420,7 +420,10 @@ impl Results {
                 self.last = Some(RetryReason::Unserved(failure.message));
             }
             Code::Denied | Code::NoSpace => self.refusal = Some(failure),
-            _ if matches!(failure.reason, Some(Reason::Deploying | Reason::Version)) => {
+            // A read's caller may need the remaining time for a request that the cluster supports.
+            _ if matches!(failure.reason, Some(Reason::Deploying | Reason::Version))
+                && task.call.writes() =>
+            {
                 self.refusal = Some(failure);
             }
             _ => return Some(Err(failure)),

@@ -162,8 +162,8 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.oldest = self.oldest.max(keep_from.min(self.meta.revision));
     }
 
-    /// Drops the whole history after a change that events cannot describe. Unlike a compaction, this
-    /// cancels every watch.
+    /// Drops the whole history after a change that events cannot describe. Unlike a compaction,
+    /// this cancels every watch.
     pub(super) fn clear_history(&mut self) {
         self.compact(u64::MAX);
         self.edits.has_gap = true;

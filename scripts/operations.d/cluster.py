@@ -106,14 +106,16 @@ def start_sshd() -> None:
     Path("/run/sshd").mkdir()
     Path("sshd_known_hosts").write_text(f"* {public_key('sshd')}\n")
     Path("sshd_config").write_text(
-        f"ListenAddress 127.0.0.1\nHostKey {key_file('sshd')}\nStrictModes no\nPidFile none\n"
+        f"ListenAddress 0.0.0.0\nHostKey {key_file('sshd')}\nStrictModes no\nPidFile none\n"
         f"AuthorizedKeysFile {key_file('root')}.pub\nAuthenticationMethods publickey\n"
         f"PermitUserRC no\nSetEnv HOME={here}\n")
     Path("login_config").write_text(
         f"IdentityFile {key_file('root')}\nIdentitiesOnly yes\nKexAlgorithms curve25519-sha256\n"
         f"Ciphers aes128-gcm@openssh.com\nConnectionAttempts 10\n"
         f"UserKnownHostsFile {here}/sshd_known_hosts\nGlobalKnownHostsFile none\n"
-        f"HostName 127.0.0.1\nMatch exec \"test -e {here}/unreachable/%n\"\nProxyCommand false\n")
+        # Hosts with the same address would share one connection.
+        + "".join(f"Host {node}\nHostName 127.0.1.{node[1:]}\n" for node in REMOTE_NODES)
+        + f"Match exec \"test -e {here}/unreachable/%n\"\nProxyCommand false\n")
     run("/usr/sbin/sshd", "-f", f"{here}/sshd_config", "-E", f"{here}/sshd.log")
 
 
@@ -150,6 +152,10 @@ class Cluster:
             for node in nodes:
                 os.kill(int((self.directory(node) / "paxos.pid").read_text()), number)
         self.down = down
+
+    def try_to_make_leader(self, node: str) -> None:
+        subprocess.run(["paxos", "--socket", str(self.node_socket), "leader", "transfer", node],
+                       capture_output=True, timeout=COMMAND_SECONDS_MAX)
 
     def members(self) -> list[str]:
         if self.layout == REMOTE:

@@ -370,6 +370,8 @@ class RevokeNode(Operation):
         self.line = f"key {print_of(key)}"
         self.can_publish = not self.world.needs_merge(self.keys) and not (
             self.world.lacks_private_keys(self.keys) or self.world.revoked_nodes)
+        if self.command.unreachable:
+            self.world.cluster.try_to_make_leader(self.node)
         return ["keys", "revoke", self.node]
 
     def ran_partly(self, output: str) -> None:

@@ -37,7 +37,7 @@ COMMAND_WEIGHTS = {"deploy": 12, "issue": 7, "revoke": 6, "rotate": 5, "renew": 
                    "keys resume": 1, "keys rollback": 1, "restart": 0.3}
 # The weights of the episodes. Only the layout REMOTE has outages.
 EPISODE_WEIGHTS = {"command": 10.0, "outage": 16.0, "revoked node": 1.5, "revoked sidecar": 0.5,
-                   "restore": 1.5, "second cluster": 0.5}
+                   "restore": 1.5, "second cluster": 0.5, "new sidecar": 1.5}
 EDIT_WEIGHTS = {"member": 1, "person": 2, "account": 6, "ca": 2, "sidecar": 3, "user": 4,
                 "setting": 1}
 ROTATIONS = ("--ca operator", "--ca operator", "--ca operator --until switched", "--ca host",
@@ -215,6 +215,8 @@ class Generator:
             yield Step(self.plain(operator, "rotate", "--node", node))
         elif kind == "revoked sidecar":
             yield Step(self.plain(operator, "revoke", "sidecar", self.random.choice(SIDECARS)))
+        elif kind == "new sidecar":
+            yield from self.new_sidecar()
         elif kind == "restore":
             if self.chance(0.7):
                 owners = [*self.latest.section("person"), *COMPANY_CAS]
@@ -223,6 +225,15 @@ class Generator:
             yield Step(self.plain(operator, "restore"))
         else:
             yield Step(self.plain(operator, "second cluster"))
+
+    def new_sidecar(self) -> Iterator[Step]:
+        """One operator installs a sidecar, and the other then changes keys."""
+        operator, colleague = self.random.sample(OPERATORS, 2)
+        before = self.latest
+        self.latest = Inventory({("sidecar", "", SIDECARS[-1]): "write", **before.values})
+        self.cost += DEPLOYMENT_COST - 1
+        yield Step(replace(self.plain(operator, "deploy"), edits=self.latest.changes_since(before)))
+        yield Step(self.plain(colleague, "rotate", *self.arguments("rotate")))
 
     def outage(self) -> Iterator[Step]:
         """Yields commands of both operators while each of them reaches only some hosts."""
@@ -247,6 +258,11 @@ class Generator:
                 command = replace(command, unreachable=unreachable, down=unreachable * is_down)
                 is_repeated = command.verb == "revoke" and unreachable and self.chance(0.5)
                 yield from [Step(command)] * (self.random.randint(2, 4) if is_repeated else 1)
+            if unreachable == REMOTE_NODES and self.chance(0.5):
+                # Each of these raises the epoch of this copy, which can so overtake the hosts.
+                for owner in PLAIN_PEOPLE + COMPANY_CAS:
+                    yield Step(Command(operator, "revoke", ("key", owner), self.checkouts[operator],
+                                       unreachable=unreachable))
         yield Step(self.plain(self.random.choice(OPERATORS), "status"))
 
     def disturbed_command(self) -> Iterator[Step]:

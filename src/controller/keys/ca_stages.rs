@@ -172,6 +172,19 @@ impl Issuer {
         })
     }
 
+    /// Returns the roles whose CA another copy of the keys directory has replaced, and whose new
+    /// private key is not available here.
+    pub(crate) fn replaced_elsewhere(&self) -> Result<Vec<CaRole>, KeysError> {
+        let mut roles = Vec::new();
+        for role in [CaRole::Host, CaRole::Peer, CaRole::Operator] {
+            let own = read_public(&self.keys.directory, &ca_file(role))?;
+            let signer = self.keys.signing_key(role)?;
+            let is_replaced = own.is_some_and(|own| own.key_data() != signer.key_data());
+            roles.extend((is_replaced && self.signers.find(role, signer).is_err()).then_some(role));
+        }
+        Ok(roles)
+    }
+
     /// Signs `merged` with a new CA for each of `roles`, which have none left. It signs at once.
     pub(crate) fn replace_revoked_cas(
         &mut self,

@@ -208,6 +208,20 @@ mod tests {
     }
 
     #[test]
+    fn a_rotation_does_not_split_the_private_keys_between_copies() {
+        let mut fixture = TestCluster::new();
+        let mut other = copy_of_keys(&fixture);
+        NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
+        fixture.manager().rotate(CaRole::Peer, Goal::Done, &mut silent).unwrap();
+        switch_keys(&mut fixture, &mut other);
+        let rotate = |role| fixture.manager().rotate(role, Goal::Done, &mut silent);
+        let refused = rotate(CaRole::Operator).unwrap_err();
+        assert!(refused.hint.contains("keys rotate --ca peer"), "{refused:?}");
+        rotate(CaRole::Peer).unwrap();
+        rotate(CaRole::Operator).unwrap();
+    }
+
+    #[test]
     fn a_host_cannot_get_a_new_key_certified_by_a_renewal() {
         let fixture = TestCluster::new();
         fixture.at("n3", |host| host.running = false);

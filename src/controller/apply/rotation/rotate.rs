@@ -144,6 +144,21 @@ fn steps(
     all
 }
 
+/// Refuses a rotation after which no copy of the keys directory would have all private keys.
+fn must_keep_keys_together(issuer: &Issuer, role: CaRole) -> Result<(), Failure> {
+    let missing = issuer.replaced_elsewhere()?;
+    let Some(other) = missing.first().filter(|_| !missing.contains(&role)) else { return Ok(()) };
+    let message = format!(
+        "another copy of the keys directory has replaced the {other} CA, and this copy lacks the \
+         new key; nothing was signed"
+    );
+    let hint = ctl_hint!(
+        "copy that keys directory here; if it is lost, replace that CA first: {}",
+        "keys rotate --ca {other}"
+    );
+    Err(Failure::new(Code::BadSettings, message, hint))
+}
+
 impl KeyManager<'_> {
     /// Returns the remaining steps of any unfinished rotation, followed by the steps of a new
     /// rotation for `role`. Returns no steps if the command would be refused.
@@ -200,6 +215,9 @@ impl KeyManager<'_> {
             let message = format!("a rotation of the {other} CA is already in progress");
             let hint = ctl_hint!("continue it: {}; or undo it: {}", "keys resume", "keys rollback");
             return Err(Failure::new(Code::BadSettings, message, hint));
+        }
+        if under_way.is_none() {
+            must_keep_keys_together(&issuer, role)?;
         }
         issuer.prepare(Signing::NewCa(role))?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;

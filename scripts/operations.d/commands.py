@@ -119,7 +119,10 @@ class World:
         return any(it.keys() - revoked - self.dropped_cas - keys.own_keys() for it in bundles)
 
     def lacks_members(self, keys: KeysDirectory) -> bool:
-        return not keys.members().issuperset(self.cluster.members())
+        """Returns whether another copy has added or removed a member."""
+        members, state = set(self.cluster.members()), keys.path / "state.yaml"
+        recorded = re.findall(r"name: (n\d+)", state.read_text() if state.exists() else "")
+        return not keys.members().issuperset(members) or not members.issuperset(recorded)
 
     def has_no_ca(self, keys: KeysDirectory) -> bool:
         """Returns whether two copies have revoked each other's CA."""

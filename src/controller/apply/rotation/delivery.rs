@@ -141,7 +141,10 @@ impl<'a> KeyManager<'a> {
         missed.extend(members.filter(|name| topology.node(name).is_none()).map(|name| {
             let why =
                 format!("{name} is a member but not in the inventory, so it got no credentials");
-            let hint = format!("put {name} back into the inventory");
+            let hint = format!(
+                "put {name} back into the inventory; if it was removed with another copy of the \
+                 keys directory, copy that directory here"
+            );
             Missed { why: Failure::new(Code::Internal, why, hint), name }
         }));
         Ok((delivered, missed))

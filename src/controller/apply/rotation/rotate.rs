@@ -145,16 +145,16 @@ fn steps(
 }
 
 /// Refuses a rotation after which no copy of the keys directory would have all private keys.
-fn must_keep_keys_together(issuer: &Issuer, role: CaRole) -> Result<(), Failure> {
+fn must_keep_keys_together(issuer: &Issuer, wanted: CaRole) -> Result<(), Failure> {
     let missing = issuer.replaced_elsewhere()?;
-    let Some(other) = missing.first().filter(|_| !missing.contains(&role)) else { return Ok(()) };
+    let Some(role) = missing.first().filter(|_| !missing.contains(&wanted)) else { return Ok(()) };
     let message = format!(
-        "another copy of the keys directory has replaced the {other} CA, and this copy lacks the \
+        "another copy of the keys directory has replaced the {role} CA, and this copy lacks the \
          new key; nothing was signed"
     );
     let hint = ctl_hint!(
         "copy that keys directory here; if it is lost, replace that CA first: {}",
-        "keys rotate --ca {other}"
+        "keys rotate --ca {role}"
     );
     Err(Failure::new(Code::BadSettings, message, hint))
 }

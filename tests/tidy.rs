@@ -836,6 +836,13 @@ mod text_rules {
     }
 
     #[test]
+    fn the_environment_is_read_in_one_place() {
+        demand_none(&text::variables(tree()));
+        let text = "fn f() {\n std::env::var_os(\"HOME\"); }";
+        assert_eq!(lines(text::variables, "src/client/x.rs", text), [2]);
+    }
+
+    #[test]
     fn assertions_stay_on() {
         demand_none(&text::assertions(tree()));
     }

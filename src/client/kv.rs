@@ -12,6 +12,7 @@ use super::login::NodeConnector;
 use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
+use crate::files::environment;
 use crate::recipes::{KvClient, PendingResponse};
 use crate::telemetry::log::warn;
 use crate::wire::client_request::{
@@ -23,7 +24,7 @@ use crate::wire::show::answer::Record;
 use crate::wire::words::request::{TIMEOUT_DEFAULT, parse_id};
 use bytes::Bytes;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::Utf8Error;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -126,7 +127,7 @@ impl Client {
     pub fn nodes_reporting(path: &Path, warn: fn(&str)) -> Result<Vec<Node>, Failure> {
         let config = SshConfig::load(path).map_err(settings)?;
         config.warnings.iter().map(String::as_str).for_each(warn);
-        let agent = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from);
+        let agent = environment::path("SSH_AUTH_SOCK");
         let node = |host: &HostBlock| config.node(&host.name, agent.as_deref());
         let nodes: Vec<Node> =
             config.hosts.iter().map(node).collect::<Result<_, _>>().map_err(settings)?;

@@ -57,6 +57,16 @@ pub fn prints(files: &[Source]) -> Vec<Violation> {
     })
 }
 
+/// An empty environment variable counts as unset, which only `files::environment` ensures.
+pub fn variables(files: &[Source]) -> Vec<Violation> {
+    calls(files, |file, i| {
+        let reads = ["var", "var_os", "vars", "vars_os"].iter().any(|name| file.is(i, name));
+        let is_of_env = (i.saturating_sub(3)..i).any(|before| file.is(before, "env"));
+        (reads && is_of_env && !file.path.ends_with("files/environment.rs"))
+            .then(|| "read the variable through files::environment".to_string())
+    })
+}
+
 /// Every queue has a bound.
 pub fn queues(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();

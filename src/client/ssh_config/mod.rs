@@ -16,6 +16,7 @@ mod warnings;
 
 use super::proxy_jump::{self, Hop};
 use crate::advice::Advise;
+use crate::files::environment;
 use crate::files::{encoding, home_path};
 use crate::transport::client::config_text::{
     ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables,
@@ -28,7 +29,6 @@ use crate::transport::client::revoked_hosts::RevokedHosts;
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
 use sections::{Fault, Section, Value, options_of, sections};
 use std::collections::BTreeSet;
-use std::env;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -383,7 +383,7 @@ impl SshConfig {
         let agent = match &host.identity_agent {
             Some(text) if text == "none" => None,
             Some(text) if text.starts_with('$') && !text.starts_with("${") => {
-                env::var_os(&text[1..]).map(PathBuf::from)
+                environment::path(&text[1..])
             }
             Some(text) if text != "SSH_AUTH_SOCK" => Some(filled("IdentityAgent", text)?),
             _ => agent.map(Path::to_owned),
@@ -523,7 +523,7 @@ impl HostBlock {
 
     /// Expands one of the `%` tokens that are common to all options.
     fn token(&self, letter: char) -> Option<String> {
-        let account = || env::var("USER").or_else(|_| env::var("LOGNAME")).ok();
+        let account = || environment::text("USER").or_else(|| environment::text("LOGNAME"));
         match letter {
             'h' => Some(self.address()),
             'p' => Some(self.port().to_string()),
@@ -537,14 +537,14 @@ impl HostBlock {
     /// Expands `~`, tokens and environment variables in a path.
     fn path(&self, text: &str) -> Result<PathBuf, String> {
         let token = |letter| match letter {
-            'd' => env::var("HOME").ok(),
-            'u' => env::var("USER").or_else(|_| env::var("LOGNAME")).ok(),
+            'd' => environment::text("HOME"),
+            'u' => environment::text("USER").or_else(|| environment::text("LOGNAME")),
             'i' => Some(rustix::process::getuid().as_raw().to_string()),
             letter => self.token(letter),
         };
         // Expand variables before tokens. Escape `%` in a variable's value, so that it is not
         // mistaken for a token.
-        let variable = |name: &str| env::var(name).ok().map(|value| escape_tokens(&value));
+        let variable = |name: &str| environment::text(name).map(|value| escape_tokens(&value));
         let text = expand_variables(text, variable)
             .map_err(|name| format!("{name} has no value; set it, or write the path in full"))?;
         Ok(home_path::resolved(&expand_tokens(&text, token)))
@@ -562,7 +562,7 @@ impl HostBlock {
         match shell_words::split(&command) {
             Ok(args) if is_plain => args,
             _ => {
-                let shell = env::var("SHELL").ok().filter(|shell| !shell.is_empty());
+                let shell = environment::text("SHELL");
                 let shell = shell.unwrap_or_else(|| "/bin/sh".to_owned());
                 vec![shell, "-c".to_owned(), format!("exec {command}")]
             }
@@ -629,7 +629,7 @@ Host node2
         let path = |text: &str| host.path(text).unwrap();
         assert_eq!(path("/100%% done/%n-%h-%p-%k-%r"), Path::new("/100% done/a-a.example-7-k-bob"));
         assert_eq!(path("/100% done/$x"), Path::new("/100% done/$x"), "as ssh does not read it");
-        let home = env::var("HOME").unwrap();
+        let home = environment::text("HOME").unwrap();
         assert_eq!(path("${HOME}/%%d"), Path::new(&home).join("%d"));
         assert_eq!(path("%d/x"), path("~/x"));
         assert!(host.path("/${PAXOS_HAS_NO_VALUE}/x").unwrap_err().contains("has no value"));

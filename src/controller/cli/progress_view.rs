@@ -7,6 +7,7 @@
 //!
 //! An error in drawing the display never fails the command.
 
+use crate::files::environment;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle, TermLike};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -57,7 +58,7 @@ pub(super) fn remove() {
 
 /// Returns whether standard error supports the display and the user has not disabled it.
 pub(super) fn is_wanted() -> bool {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    let set = environment::variable;
     let dumb = set("TERM").is_none_or(|term| term == "dumb");
     io::stderr().is_terminal() && !dumb && set("NO_COLOR").is_none()
 }

@@ -1,6 +1,7 @@
 //! `paxos sidecar`: its flags, and the other sources of its settings.
 
 use super::output;
+use crate::files::environment;
 use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, SidecarSettings, TRUST_NETWORK, Values};
 use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
@@ -63,8 +64,7 @@ fn settings(args: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
     if let Some(path) = given.get_one::<String>("config") {
         values.read_file(&PathBuf::from(path))?;
     }
-    let text = |text: OsString| text.to_string_lossy().into_owned();
-    values.read_environment(std::env::vars_os().map(|(name, value)| (text(name), text(value))))?;
+    values.read_environment(environment::all())?;
     for setting in SETTINGS {
         if let Some(all) = given.get_many::<String>(setting.flag) {
             let value = all.cloned().collect::<Vec<_>>().join(",");

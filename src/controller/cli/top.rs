@@ -10,6 +10,7 @@ use crate::client::first::{First, first};
 use crate::client::node_errors;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::Contact;
+use crate::files::environment;
 use crate::top::report::Report;
 use crate::top::{self, Input, Screen, Source};
 use crate::wire::error::{Code, Failure};
@@ -240,8 +241,8 @@ pub(super) async fn run(
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let text = match format {
         Format::Json => top::json(&nodes, &query).await?,
-        _ if is_terminal && top::can_show(&std::env::var("TERM").unwrap_or_default()) => {
-            query.no_color |= std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        _ if is_terminal && top::can_show(&environment::text("TERM").unwrap_or_default()) => {
+            query.no_color |= environment::variable("NO_COLOR").is_some();
             // Connect before entering raw mode, which disables Ctrl-C and breaks prompts from
             // `ssh`.
             nodes.report(&query).await?;

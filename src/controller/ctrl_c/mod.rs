@@ -8,6 +8,7 @@
 //! that this process runs under. After any other SIGINT, such as one from `kill`, this process
 //! exits normally.
 
+use crate::files::environment;
 use rustix::process::{Pid, Signal, getpid, kill_current_process_group};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::SignalsInfo;
@@ -27,7 +28,7 @@ static WAS_MISSED: AtomicBool = AtomicBool::new(false);
 
 /// Returns the process id of the `paxos lock` that this process runs under, directly or indirectly.
 pub(crate) fn enclosing_lock() -> Option<Pid> {
-    Pid::from_raw(std::env::var(LOCK_PID).ok()?.parse().ok().filter(|pid| *pid > 0)?)
+    Pid::from_raw(environment::text(LOCK_PID)?.parse().ok().filter(|pid| *pid > 0)?)
 }
 
 /// Starts recording SIGINT signals and their senders.

@@ -41,6 +41,7 @@ mod values;
 pub use crate::files::yaml;
 
 use super::host::NodePaths;
+use crate::files::environment;
 use crate::host::Layout;
 pub use crate::host::connection::Connection;
 use crate::host::system::settings_path;
@@ -246,10 +247,7 @@ fn deduplicate(messages: &mut Vec<impl ToString>) {
 /// Returns the user's directory for persistent state: `$XDG_STATE_HOME`, or `~/.local/state` by
 /// default.
 pub fn state_directory() -> PathBuf {
-    let absolute = |name: &str| {
-        let path = std::env::var_os(name).map(PathBuf::from);
-        path.filter(|path| path.is_absolute())
-    };
+    let absolute = |name: &str| environment::path(name).filter(|path| path.is_absolute());
     let home = || absolute("HOME").unwrap_or_else(|| PathBuf::from("/var/lib"));
     absolute("XDG_STATE_HOME").unwrap_or_else(|| home().join(".local/state"))
 }

@@ -8,6 +8,7 @@
 //! not need the recorded steps. The exception is a rolling restart. A restarted node looks like any
 //! other running node, so only the journal shows which nodes have been restarted.
 
+use crate::files::environment;
 use crate::host::unless_missing;
 use crate::host::wait::was_cut_short;
 use crate::keys::ignored;
@@ -290,9 +291,9 @@ fn time(at: SystemTime) -> String {
 
 /// Returns `user@host` for this process. Under `sudo`, it uses the name of the invoking user.
 pub(crate) fn user_at_host() -> String {
-    let user = std::env::var("SUDO_USER").or_else(|_| std::env::var("USER"));
+    let user = environment::text("SUDO_USER").or_else(|| environment::text("USER"));
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    format!("{}@{host}", user.unwrap_or_else(|_| "unknown".to_owned()))
+    format!("{}@{host}", user.unwrap_or_else(|| "unknown".to_owned()))
 }
 
 /// Formats a duration for display, such as `1.5s`.

@@ -18,6 +18,7 @@
 use super::executable::hex;
 use super::protocol::Digest;
 use super::{Layout, NodePaths, names, unless_missing};
+use crate::files::environment;
 use crate::transport::pki::no_follow::{Account, Confined};
 use crate::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME, accounts_directory};
 use std::fs::{self, DirBuilder};
@@ -202,7 +203,7 @@ pub fn open_version(executable: &Path) -> io::Result<()> {
 /// example after `su`.
 fn useradd() -> Command {
     const IN_SBIN: &str = "/usr/sbin/useradd";
-    let folders = std::env::var_os("PATH").unwrap_or_default();
+    let folders = environment::variable("PATH").unwrap_or_default();
     let is_found = std::env::split_paths(&folders).any(|folder| folder.join("useradd").is_file());
     Command::new(if is_found { "useradd" } else { IN_SBIN })
 }

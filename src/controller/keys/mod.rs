@@ -51,6 +51,7 @@ mod openssh;
 pub mod people;
 pub mod signers;
 
+use crate::files::environment;
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{CaRole, ReleasedCopy};
 use crate::transport::pki::certify::{self, Certificate, PublicKey};
@@ -90,7 +91,7 @@ pub(super) const SERIAL: &str = "serial";
 /// 3. `DIR/../keys/CLUSTER` otherwise.
 pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
     let folder = inventory.parent().unwrap_or(Path::new(""));
-    let home = std::env::var_os("HOME").map(PathBuf::from);
+    let home = environment::path("HOME");
     let home = home.and_then(|home| fs::canonicalize(home).ok());
     directory_for(folder, home.as_deref(), cluster)
 }

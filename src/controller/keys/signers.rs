@@ -19,6 +19,7 @@ use super::KeysError;
 use super::ca_stages::new_ca_file;
 use super::files::{exists, is_vacant};
 use super::issuer::ca_file;
+use crate::files::environment;
 use crate::transport::pki::bundle::{CaRole, Signature};
 use crate::transport::pki::ca_key::{Agent, CaKey, Signing};
 use crate::transport::pki::certify::{self, IssueError, PrivateKey, PublicKey};
@@ -316,7 +317,7 @@ impl Signers {
 }
 
 fn query_agent() -> Result<Agent, String> {
-    match std::env::var_os("SSH_AUTH_SOCK").filter(|socket| !socket.is_empty()) {
+    match environment::variable("SSH_AUTH_SOCK") {
         None => Err("there is no ssh-agent (SSH_AUTH_SOCK)".to_owned()),
         Some(socket) => Agent::look(Path::new(&socket)),
     }

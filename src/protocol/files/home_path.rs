@@ -2,12 +2,12 @@
 //! another host is sent unexpanded, and is expanded on that host.
 
 use serde::{Deserialize, Deserializer};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Returns the path with a leading `~/` replaced by the home directory.
 pub fn resolved(path: &str) -> PathBuf {
-    match (path.strip_prefix("~/"), std::env::var_os("HOME")) {
-        (Some(rest), Some(home)) => Path::new(&home).join(rest),
+    match (path.strip_prefix("~/"), super::environment::path("HOME")) {
+        (Some(rest), Some(home)) => home.join(rest),
         _ => PathBuf::from(path),
     }
 }

@@ -13,6 +13,7 @@
 
 pub mod bounded;
 pub mod encoding;
+pub mod environment;
 pub mod file_lock;
 pub mod home_path;
 pub mod pod;

@@ -6,5 +6,5 @@ const VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 
 /// Returns whether this process runs in a pod.
 pub fn is_in_pod() -> bool {
-    std::env::var_os(VARIABLE).is_some()
+    super::environment::variable(VARIABLE).is_some()
 }

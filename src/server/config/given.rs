@@ -3,6 +3,7 @@
 
 use super::definitions::{DEFINITIONS, Definition, VARIABLE_PREFIX, named};
 use super::memory;
+use crate::files::environment;
 use crate::files::yaml::{self, Entry, Form, Node, Scalar, Value};
 use crate::wire::words::grammar::nearest;
 use std::collections::BTreeMap;
@@ -88,9 +89,8 @@ impl Environment {
 
     /// Returns the variables of this process, and leaves the host name and memory unset.
     pub fn of_no_host() -> Environment {
-        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let ours = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        let variables = ours.filter(|(name, _)| name.starts_with(VARIABLE_PREFIX)).collect();
+        let variables =
+            environment::all().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX)).collect();
         Environment { variables, host: None, memory: None }
     }
 }

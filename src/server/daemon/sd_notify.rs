@@ -17,6 +17,7 @@
 //! process (`NotifyAccess=main`).
 
 use crate::disk::files::{Handle, Storage};
+use crate::files::environment;
 use crate::telemetry::log::{info, warn};
 use crate::wire::start_lines::STEPS;
 use std::collections::BTreeMap;
@@ -62,7 +63,7 @@ pub(crate) struct Notifier {
 impl Notifier {
     /// Creates a notifier for `NOTIFY_SOCKET`. The notifier does nothing if the variable is unset.
     pub(super) fn from_environment() -> Notifier {
-        let Some(address) = std::env::var_os(VARIABLE) else { return Notifier::default() };
+        let Some(address) = environment::variable(VARIABLE) else { return Notifier::default() };
         Notifier::new(&address).unwrap_or_else(|error| {
             warn!(?address, %error, "cannot send messages to the supervisor at {VARIABLE}");
             Notifier::default()

@@ -4,6 +4,7 @@
 pub mod lines;
 
 use crate::advice::Advise;
+use crate::files::environment;
 use lines::LogLines;
 use std::fmt;
 use std::io::IsTerminal;
@@ -87,7 +88,7 @@ impl LogFilter {
 /// Returns the value of `PAXOS_LOG`. As with the other settings variables, an empty value counts as
 /// unset.
 fn filter_from_env() -> Option<String> {
-    std::env::var(FILTER_VARIABLE).ok().filter(|filter| !filter.trim().is_empty())
+    environment::text(FILTER_VARIABLE).filter(|filter| !filter.trim().is_empty())
 }
 
 /// Sets up logging for the whole process. `default_filter` is used if `PAXOS_LOG` is not set.

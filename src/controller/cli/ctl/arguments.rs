@@ -15,6 +15,7 @@ use crate::cli::command_groups::with_grouped_commands;
 use crate::cli::exit;
 use crate::cli::keys::KeysVerb;
 use crate::desired::init::CLUSTER_DEFAULT;
+use crate::files::environment;
 use crate::keys::OPERATOR;
 use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
@@ -328,14 +329,12 @@ pub fn grammar() -> clap::Command {
     Arguments::command()
 }
 
-/// Returns the argument parser for this process. An empty `PAXOS_INVENTORY` or `PAXOS_KEYS_DIR` is
-/// treated as unset, as is conventional.
+/// Returns the argument parser for this process. It ignores environment variables that are empty.
 pub(super) fn command() -> clap::Command {
-    let variables = [("inventory", "PAXOS_INVENTORY"), ("keys_dir", "PAXOS_KEYS_DIR")];
-    let is_empty = |name: &str| std::env::var_os(name).is_some_and(|value| value.is_empty());
-    let empty = variables.into_iter().filter(|(_, variable)| is_empty(variable));
-    empty.fold(with_grouped_commands(Arguments::command()), |command, (argument, _)| {
-        command.mut_arg(argument, |argument| argument.env(Resettable::<OsStr>::Reset))
+    with_grouped_commands(Arguments::command()).mut_args(|argument| {
+        let name = argument.get_env().and_then(|name| name.to_str());
+        let is_empty = name.is_some_and(environment::is_empty);
+        if is_empty { argument.env(Resettable::<OsStr>::Reset) } else { argument }
     })
 }
 

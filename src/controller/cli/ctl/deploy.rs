@@ -14,6 +14,7 @@ use crate::cli::{exit, output};
 use crate::desired::Desired;
 use crate::facts::cluster::{Cluster, Say};
 use crate::facts::found::Facts;
+use crate::files::environment;
 use crate::host::reach::connect_error::NO_CLIENT;
 use crate::plan::step::{Action, Plan};
 use crate::tools::check::preflight::failed_links;
@@ -248,7 +249,7 @@ fn link_warnings(cluster: &Cluster) -> Vec<String> {
 }
 
 fn has_ssh() -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = environment::variable("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join("ssh").is_file())
 }
 

@@ -8,6 +8,7 @@ use crate::cli::keys::passphrase;
 use crate::desired::problem::InventoryError;
 use crate::desired::{Desired, files, state_directory};
 use crate::facts::cluster::Cluster;
+use crate::files::environment;
 use crate::host::reach::host_pool::HostPool;
 use crate::host::watch::Watched;
 use crate::keys::default_directory;
@@ -99,7 +100,7 @@ fn record_flags(inventory: &Path, keys_dir: Option<&Path>) {
         path.map(flag).unwrap_or_default()
     };
     let is_in_environment =
-        std::env::var_os("PAXOS_INVENTORY").is_some_and(|named| Path::new(&named) == inventory);
+        environment::path("PAXOS_INVENTORY").is_some_and(|named| named == inventory);
     with_invocation(|invocation| {
         invocation.inventory_flag = flag("-i", (!is_in_environment).then_some(inventory));
         invocation.keys_flag = flag("--keys-dir", keys_dir);

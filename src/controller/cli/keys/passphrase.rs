@@ -11,6 +11,7 @@
 
 use crate::cli::ctl::interrupt;
 use crate::cli::progress_view;
+use crate::files::environment;
 use crate::host::reach::child::{Tethered, deaf};
 use crate::keys::signers::{Passphrase, Unasked};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -20,7 +21,6 @@ use rustix::termios::{
     InputModes, LocalModes, OptionalActions, QueueSelector, SpecialCodeIndex, Termios, tcflush,
     tcgetattr, tcgetpgrp, tcsetattr,
 };
-use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -82,7 +82,7 @@ pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     let _as_it_is = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let wrong = if again { "Wrong passphrase. " } else { "" };
     let message = format!("{wrong}Passphrase of {}: ", path.display());
-    let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
+    let set = environment::variable;
     let required = set("SSH_ASKPASS_REQUIRE").unwrap_or_default();
     let requires = |word: &str| required.eq_ignore_ascii_case(word);
     let display = set("DISPLAY").is_some() || set("WAYLAND_DISPLAY").is_some();

@@ -15,6 +15,7 @@
 //! Abstract sockets exist only on Linux, so on other systems the guards are not connected.
 
 use super::spawn::{self, ACK, HELPER_TIMEOUT};
+use crate::files::environment;
 use crate::recipes::clock::Moment;
 use nix::unistd::{Pid, getsid};
 use std::ffi::OsStr;
@@ -61,7 +62,7 @@ impl OuterGuard {
     /// Connects to the outer guard. Returns `None` if there is no enclosing lock or its guard has
     /// exited.
     pub(super) async fn join() -> io::Result<Option<OuterGuard>> {
-        let address = std::env::var_os(VARIABLE).and_then(|name| address(&name));
+        let address = environment::variable(VARIABLE).and_then(|name| address(&name));
         let Some(Ok(link)) = address.as_ref().map(net::UnixStream::connect_addr) else {
             return Ok(None);
         };

@@ -29,6 +29,7 @@ use crate::client::Client;
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::{ConfigError, SshConfig};
 use crate::config::report as settings;
+use crate::files::environment;
 use crate::host::process::SUPERVISED;
 use crate::transport::client::config_text::ANY_NODE;
 use crate::wire::build::Build;
@@ -244,9 +245,9 @@ impl Route {
     /// the variables for the other transport are ignored. For example, `PAXOS_TO` is ignored if
     /// `--socket` is given.
     fn or_environment(self) -> Route {
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let path = |name| variable(name).map(PathBuf::from);
-        let to = variable("PAXOS_TO").map(|value| value.to_string_lossy().into_owned());
+        let path = environment::path;
+        let to =
+            environment::variable("PAXOS_TO").map(|value| value.to_string_lossy().into_owned());
         match &self {
             Route { socket: Some(_), .. } | Route { cluster: Some(_), .. } => self,
             Route { ssh_config: None, to: None, .. } => Route {
@@ -299,7 +300,7 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
         let message = format!("no node is specified by --to or by a Host in {}", path.display());
         return Err(Failure::new(Code::BadSettings, message, "specify at least one node"));
     }
-    let agent = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from);
+    let agent = environment::path("SSH_AUTH_SOCK");
     let node = |name| {
         let node = config.node(name, agent.as_deref()).map_err(bad)?;
         Ok(NodeEndpoint::Node(Box::new(node)))

@@ -4,6 +4,7 @@
 //! `ACCOUNTS_ROOT` for the host's other users.
 
 use crate::client::endpoint::{NodeEndpoint, claim_login};
+use crate::files::environment;
 use crate::host::system::STATE;
 use crate::store::leases::scope::LoginName;
 use crate::wire::error::Failure;
@@ -24,7 +25,8 @@ struct Found {
 pub(super) fn claim_own_login() {
     let is_root = rustix::process::geteuid().is_root();
     let variables: &[&str] = if is_root { &["SUDO_USER"] } else { &["LOGNAME", "USER"] };
-    let name = variables.iter().find_map(std::env::var_os).filter(|name| name != "root");
+    let name =
+        variables.iter().copied().find_map(environment::variable).filter(|name| name != "root");
     if let Some(name) = name.and_then(|name| LoginName::new(name.as_bytes())) {
         claim_login(name);
     }
@@ -75,9 +77,9 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
 /// Finds sockets in the system-wide state directory, and in the per-user state directory that local
 /// clusters use.
 fn in_data_directories() -> Vec<Found> {
-    let home = std::env::var_os("HOME").map(PathBuf::from);
-    let state = std::env::var_os("XDG_STATE_HOME").filter(|path| !path.is_empty());
-    let state = state.map(PathBuf::from).or(home.map(|home| home.join(".local/state")));
+    let home = environment::path("HOME");
+    let state = environment::path("XDG_STATE_HOME");
+    let state = state.or(home.map(|home| home.join(".local/state")));
     let roots = std::iter::once(PathBuf::from(STATE)).chain(state.map(|it| it.join("paxos")));
     let mut clusters = Vec::new();
     for directory in roots.flat_map(|root| directories(&root)) {

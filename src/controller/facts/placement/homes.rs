@@ -15,6 +15,7 @@ use crate::facts::cluster::Cluster;
 use crate::facts::journal;
 use crate::facts::observe::client::NodeClient;
 use crate::facts::state::{REMOVED, STATE};
+use crate::files::environment;
 use crate::host::agent::ownership;
 use crate::host::found::OtherNode;
 use crate::host::wait::in_parallel;
@@ -223,7 +224,7 @@ fn environment(at: &Path, expected: &Path) -> Option<String> {
     };
     let tail = tail(at).filter(|found| Some(found) == tail(expected).as_ref())?;
     let state = at.ancestors().nth(tail.components().count())?;
-    let by_home = std::env::var_os("XDG_STATE_HOME").is_none_or(|set| set.is_empty());
+    let by_home = environment::variable("XDG_STATE_HOME").is_none();
     let quoted = |path: &Path| shell_words::quote(&path.to_string_lossy()).into_owned();
     Some(match state.ancestors().nth(2) {
         Some(home) if by_home && state.ends_with(".local/state") => {

@@ -5,6 +5,7 @@
 //! become the node or sidecar. That code is also in this module: `become_service` for a process
 //! that systemd has started, and `become_daemon` otherwise.
 
+use crate::files::environment;
 use crate::host::names;
 use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Account;
@@ -53,9 +54,7 @@ impl Daemon {
         // also kill a child that has not called `setsid` yet.
         command.process_group(0);
         // The node must not inherit `PAXOS_*` settings from the operator's environment.
-        let foreign = std::env::vars_os().map(|(name, _)| name);
-        let ours = |name: &OsString| name.to_string_lossy().starts_with("PAXOS_");
-        foreign.filter(ours).for_each(|name| {
+        environment::all().filter(|(name, _)| name.starts_with("PAXOS_")).for_each(|(name, _)| {
             command.env_remove(name);
         });
         let mut child = command.spawn()?;

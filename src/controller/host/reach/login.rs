@@ -6,6 +6,7 @@
 //! configuration.
 
 use super::child::{Tethered, deaf};
+use crate::files::environment;
 use crate::transport::client::config_text::escape_tokens;
 use crate::transport::client::unused_login::LoginAttempt;
 use rand::RngExt;
@@ -224,7 +225,7 @@ impl Login {
 
 /// This process's private directory for the control sockets of shared SSH connections.
 static CONTROL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let runtime = environment::path("XDG_RUNTIME_DIR");
     let bases = runtime.into_iter().chain([std::env::temp_dir(), "/tmp".into()]);
     let name = format!("paxos-ctl-{:016x}", rand::rng().random::<u64>());
     // Use the first directory whose path is short enough. The full path of a socket is limited to

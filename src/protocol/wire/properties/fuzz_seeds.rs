@@ -124,7 +124,7 @@ fn stored() -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn every_variant_has_a_seed() {
     let generated = generated();
-    if std::env::var_os("UPDATE_SEEDS").is_some() {
+    if crate::files::environment::variable("UPDATE_SEEDS").is_some() {
         stored().keys().for_each(|path| fs::remove_file(path).expect("seeds are writable"));
         generated
             .iter()

@@ -17,6 +17,7 @@
 use super::tcp_port::{PortOwner, TcpPort};
 use super::{Etcd, TIMEOUT, member};
 use crate::etcd::serving;
+use crate::files::environment;
 use crate::sidecar::etcd_settings::AwaitedImport;
 use crate::sidecar::keys;
 use crate::sidecar::settings::SidecarSettings;
@@ -81,7 +82,7 @@ impl Stale {
 
 /// Returns the directory in which the service manager keeps this service's files across reboots.
 fn state_directory() -> Option<PathBuf> {
-    let list = std::env::var_os("STATE_DIRECTORY")?;
+    let list = environment::variable("STATE_DIRECTORY")?;
     std::env::split_paths(&list).find(|path| path.is_absolute())
 }
 

@@ -20,6 +20,7 @@ use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
 use crate::transport::pki::identity::ListedKey;
+use crate::transport::pki::rights::Rights;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -163,7 +164,8 @@ impl PlainKey {
         if name.contains(char::is_whitespace) {
             return Err(format!("invalid name {name:?}; use letters, digits and . _ @ + -"));
         }
-        // Remove whitespace from the permissions, because the file uses spaces to separate fields.
+        rights.parse::<Rights>().map_err(|error| error.to_string())?;
+        // The file uses spaces to separate fields. In valid permissions, spaces have no meaning.
         let rights: String = rights.split_whitespace().collect();
         let line = format!("{name} {rights} {}", key.trim());
         match ListedKey::parse(&line)? {
@@ -228,5 +230,22 @@ mod tests {
         let people = of("{a: {rights: read, key: k}, b: {rights: admin, key: l}}");
         assert_eq!(people, of("{b: {key: l, rights: admin}, a: {key: k, rights: read}}"));
         assert_ne!(people, of("{b: {rights: read, key: k}, a: {rights: admin, key: l}}"));
+    }
+
+    #[test]
+    fn spaces_in_permissions_are_read_as_everywhere_else() {
+        let key = crate::transport::pki::certify::new_key("").unwrap();
+        let key = key.public_key().to_openssh().unwrap();
+        let plain = "read,write:team/a";
+        let mut accepted = 0;
+        for at in 0..=plain.len() {
+            let rights = format!("{} {}", &plain[..at], &plain[at..]);
+            let person = PlainKey { name: "bob".into(), rights: rights.clone(), key: key.clone() };
+            let listed = person.listed().ok().map(|listed| listed.rights);
+            assert_eq!(listed, rights.parse().ok(), "{rights}");
+            accepted += usize::from(listed.is_some());
+        }
+        // At both ends, and on both sides of the comma and the colon.
+        assert_eq!(accepted, 6);
     }
 }

@@ -97,8 +97,7 @@ impl FromStr for Application {
         if name == OPERATOR {
             return Err(format!("{OPERATOR} is the name of paxos-ctl's own certificate"));
         }
-        let permissions = Rights::from_words(spec.split(',').map(str::trim));
-        let permissions = permissions.map_err(|error| error.to_string())?;
+        let permissions = spec.parse::<Rights>().map_err(|error| error.to_string())?;
         let secret = format!("{name}={secret}").parse()?;
         Ok(Application { secret, permissions, spec: spec.to_owned() })
     }

@@ -328,7 +328,7 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
 
 fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let Issue { name, role, valid, public_key, .. } = wanted;
-    let rights = Rights::from_words(role.split(',').map(str::trim)).map_err(|error| {
+    let rights = role.parse::<Rights>().map_err(|error| {
         Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
     })?;
     warn(&rights.warnings());

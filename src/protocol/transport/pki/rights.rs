@@ -341,9 +341,15 @@ impl Rights {
 impl FromStr for Rights {
     type Err = RightsError;
 
-    /// Parses a comma-separated list of permissions.
+    /// Parses a comma-separated list of permissions. Spaces are allowed around commas and colons,
+    /// but not within a prefix.
     fn from_str(text: &str) -> Result<Rights, RightsError> {
-        Rights::from_words(text.split(',').map(str::trim).filter(|word| !word.is_empty()))
+        let without_spaces = |word: &str| match word.split_once(':') {
+            Some((verb, prefix)) => format!("{}:{}", verb.trim(), prefix.trim()),
+            None => word.trim().to_owned(),
+        };
+        let words = Vec::from_iter(text.split(',').map(without_spaces));
+        Rights::from_words(words.iter().map(String::as_str).filter(|word| !word.is_empty()))
     }
 }
 

@@ -9,7 +9,7 @@
 //!
 //! * [`files`] finds the files, and [`yaml`] parses them.
 //! * [`groups`] resolves each host's variables, using `hosts`, `membership` and `names`.
-//! * `values` converts values to the required types.
+//! * `values` converts values to the required types, and `spelling` checks the names.
 //!
 //! Interpreting the variables:
 //!
@@ -36,6 +36,7 @@ pub mod people;
 mod pods;
 pub mod problem;
 pub(crate) mod sidecars;
+mod spelling;
 pub mod tuning;
 mod values;
 pub use crate::files::yaml;
@@ -52,7 +53,6 @@ use access::Access;
 use addresses::host_port;
 use groups::{Host, Sources, Tree};
 use logins::Logins;
-use names::{PAXOS_PREFIX, misspelt, nearest};
 use people::PEOPLE;
 pub use people::PlainKey;
 use problem::{Fault, InventoryError, Problem};
@@ -278,34 +278,6 @@ impl Checker {
         self.warnings.push(format!("{}:{line}: {warning}", file.display()));
     }
 
-    /// Reports unknown or misspelt variable names and group names.
-    fn check_spelling(&mut self, tree: &Tree) {
-        let ansibles: Vec<&str> = access::used_variables().collect();
-        // These lists include the names for sidecars, but `misspelt` below is deliberately not
-        // given those names. Otherwise it would reject a name such as `paxos-sidecars`, which
-        // earlier releases accepted and an existing inventory may use for another purpose.
-        let variables = [&VARIABLES[..], &sidecars::VARIABLES, &etcd_port::VARIABLES].concat();
-        let groups = [&GROUPS[..], &[SIDECARS]].concat();
-        for (name, file, line) in &tree.given {
-            let meant = misspelt(name, &VARIABLES).or_else(|| misspelt(name, &ansibles));
-            let is_unknown = name.starts_with(PAXOS_PREFIX) && !variables.contains(&name.as_str());
-            if meant.is_some() || is_unknown {
-                let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &variables));
-                let fault = Fault::UnknownVariable { name: name.clone(), nearest };
-                self.problem((file.clone(), *line), fault);
-            }
-        }
-        for (name, line) in &tree.groups {
-            let meant = misspelt(name, &GROUPS);
-            let is_unknown = name.starts_with(PAXOS_PREFIX) && !groups.contains(&name.as_str());
-            if meant.is_some() || is_unknown {
-                let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &groups));
-                let fault = Fault::UnknownGroup { name: name.clone(), nearest };
-                self.problem((self.file.clone(), *line), fault);
-            }
-        }
-    }
-
     fn cluster(&mut self, tree: &Tree) -> Option<Desired> {
         let ours: Vec<&Host> = tree.hosts.iter().filter(|host| is_node(host)).collect();
         let cluster = self.cluster_name(tree, &ours)?;
@@ -315,6 +287,7 @@ impl Checker {
             located.extend(self.node(host, &cluster, by_groups));
         }
         self.check_unique(&located);
+        self.warn_about_plain_groups(tree, &ours);
         let sizes = self.quorum_sizes(&ours);
         if located.len() < ours.len() {
             return None;

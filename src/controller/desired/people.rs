@@ -127,6 +127,10 @@ impl Checker {
         match person.listed() {
             Ok(listed) => {
                 listed.rights.warnings().iter().for_each(|warning| self.warn(at.clone(), warning));
+                if person.has_second_key() {
+                    let advice = "only the first can log in, so give each key its own name";
+                    self.warn(at, format!("{variable} has several keys, but {advice}"));
+                }
                 Some(person)
             }
             Err(reason) => {
@@ -152,6 +156,12 @@ impl PlainKey {
     /// Returns the key's type and data, without its comment.
     fn bare_key(&self) -> Vec<String> {
         self.key.split_whitespace().take(2).map(str::to_owned).collect()
+    }
+
+    /// Returns whether the key's comment contains another public key.
+    fn has_second_key(&self) -> bool {
+        // In base64, every SSH key starts with the zero bytes of a length field.
+        self.key.split_whitespace().skip(2).any(|word| word.starts_with("AAAA"))
     }
 
     /// Formats this entry as a line of the file that lists a node's authorized keys. Validates the
@@ -247,5 +257,26 @@ mod tests {
         }
         // At both ends, and on both sides of the comma and the colon.
         assert_eq!(accepted, 6);
+    }
+
+    #[test]
+    fn a_second_key_and_a_group_without_its_prefix_cause_warnings() {
+        let key = crate::transport::pki::certify::new_key("").unwrap();
+        let key = key.public_key().to_openssh().unwrap();
+        let warnings = |keys: &str, groups: &str| {
+            let people = format!("paxos_people: {{bob: {{rights: read, key: {keys}}}}}");
+            let all =
+                format!("{{vars: {{paxos_cluster: c, {people}}}, hosts: {{a: {{paxos_id: 1}}}}}}");
+            crate::desired::Topology::of(&format!("all: {all}\n{groups}"))
+                .unwrap()
+                .warnings
+                .concat()
+        };
+        assert_eq!(warnings(&format!("{key} bob@desk"), "web: {hosts: a}"), "");
+        assert!(warnings(&format!("{key} desk {key}"), "").contains("several keys"));
+        for role in ["proposers", "acceptors", "learners"] {
+            let warning = warnings(&key, &format!("{role}: {{hosts: a}}"));
+            assert!(warning.ends_with(&format!("did you mean paxos_{role}?")), "{warning}");
+        }
     }
 }

@@ -18,7 +18,7 @@ use crate::plan::step::{Action, Plan, Step};
 use crate::wire::error::Failure;
 use crate::wire::show::escape::visible;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 /// The exit status if the plan contains changes.
@@ -118,9 +118,26 @@ pub(super) fn make_plan(
     let mut plan = plan(desired, &facts).limited(only.as_ref());
     rehearse(&cluster.topology, &facts, cluster.force, &mut plan);
     note_program(cluster, &facts, &mut plan);
+    if facts.state.is_none() {
+        note_new_cluster(cluster, &mut plan);
+    }
     plan.notes.extend(plan.repair(&facts).map(|_| REPAIR.to_owned()));
     note_unfinished(cluster, &mut plan);
     Ok((plan, facts))
+}
+
+/// Adds the nodes' roles and the keys directory to a first plan, so that the operator can check how
+/// the inventory was understood.
+fn note_new_cluster(cluster: &Cluster, plan: &mut Plan) {
+    let mut by_roles: BTreeMap<Vec<String>, Vec<&str>> = BTreeMap::new();
+    for node in &cluster.topology.nodes {
+        by_roles.entry(node.roles()).or_default().push(&node.name);
+    }
+    for (roles, nodes) in by_roles.iter().rev() {
+        let roles = if roles.is_empty() { "client".to_owned() } else { roles.join(", ") };
+        plan.notes.push(format!("roles of {}: {roles}", nodes.join(", ")));
+    }
+    plan.notes.push(format!("the keys directory is {}", cluster.keys_dir.display()));
 }
 
 /// Adds a note to the plan for each operation that an earlier `paxos-ctl` command did not finish.

@@ -5,6 +5,7 @@ use super::lease::HeldLease;
 use super::lock::{HeldLock, Observer, QueueEntry};
 use super::prune::prune;
 use super::queue::{Queue, blocker_warning, explained};
+use super::transfer::no_match_hint;
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use super::{KvClient, deletion, history, undo};
@@ -327,10 +328,15 @@ async fn export(
     console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
+    let mut is_empty = true;
     while let Some(items) = pages.next(cluster).await? {
+        is_empty &= items.is_empty();
         if !console.print(export_lines(&items).into()).await {
             break;
         }
+    }
+    if let Some(hint) = no_match_hint(prefix).filter(|_| is_empty) {
+        cluster.notify(&hint).await;
     }
     Ok(())
 }

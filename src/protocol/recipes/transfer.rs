@@ -26,6 +26,14 @@ pub fn export_lines<'a>(items: impl IntoIterator<Item = &'a Item>) -> Vec<u8> {
     out
 }
 
+/// Returns the hint for an export that found no key, because its prefix may have been meant as a
+/// file name. Returns `None` if there is no prefix.
+pub fn no_match_hint(prefix: &[u8]) -> Option<String> {
+    let found = format!("no key starts with \"{}\"", printable(prefix));
+    let hint = paxos_hint!("{found}; to write all keys to a file, run: {}", "export > FILE");
+    (!prefix.is_empty()).then_some(hint)
+}
+
 /// The parsed contents of an export.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Import {

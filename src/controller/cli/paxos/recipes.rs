@@ -10,6 +10,7 @@ use crate::cli::{exit, from_etcd, lock};
 use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::lease::note_of_this_program;
+use crate::recipes::transfer::{export_lines, no_match_hint};
 use crate::recipes::{KvClient, PendingResponse};
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
@@ -191,10 +192,15 @@ pub(super) fn run(
 
 /// Runs `export --from FILE`, which needs no cluster.
 pub(super) fn export_file(file: &Path, prefix: &[u8]) -> Result<u8, Failure> {
-    let mut written = Written::Done;
+    let (mut written, mut is_empty) = (Written::Done, true);
     each_page(file, prefix, |items| {
-        written = output::stdout(&crate::recipes::transfer::export_lines(items));
+        let lines = export_lines(items);
+        is_empty &= lines.is_empty();
+        written = output::stdout(&lines);
         written == Written::Done
     })?;
+    if let Some(hint) = no_match_hint(prefix).filter(|_| is_empty) {
+        output::stderr(format!("paxos: {hint}\n").as_bytes());
+    }
     Ok(if written == Written::Failed { Code::Internal.exit() } else { 0 })
 }

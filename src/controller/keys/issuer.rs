@@ -14,9 +14,8 @@ use super::files::{
     append, exists, is_vacant, make_directory, read_optional, read_public, write_text,
 };
 use super::lock::take_lock;
-use super::openssh::CONFIG;
 use super::signers::{AskPassphrase, Signers};
-use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SshTarget, ignored};
+use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SshTarget, ignored, own_lines};
 use crate::files::file_lock::FileLock;
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
@@ -201,6 +200,16 @@ impl Issuer {
         key: Option<&Path>,
         targets: &[SshTarget],
     ) -> Result<PathBuf, KeysError> {
+        self.replace_ssh_config_of(name, key, targets).map(|(path, _note)| path)
+    }
+
+    /// Like `write_ssh_config_of`, but also returns a note for the user if the file was edited.
+    pub(crate) fn replace_ssh_config_of(
+        &self,
+        name: &str,
+        key: Option<&Path>,
+        targets: &[SshTarget],
+    ) -> Result<(PathBuf, Option<String>), KeysError> {
         // Validate the name before using it in a path.
         if !identity::is_person_name(name) {
             return Err(IssueError::Name(name.to_owned()).into());
@@ -211,14 +220,15 @@ impl Issuer {
             files.key = key.to_owned();
         }
         let text = self.keys.ssh_config(targets, name, &files)?;
-        write_text(&path, &text)?;
-        Ok(path)
+        let note = own_lines::note(&path, &text);
+        own_lines::write(&path, &text)?;
+        Ok((path, note))
     }
 
     /// Writes the operator's ssh_config to the keys directory and returns its absolute path.
     pub fn write_ssh_config(&self, targets: &[SshTarget]) -> Result<PathBuf, KeysError> {
         let files = self.keys.config_files(OPERATOR);
-        self.ensure_file(CONFIG, &self.keys.ssh_config(targets, OPERATOR, &files)?)?;
+        own_lines::write(&files.config, &self.keys.ssh_config(targets, OPERATOR, &files)?)?;
         Ok(files.config)
     }
 }

@@ -48,6 +48,7 @@ pub(crate) mod merge;
 pub mod newer;
 pub(super) mod nodes;
 mod openssh;
+pub(crate) mod own_lines;
 pub mod people;
 pub mod signers;
 

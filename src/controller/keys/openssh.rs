@@ -2,7 +2,7 @@
 
 use super::files::read_key;
 use super::nodes::NODE_KEY;
-use super::{ClusterKeys, KNOWN_HOSTS, KeysError};
+use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, own_lines};
 use crate::transport::client::SILENT_AFTER;
 use crate::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
 use crate::transport::pki::bundle::CaRole;
@@ -50,7 +50,7 @@ impl ConfigFiles {
 }
 
 /// The name of the operator's ssh_config.
-pub(super) const CONFIG: &str = "ssh_config";
+const CONFIG: &str = "ssh_config";
 
 impl ClusterKeys {
     /// Returns the files of a person in the keys directory.
@@ -108,6 +108,13 @@ impl ClusterKeys {
             config_path(&files.certificate)?,
         );
         self.config_text(targets, &format!("as {person}"), &identity, files)
+    }
+
+    /// Returns a note for the plan if a deployment would overwrite an edit to the operator's
+    /// ssh_config.
+    pub(crate) fn note_on_edited_config(&self, targets: &[SshTarget]) -> Option<String> {
+        let files = self.config_files(OPERATOR);
+        own_lines::note(&files.config, &self.ssh_config(targets, OPERATOR, &files).ok()?)
     }
 
     /// Like `ssh_config`, but without identity options, so that `ssh` offers the user's default

@@ -25,6 +25,7 @@ use crate::host::protocol::{Answer, Call};
 use crate::host::sidecar::paths::SidecarPaths;
 use crate::keys::KeysError;
 use crate::keys::files::{list, make_directory, write_text};
+use crate::keys::own_lines::COPY_SUFFIX;
 use crate::transport::pki::certify::write_file;
 use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -260,7 +261,7 @@ fn is_shared(path: &str) -> bool {
     let first = path.split('/').next().unwrap_or_default();
     Path::new(path).components().all(is_plain)
         && !["", ORIGIN, RUNS, "lock"].contains(&first)
-        && !path.ends_with("ssh_config")
+        && !path.trim_end_matches(COPY_SUFFIX).ends_with("ssh_config")
 }
 
 fn files_of(secret: &Value) -> Option<Files> {

@@ -118,6 +118,8 @@ pub(super) fn make_plan(
     let mut plan = plan(desired, &facts).limited(only.as_ref());
     rehearse(&cluster.topology, &facts, cluster.force, &mut plan);
     note_program(cluster, &facts, &mut plan);
+    let keys = facts.catch_up.as_ref().map(|it| &it.keys);
+    plan.notes.extend(keys.and_then(|keys| keys.note_on_edited_config(&cluster.ssh_targets())));
     if facts.state.is_none() {
         note_new_cluster(cluster, &mut plan);
     }

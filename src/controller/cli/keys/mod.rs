@@ -347,12 +347,13 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
     // expressed in ssh_config syntax, and no certificate should be issued in that case.
     let private = public_key.as_deref().and_then(private_half);
-    let ssh_config =
-        issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+    let (ssh_config, edited) =
+        issuer.replace_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
     let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
     let replaces_key = line.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys);
     let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
     let mut warnings: Vec<String> = wider.iter().map(wider_certificate_warning).collect();
+    warnings.extend(edited);
     warnings.extend(replaces_key.then(|| new_key_note(name)));
     if !report.reached_any_host {
         warnings.push(NO_HOST_REACHED.to_owned());

@@ -310,6 +310,7 @@ impl fmt::Display for Elsewhere {
 pub(crate) fn key_names() -> Vec<String> {
     let mut names: Vec<String> = [
         "ssh_config",
+        "ssh_config.orig",
         keys::KNOWN_HOSTS,
         "people",
         "nodes",

@@ -10,9 +10,8 @@
 //! * Key usages, path lengths and critical extensions are checked for every certificate in a
 //!   client's chain, including the trusted certificate from the CA file.
 
-use super::x509::{CLIENT_PURPOSES, CertFields, Restriction, revoked_serials};
+use super::x509::{CLIENT_PURPOSES, CertFields, Restriction, RevocationList};
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -99,17 +98,20 @@ impl Pem {
         all
     }
 
-    /// Returns the serial numbers from all revocation lists in the file, which may be PEM or DER.
-    pub fn revocations(&self) -> Result<BTreeSet<Vec<u8>>, String> {
+    /// Returns the revocation lists in the file, which may be PEM or DER.
+    pub fn revocations(&self) -> Result<Vec<RevocationList>, String> {
         let lists = CertificateRevocationListDer::pem_slice_iter(self.text());
-        let mut lists: Vec<_> = lists.map(|list| revoked_serials(&list.ok()?)).collect();
+        let mut lists: Vec<_> = lists.map(|list| RevocationList::of(&list.ok()?)).collect();
         if lists.is_empty() {
-            lists.push(revoked_serials(&self.bytes));
+            lists.push(RevocationList::of(&self.bytes));
         }
         let lists: Option<Vec<_>> = lists.into_iter().collect();
-        let lists = lists.ok_or_else(|| self.error("is not a PEM or DER revocation list"))?;
-        Ok(lists.into_iter().flatten().collect())
+        lists.ok_or_else(|| self.error("is not a PEM or DER revocation list"))
     }
+}
+
+fn is_revoked(lists: &[RevocationList], certificate: &CertFields<'_>) -> bool {
+    lists.iter().any(|list| list.revokes(certificate))
 }
 
 /// Loads the certificate chain and private key that this process presents to its TLS peers, and
@@ -138,15 +140,13 @@ pub struct Verifier<V: ?Sized> {
     inner: Option<Arc<V>>,
     algorithms: WebPkiSupportedAlgorithms,
     authorities: Vec<CertificateDer<'static>>,
-    /// The revoked serial numbers. As in etcd, a revocation list's signature and dates are not
-    /// checked.
-    revoked: BTreeSet<Vec<u8>>,
+    revoked: Vec<RevocationList>,
 }
 
 impl<V: ?Sized> Verifier<V> {
     fn new(
         file: &Pem,
-        revoked: BTreeSet<Vec<u8>>,
+        revoked: Vec<RevocationList>,
         inner: impl FnOnce(RootCertStore) -> Option<Arc<V>>,
     ) -> Result<Self, String> {
         let (mut authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
@@ -157,8 +157,7 @@ impl<V: ?Sized> Verifier<V> {
         // Root CAs are kept even if revoked. To stop trusting a root, the operator must remove it
         // from the file.
         let is_trusted = |one: &CertificateDer<'_>| {
-            CertFields::of(one)
-                .is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
+            CertFields::of(one).is_some_and(|it| it.is_self_issued() || !is_revoked(&revoked, &it))
         };
         authorities.retain(is_trusted);
         roots.add_parsable_certificates(file.signers().into_iter().filter(is_trusted));
@@ -186,7 +185,7 @@ impl<V: ?Sized> Verifier<V> {
 }
 
 pub(crate) fn server_verifier(authorities: &Pem) -> Result<Verifier<WebPkiServerVerifier>, String> {
-    Verifier::new(authorities, BTreeSet::new(), |roots| {
+    Verifier::new(authorities, Vec::new(), |roots| {
         WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build().ok()
     })
 }
@@ -274,8 +273,7 @@ impl Verifier<dyn ClientCertVerifier> {
     /// still in the CA file. Expiry after `since` is ignored.
     pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
         let Some((certificate, chain)) = all.split_first() else { return false };
-        let is_revoked = |it: CertFields<'_>| self.revoked.contains(it.serial);
-        !all.iter().filter_map(|one| CertFields::of(one)).any(is_revoked)
+        !all.iter().filter_map(|one| CertFields::of(one)).any(|it| is_revoked(&self.revoked, &it))
             && (self.is_listed(certificate, since).unwrap_or(true)
                 || self.check_chain(|_| true, certificate, chain, since).is_ok())
     }
@@ -340,10 +338,8 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         for one in chain.iter().chain([certificate]) {
-            if self
-                .revoked
-                .contains(CertFields::of(one).ok_or(CertificateError::BadEncoding)?.serial)
-            {
+            let one = CertFields::of(one).ok_or(CertificateError::BadEncoding)?;
+            if is_revoked(&self.revoked, &one) {
                 return Err(CertificateError::Revoked.into());
             }
         }

@@ -3,6 +3,7 @@
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode, Reader, SliceReader, Tag, Tagged};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// The object identifiers 2.5.4.3, 2.5.29.19 and 1.2.840.113549.1.1.1.
@@ -26,7 +27,7 @@ const RSA_BYTES_MIN: usize = 2048 / 8;
 /// The unverified fields of a certificate.
 #[derive(Debug)]
 pub struct CertFields<'a> {
-    pub(crate) serial: &'a [u8],
+    serial: &'a [u8],
     /// The validity period, in seconds since the Unix epoch.
     pub(crate) validity: RangeInclusive<u64>,
     /// The subject's common name. If there are several, the last is used, as in etcd.
@@ -218,14 +219,48 @@ impl<'a> CertFields<'a> {
     }
 }
 
-/// Returns the serial numbers in a version 1 or 2 revocation list, or `None` if the list cannot be
-/// parsed.
-pub(crate) fn revoked_serials(list: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let fields = signed_fields(list)?;
-    let dated = fields.iter().position(|field| seconds(*field).is_some())?;
-    let Some(entries) = fields[dated..].iter().find(|field| field.tag() == Tag::Sequence) else {
-        return Some(Vec::new());
-    };
-    let serial = |entry| Some(parts(entry)?.first()?.value().to_vec());
-    parts(*entries)?.into_iter().map(serial).collect()
+/// The attributes of a name, each as its object identifier and its value in lower case.
+type Attributes = BTreeSet<(Vec<u8>, String)>;
+
+/// Returns `None` if a value is not in ASCII or UTF-8, and so cannot be compared.
+fn attributes(name: AnyRef<'_>) -> Option<Attributes> {
+    let all = parts(name)?.into_iter().filter_map(parts).flatten().filter_map(parts);
+    all.map(|attribute| match attribute[..] {
+        [kind, value] if value.tag() != Tag::BmpString => {
+            Some((kind.value().to_vec(), str::from_utf8(value.value()).ok()?.to_lowercase()))
+        }
+        _ => None,
+    })
+    .collect()
+}
+
+/// A version 1 or 2 revocation list. As in etcd, its signature and dates are not checked.
+#[derive(Debug)]
+pub struct RevocationList {
+    issuer: Attributes,
+    serials: BTreeSet<Vec<u8>>,
+}
+
+impl RevocationList {
+    /// Returns `None` if the list cannot be parsed.
+    pub(crate) fn of(list: &[u8]) -> Option<RevocationList> {
+        let fields = signed_fields(list)?;
+        let dated = fields.iter().position(|field| seconds(*field).is_some())?;
+        let issuer = attributes(*fields[..dated].last()?).unwrap_or_default();
+        let entries = fields[dated..].iter().find(|field| field.tag() == Tag::Sequence);
+        let serial = |entry| Some(parts(entry)?.first()?.value().to_vec());
+        let entries = entries.map_or(Some(Vec::new()), |entries| parts(*entries))?;
+        let serials = entries.into_iter().map(serial).collect::<Option<_>>()?;
+        Some(RevocationList { issuer, serials })
+    }
+
+    /// Returns whether the list revokes `certificate`. A serial number is unique only for one
+    /// issuer, so a list does not apply to the certificates of another CA.
+    ///
+    /// A list need not repeat its CA's name byte for byte: Go's `CreateCRL` encodes the name anew,
+    /// and drops attributes such as the email address. In case of doubt, the list applies.
+    pub(crate) fn revokes(&self, certificate: &CertFields<'_>) -> bool {
+        self.serials.contains(certificate.serial)
+            && attributes(certificate.issuer).is_none_or(|issuer| self.issuer.is_subset(&issuer))
+    }
 }

@@ -26,6 +26,26 @@ async fn gets_in(cluster: &Cluster, at: &Server, name: &str) -> bool {
 }
 
 #[test]
+fn a_serial_number_is_revoked_only_for_its_issuer() {
+    let _others = beside_others();
+    let cluster = one_node();
+    certificates::make(&cluster, "");
+    let same_serials = "echo basicConstraints=CA:TRUE >signs
+        sign issuing ca -extfile signs -set_serial 7; sign sibling ca -extfile v3 -set_serial 7
+        sign leaked issuing -extfile v3 -set_serial 7; sign other issuing -extfile v3 -set_serial 8
+        issuing() { revoke -cert issuing.pem -keyfile issuing.key \"$@\"; }
+        issuing -revoke leaked.pem; issuing -gencrl -out crl; cat ca.pem issuing.pem >cas";
+    openssl(&cluster, same_serials);
+    let sidecar = certificates::sidecar(&cluster, "client-ca=cas client-crl=crl", &[]);
+    block_on(async {
+        for name in ["other", "sibling"] {
+            until("it gets in", async || gets_in(&cluster, &sidecar, name).await).await;
+        }
+        assert!(!gets_in(&cluster, &sidecar, "leaked").await);
+    });
+}
+
+#[test]
 fn only_a_valid_certificate_of_the_ca_gets_in() {
     let _others = beside_others();
     let cluster = one_node();

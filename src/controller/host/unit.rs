@@ -133,6 +133,9 @@ WantedBy=multi-user.target
 
 /// The sandboxing options for nodes and sidecars.
 ///
+/// `@resources` includes `setpriority`, which a node needs to run large requests at a low priority.
+/// Without capabilities, that call cannot raise a priority.
+///
 /// `SystemCallErrorNumber=ENOSYS` is needed for old versions of systemd, which block newer system
 /// calls such as `clone3`. If the blocked call fails with ENOSYS, glibc falls back to an older
 /// system call. With any other error, it does not.
@@ -166,6 +169,7 @@ MemoryDenyWriteExecute=yes
 SystemCallArchitectures=native
 SystemCallFilter=@system-service
 SystemCallFilter=~@privileged @resources
+SystemCallFilter=getpriority setpriority
 SystemCallErrorNumber=ENOSYS
 ";
 

@@ -15,6 +15,7 @@ mod rates;
 mod renewals;
 mod services;
 mod states;
+mod system_calls;
 mod tenant_views;
 mod tenants;
 mod tls;

@@ -111,6 +111,8 @@ messages! {
         7 raft_applied_index as "raftAppliedIndex": u64, 8 errors: [string],
         9 db_size_in_use as "dbSizeInUse": i64,
     }
+    // The fields of a `StatusResponse` that an export needs. etcd reports its quota since 3.6.
+    Capacity { 9 db_size_in_use as "dbSizeInUse": i64, 12 db_size_quota as "dbSizeQuota": i64, }
     AlarmRequest { 1 action: one of ALARM_ACTIONS, 3 alarm: one of ALARMS, }
     Alarm { 1 member_id as "memberID": u64, 2 alarm: one of ALARMS, }
     AlarmResponse { 1 header: Header, 2 alarms: [Alarm], }

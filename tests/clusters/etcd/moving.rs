@@ -304,7 +304,8 @@ fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
         it.import("").expect(0);
         let revision = it.sh("paxos put app/001 new -o json").expect(0).json()["revision"].as_i64();
         let export = || it.sh(&format!("paxos export -o json --to-etcd {}", it.source.address));
-        assert!(export().expect(3).said().contains("already has keys"));
+        let endpoint = format!("etcdctl --endpoints {}", it.source.address);
+        assert!(export().expect(3).said().contains(&format!("{endpoint} del --prefix")));
         let empty = || drop(it.old.ssh("node1", "paxos delete --prefix '' --all").expect(0));
         empty();
         assert!(export().expect(3).said().contains("--bump-revision"));
@@ -312,7 +313,9 @@ fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
         until("it has caught up", async || Some(put(&theirs, "k", "").await) >= revision).await;
         empty();
 
-        let done = export().expect(0).json();
+        let done = export().expect(0);
+        assert!(done.said().contains(&format!("{endpoint} compact ")), "{}", done.said());
+        let done = done.json();
         assert_eq!(done["left_out"], serde_json::json!([{"key": "app/000"}, {"key": "app/300"}]));
         let copy = range(&theirs, all_keys()).await;
         assert_eq!((copy.count, &copy.kvs[0].value[..]), (KEYS - 1, &b"new"[..]));

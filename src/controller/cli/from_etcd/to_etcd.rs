@@ -7,7 +7,9 @@
 //! raise the revision of an empty etcd with `etcdutl snapshot restore --bump-revision`.
 
 use super::source::{Source, read_error};
-use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};
+use crate::etcd::messages::{
+    Capacity, Done, Empty, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use crate::etcd::methods::Method;
 use crate::recipes::watch::Pages;
 use crate::recipes::{KvClient, txn};
@@ -16,8 +18,10 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::{one_line, printable, visible};
 use crate::wire::show::fields::Fields;
+use crate::wire::show::usage::size;
 use crate::wire::words::recipe::EtcdSource;
 use bytes::Bytes;
+use std::path::PathBuf;
 
 /// The size limit of a transaction, well below etcd's default limit for a request. A larger item is
 /// written in a transaction of its own.
@@ -28,10 +32,40 @@ const BATCH_BYTES: usize = 512 << 10;
 /// until the user repeats the export.
 const REVISION_MARGIN: u64 = 1_000_000_000;
 
-/// Returns the command that deletes the exported range in etcd.
+/// etcd's default for `--quota-backend-bytes`.
+const QUOTA_DEFAULT: u64 = 2 << 30;
+
+/// Returns an `etcdctl` command for the target of the export. It always names the endpoint, because
+/// `etcdctl`'s default port may be a sidecar's.
+fn etcdctl(plan: &EtcdSource, args: &[&str]) -> String {
+    // Omit a user name and password before the host.
+    let endpoint = match plan.endpoint.rsplit_once('@') {
+        Some((login, host)) => {
+            login
+                .split_inclusive("://")
+                .next()
+                .filter(|it| it.ends_with('/'))
+                .unwrap_or("")
+                .to_owned()
+                + host
+        }
+        None => plan.endpoint.clone(),
+    };
+    let path = |flag, path: &PathBuf| (flag, path.display().to_string());
+    let mut flags = vec![("--endpoints", endpoint)];
+    flags.extend(plan.authorities.iter().map(|file| path("--cacert", file)));
+    if let Some((certificate, key)) = &plan.identity {
+        flags.extend([path("--cert", certificate), path("--key", key)]);
+    }
+    flags.extend(plan.login.iter().map(|(user, _)| ("--user", user.clone())));
+    let flags = flags.iter().flat_map(|(flag, value)| [*flag, value]);
+    format!("etcdctl {}", shell_words::join(flags.chain(args.iter().copied())))
+}
+
+/// Returns the advice to delete the exported range in etcd.
 fn delete_advice(plan: &EtcdSource) -> String {
-    let prefix = shell_words::quote(&String::from_utf8_lossy(&plan.prefix)).into_owned();
-    format!("run `etcdctl del --prefix {prefix}` against that etcd")
+    let prefix = String::from_utf8_lossy(&plan.prefix);
+    format!("run `{}`", etcdctl(plan, &["del", "--prefix", "--", &prefix]))
 }
 
 fn still_in_use(change: &str) -> Failure {
@@ -70,6 +104,64 @@ async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
         return Err(Failure::new(Code::ConditionFailed, message, hint));
     }
     Ok(())
+}
+
+/// Checks, before anything is written, that etcd accepts the largest key and has room for all keys.
+async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(), Failure> {
+    let mut pages = Pages::new(KeyRange::Prefix(etcd.plan.prefix.clone()), None);
+    let (mut bytes, mut largest) = (0, None);
+    while let Some(items) = pages.next(cluster).await? {
+        let copied = items.into_iter().filter(|item| item.lease.is_none());
+        let copied = copied.inspect(|item| bytes += (item.key.len() + item.value.len()) as u64);
+        largest = copied.chain(largest).max_by_key(Item::bytes);
+    }
+    if let Some(item) = largest.filter(|item| item.bytes() > BATCH_BYTES) {
+        let (key, bytes) = (printable(&item.key), item.value.len());
+        // A transaction without comparisons never runs its `failure` branch.
+        let failure = batches([item].into_iter()).remove(0).success;
+        let trial = TxnRequest { failure, ..TxnRequest::default() };
+        etcd.request::<Done>(Method::Txn.grpc_path(), &trial).await.map_err(|status| {
+            let message = format!(
+                "nothing was written: etcd refuses the key \"{key}\", whose value has {bytes} \
+                 bytes: {}",
+                one_line(&status.message)
+            );
+            let hint = "if it is too large, raise etcd's --max-request-bytes, or split the value";
+            Failure::new(Code::ConditionFailed, message, hint)
+        })?;
+    }
+    // An etcd with authentication may refuse this call to users other than root.
+    let capacity: Capacity =
+        etcd.request(Method::Status.grpc_path(), &Empty {}).await.unwrap_or_default();
+    let needed = bytes + capacity.db_size_in_use.cast_unsigned();
+    let (needs, hint) = (format!("etcd needs at least {}", size(needed)), "--quota-backend-bytes");
+    match u64::try_from(capacity.db_size_quota) {
+        Ok(quota @ 1..) if needed > quota => {
+            let message = format!("nothing was written: {needs}, but its quota is {}", size(quota));
+            return Err(Failure::new(Code::NoSpace, message, format!("raise etcd's {hint}")));
+        }
+        Ok(0) if needed > QUOTA_DEFAULT => {
+            cluster.warn(&format!("{needs}, which is more than the default of its {hint}")).await;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Warns if a watch that has seen the cluster's `revision` could resume in etcd's own history. It
+/// would miss changes, such as the loss of keys with a lease. After a compaction at etcd's `newest`
+/// revision, such a watch fails instead, and its client lists the keys again.
+async fn check_history(cluster: &dyn KvClient, etcd: &Source<'_>, revision: u64, newest: u64) {
+    let key = [&etcd.plan.prefix[..], &[0]].concat().into();
+    let next = RangeRequest { key, revision: (revision + 1).cast_signed(), ..Default::default() };
+    if etcd.request::<Done>(Method::Range.grpc_path(), &next).await.is_ok() {
+        let command = etcdctl(etcd.plan, &["compact", &newest.to_string()]);
+        let warning = format!(
+            "etcd's history is not compacted, so watches that resume there can miss changes. \
+             Before clients connect, discard the history of all keys in etcd: {command}"
+        );
+        cluster.warn(&warning).await;
+    }
 }
 
 /// Splits `items` into transactions that fit within etcd's default limits.
@@ -185,12 +277,14 @@ pub(crate) async fn export(
     super::count_keys(cluster, KeyRange::Prefix(plan.prefix.clone())).await?;
     let revision = txn(cluster, Txn::default()).await?.revision;
     check_target(&etcd, revision).await?;
+    check_capacity(cluster, &etcd).await?;
     let incomplete = |failure| {
         super::incomplete_copy("export", failure, format!("to start over, {}", delete_advice(plan)))
     };
     let leased = copy(cluster, &etcd, revision).await.map_err(incomplete)?;
     let (keys, etcd_revision) = compare(cluster, &etcd, revision).await.map_err(incomplete)?;
     check_unchanged(cluster, plan, revision, keys).await.map_err(incomplete)?;
+    check_history(cluster, &etcd, revision, etcd_revision).await;
 
     let mut lines = Vec::from_iter(leased.iter().map(|key| format!("left out: {}", visible(key))));
     lines.push(format!(

@@ -6,6 +6,10 @@ use super::protocol::Answer;
 use crate::wire::error::{Code, Failure};
 use thiserror::Error;
 
+/// The hint for a login that may not write to the directories of the installation.
+pub(crate) const NEEDS_ROOT: &str = "set ansible_become: true to install with sudo, or set \
+    paxos_data_dir to a directory that the login account owns, such as ~/paxos";
+
 /// An operation on a host failed.
 #[derive(Debug, Error)]
 #[error("{node}: cannot {what}: {reason}")]

@@ -8,6 +8,7 @@
 //! data directory. To prevent this, symlinks are never followed, and files with more than one hard
 //! link are skipped. The owner is always changed through an open file descriptor.
 
+use crate::host::error::NEEDS_ROOT;
 use crate::host::process::user_of;
 use crate::host::system::{home_of, user_name};
 use crate::host::unit::is_low_port;
@@ -89,8 +90,11 @@ pub(crate) fn this_user() -> String {
 
 /// Returns a hint on how to fix a permission error on one of the node's files.
 pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
-    if rustix::process::geteuid().is_root() || paths.layout != Layout::Own {
-        return None;
+    match paths.layout {
+        _ if rustix::process::geteuid().is_root() => return None,
+        Layout::Image => return None,
+        Layout::System { .. } => return Some(NEEDS_ROOT.to_owned()),
+        Layout::Own => {}
     }
     let seen = paths.directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
     let (path, found) = seen?;

@@ -13,6 +13,7 @@
 use super::connect_error::{ConnectError, SshExit};
 use super::login::Login;
 use super::remote_process::RemoteProcess;
+use crate::host::error::NEEDS_ROOT;
 use crate::host::executable::{ELF_HEADER_BYTES, arch_mismatch, hex, sha256};
 use crate::host::protocol::Digest;
 use crate::host::release;
@@ -308,10 +309,16 @@ impl Bootstrap {
                 "mount it without noexec; or, when installing without root, set paxos_data_dir to \
                  a directory on another file system",
             )),
-            _failed => Err(ConnectError::new(
-                format!("cannot write {}: {}", path.display(), self.ssh.last_error_line()),
-                "check that the host has free disk space and that the directory is writable",
-            )),
+            _failed => {
+                let why = self.ssh.last_error_line();
+                let hint = match why.contains("Permission denied") {
+                    true => NEEDS_ROOT,
+                    false => {
+                        "check that the host has free disk space, and is not mounted read-only"
+                    }
+                };
+                Err(ConnectError::new(format!("cannot write {}: {why}", path.display()), hint))
+            }
         }
     }
 

@@ -216,10 +216,12 @@ impl From<InventoryError> for Failure {
             1 => format!("the inventory cannot be used: {error}"),
             _ => format!("the inventory cannot be used, for {count} reasons:\n{error}"),
         };
-        Failure::new(
-            Code::BadSettings,
-            message,
-            "fix the inventory and try again; nothing was changed",
-        )
+        let hint = format!("fix the inventory and try again; nothing was changed. {}", init_hint());
+        Failure::new(Code::BadSettings, message, hint)
     }
+}
+
+/// Returns the sentence that tells a user without a usable inventory how to get one.
+pub(crate) fn init_hint() -> String {
+    ctl_hint!("To print a starter inventory, run {} or {}", "init HOST", "init --local")
 }

@@ -5,7 +5,7 @@ use super::progress::HostProgress;
 use super::unsupported_formats;
 use crate::advice::with_invocation;
 use crate::cli::keys::passphrase;
-use crate::desired::problem::InventoryError;
+use crate::desired::problem::{InventoryError, init_hint};
 use crate::desired::{Desired, files, state_directory};
 use crate::facts::cluster::Cluster;
 use crate::files::environment;
@@ -44,7 +44,7 @@ pub(super) fn split(
                 "pass it as an argument ({}), with -i FILE, or in PAXOS_INVENTORY",
                 "status inventory/local.yaml"
             );
-            Err(Failure::usage(message, hint))
+            Err(Failure::usage(message, format!("{hint}. {}", init_hint())))
         }
     }
 }

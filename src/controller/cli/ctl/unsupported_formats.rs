@@ -2,6 +2,7 @@
 //! configurations and inventory scripts. The user then gets a conversion hint instead of a YAML
 //! syntax error.
 
+use crate::desired::problem::init_hint;
 use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
@@ -12,9 +13,10 @@ pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     let path = file.to_string_lossy();
     let message = format!("{path} is {form}, but only YAML inventories are supported");
     let hint = format!(
-        "convert it: ansible-inventory -i {} --list --yaml > {}",
+        "convert it: ansible-inventory -i {} --list --yaml > {}\n{}",
         shell_words::quote(&path),
-        shell_words::quote(&converted_path(file).to_string_lossy())
+        shell_words::quote(&converted_path(file).to_string_lossy()),
+        init_hint()
     );
     Some(Failure::new(Code::BadSettings, message, hint))
 }

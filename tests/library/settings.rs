@@ -160,7 +160,7 @@ fn missing_settings_and_files_of_another_kind_are_reported() {
         ("# cluster: c\n", "the file is empty"),
         ("cluster: c\n", "f: listen is missing: expected a list of HOST:PORT"),
         ("cluster: c\nlisten: 'h:1'\ndata_dir: /d\n", "give it, or list all nodes under members"),
-        ("- a\n", "f:1: the file contains a list, but must contain lines of KEY: VALUE"),
+        ("- a\n", "f:1: the file is a list, but must contain lines of KEY: VALUE"),
         ("cluster=c", "with a space after the colon"),
         ("apiVersion: v1\nkind: ConfigMap\n", "this is a Kubernetes manifest"),
     ] {

@@ -278,7 +278,7 @@ mod tests {
             (", ansible_port: ssh", "ansible_port is \"ssh\", but must be a port"),
             (", ansible_ssh_port: 0", "ansible_ssh_port is \"0\", but must be a port"),
             (", ansible_ssh_common_args: \"-J 'a\"", "with balanced quotes"),
-            (", ansible_host: [a]", "ansible_host is \"a list\", but must be a single value"),
+            (", ansible_host: [a]", "ansible_host is a list, but must be a single value"),
             (", ansible_host: a b", "without spaces"),
             (", ansible_user: no", "so write it in quotes"),
             (", paxos_data_dir: ~/", "an absolute path"),

@@ -126,7 +126,8 @@ impl Checker {
         let Setting { file, line, value } = &**host.variables.get(variable)?;
         let at = (file.clone(), *line);
         let Value::Scalar(scalar) = value else {
-            self.invalid(at, variable, value.kind().to_owned(), "a single value");
+            let (what, found) = (variable.to_owned(), value.kind());
+            self.problem(at, Fault::Shape { what, found, wanted: "a single value" });
             return None;
         };
         match unusable(variable, scalar) {

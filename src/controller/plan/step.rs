@@ -347,10 +347,10 @@ impl fmt::Display for Step<CaAction> {
             CaAction::Return(role) => write!(f, "go back to the {role} CA of before"),
             CaAction::Prove => f.write_str("make a new login at every node that runs"),
             CaAction::Retire(role) => {
-                write!(f, "remove the {role} CA that does not sign from the trust bundle")
+                write!(f, "remove the unused {role} CA from the trust bundle")
             }
             CaAction::Drop(role) => {
-                write!(f, "{}: drop the {role} CA that does not sign", self.nodes.join(", "))
+                write!(f, "{}: stop trusting the unused {role} CA", self.nodes.join(", "))
             }
             CaAction::Settle(role) => write!(f, "keep the key of one {role} CA"),
         }

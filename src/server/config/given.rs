@@ -124,7 +124,7 @@ impl RawSettings {
             Value::Null => Vec::new(),
             other => {
                 let what = format!(
-                    "the file contains {}, but must contain lines of KEY: VALUE, with a space \
+                    "the file is {}, but must contain lines of KEY: VALUE, with a space \
                      after the colon",
                     other.kind()
                 );

@@ -185,7 +185,7 @@ fn undoing_a_rotation_disconnects_one_node_at_a_time() {
     while_somebody_writes(&cluster, || {
         let told = cluster.keys(&["rollback"]).expect(0).said();
         for node in NODES {
-            let step = format!("{node}: drop the peer CA that does not sign");
+            let step = format!("{node}: stop trusting the unused peer CA");
             assert!(told.contains(&step), "{told}");
         }
     });

@@ -212,7 +212,7 @@ pub(super) fn restore(
     };
     let backup = Backup { file: file.clone(), holds: checked.restored.clone() };
     form_from(cluster, backup).map_err(|failure| {
-        let message = format!("{} is valid, but {}", typed.display(), failure.message);
+        let message = format!("{}. The backup {} is valid", failure.message, typed.display());
         failure.with_message(message)
     })?;
     let jumps = can_jump_revision(cluster);

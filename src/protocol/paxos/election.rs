@@ -125,7 +125,18 @@ impl Election {
 
     pub(super) fn retime(&mut self, timing: Timing) {
         timing.check();
-        self.timing = timing;
+        self.change_timeout(|election| election.timing = timing);
+    }
+
+    /// Applies a change that may shorten the leader's timeout. A leader that has already been
+    /// silent for longer times out at the next tick, which reports its loss and draws the jitter.
+    fn change_timeout(&mut self, change: impl FnOnce(&mut Election)) {
+        let before = self.silence_max();
+        change(self);
+        let last_tick = self.silence_max() - 1;
+        if let Some(leader) = self.leader.as_mut().filter(|leader| leader.silent < before) {
+            leader.silent = leader.silent.min(last_tick);
+        }
     }
 
     /// Returns whether this node has no role, as far as it knows.
@@ -134,7 +145,7 @@ impl Election {
     }
 
     pub(super) fn set_client(&mut self, is_client: bool) {
-        self.is_client = is_client;
+        self.change_timeout(|election| election.is_client = is_client);
     }
 
     /// Returns the ticks of silence after which the leader is considered lost.
@@ -386,5 +397,24 @@ impl Election {
         let all = quorums.acceptors();
         let needed = if planted!(LeaderNeverReplaced) { all } else { quorums.phase1() };
         (reached >= quorums.campaign() && missing >= needed).then_some(ElectionStep::Campaign)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_timeout_still_reports_the_loss_of_the_leader() {
+        let short = Timing { heartbeat: 5, election: 25, request: 12 };
+        let long = Timing { election: 3 * short.election, ..short };
+        for silent in 0..long.election {
+            let mut election = Election::new(long, 1);
+            election.on_leader_message(NodeId(2), Ballot::ZERO);
+            (0..silent).for_each(|_| assert_eq!(election.tick_timers(), None));
+            election.retime(short);
+            let lost = (0..long.election).filter_map(|_| election.tick_timers());
+            assert_eq!(Vec::from_iter(lost), [NodeId(2)], "after {silent} ticks");
+        }
     }
 }

@@ -579,6 +579,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.log.record_own_vote(note);
         }
         let phase2 = self.node.newest().map_or(0, |newest| newest.quorums().phase2());
+        self.observer.configuration = self.node.replica().map_or(0, |it| it.governing().number.0);
         self.observer.record_notes(notes, phase2, self.now());
     }
 }

@@ -14,7 +14,7 @@ pub(crate) struct Campaigns {
     /// The peer that most recently refused this node's attempt to reconnect to it.
     refused: Option<NodeId>,
     /// The default cause for the next campaign. It is overridden if leadership is being transferred
-    /// to this node, or if this node campaigns while it is already the leader.
+    /// to this node, or if a higher ballot has preempted this node as the leader.
     next: CampaignCause,
 }
 
@@ -51,9 +51,9 @@ impl Campaigns {
     }
 
     /// Records the start of phase 1, and returns its cause.
-    pub(crate) fn begin(&mut self, leads: bool) -> CampaignCause {
+    pub(crate) fn begin(&mut self, is_preempted: bool) -> CampaignCause {
         let cause = match self.is_successor {
-            _ if leads => CampaignCause::Preempted,
+            _ if is_preempted => CampaignCause::Preempted,
             true => CampaignCause::Transfer,
             false => self.next,
         };

@@ -38,6 +38,10 @@ pub(crate) struct DriverObserver {
     batches: BatchTimes,
     /// The size of a phase 2 quorum.
     phase2: usize,
+    /// The number of the configuration that is in effect.
+    pub(crate) configuration: u64,
+    /// The value of `configuration` when this node last became the leader.
+    elected_in: u64,
     campaigns: Campaigns,
     /// When the driver began to apply the current batch.
     applying: Option<Duration>,
@@ -67,6 +71,8 @@ impl DriverObserver {
             refusals: metrics.phases.refusals(),
             batches: BatchTimes::new(metrics.clone()),
             phase2: 0,
+            configuration: 0,
+            elected_in: 0,
             metrics,
             notes: Vec::new(),
             campaigns: Campaigns::new(),
@@ -218,12 +224,12 @@ impl DriverObserver {
     }
 
     fn campaigns_under(&mut self, ballot: Ballot, now: Duration) {
-        let leads = self.leads.is_some();
+        // A leader campaigns again after a higher ballot has preempted its own, or after a change
+        // of members.
+        let is_preempted = self.leads.is_some() && self.elected_in == self.configuration;
         self.metrics.elections_started.inc();
-        self.metrics.phases.campaigns(self.campaigns.begin(leads)).inc();
-        // A node that is already the leader campaigns only after a higher ballot has preempted its
-        // own, so count a preemption.
-        if leads {
+        self.metrics.phases.campaigns(self.campaigns.begin(is_preempted)).inc();
+        if is_preempted {
             self.metrics.preemptions.inc();
         }
         self.stops_leading();
@@ -233,7 +239,7 @@ impl DriverObserver {
 
     fn leads_under(&mut self, ballot: Ballot, now: Duration) {
         self.metrics.elections_won.inc();
-        self.leads = Some(ballot);
+        (self.leads, self.elected_in) = (Some(ballot), self.configuration);
         if let Some(begun) = self.campaigning.take() {
             self.metrics.election_seconds.observe(now.saturating_sub(begun));
         }
@@ -423,5 +429,14 @@ mod tests {
             observer.sent(&Message::from(refused.clone()));
         }
         assert_eq!(metrics.phases.refusals().map(|refusals| refusals.get()), [1, 2]);
+    }
+
+    #[test]
+    fn a_campaign_after_a_change_of_members_is_no_preemption() {
+        let (mut observer, metrics) = observer();
+        observer.count_note(&Note::Leading(BALLOT), at(0));
+        observer.configuration += 1;
+        observer.count_note(&Note::Campaigning(BALLOT), at(1));
+        assert_eq!(metrics.preemptions.get(), 0);
     }
 }

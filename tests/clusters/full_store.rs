@@ -158,11 +158,18 @@ fn leaked_leases_are_refused_and_shown_at_every_node() {
     let _beside = beside_others();
     let cluster = with_app(&["paxos_settings: {store_bytes_max: 1MiB}"]);
     cluster.ssh_input("node1", "paxos put data -", &vec![b'v'; 700_000]).expect(0);
+    let shared = sh(&cluster, &format!("{AS_APP} lease grant 1h")).expect(0).out();
+    let puts = format!("put a/x/own v --ttl 1h && {AS_APP} put a/x/shared v --lease {shared}");
+    sh(&cluster, &format!("{AS_APP} {puts}")).expect(0);
     poll_until("the leases are refused", || {
         let leak = format!("yes 'lease grant 1h' | head -n 600 | {AS_APP} --to node1 batch");
         sh(&cluster, &leak).out().contains("app has too many leases").then_some(())
     });
     cluster.ssh_input("node1", "paxos put more -", &vec![b'v'; 50_000]).expect(0);
+    // Only the first put replaces a lease that then ends.
+    sh(&cluster, &format!("{AS_APP} --to node1 put a/x/own v --ttl 1h")).expect(0);
+    let refused = sh(&cluster, &format!("{AS_APP} --to node1 put a/x/shared v --ttl 1h")).said();
+    assert!(refused.contains("app has too many leases"), "{refused}");
     for node in ["node1", "edge"] {
         for words in ["lease grant 1h", "put a/x/$$ v --ttl 1h"] {
             // A node without a store learns a moment later that the store is nearly full.

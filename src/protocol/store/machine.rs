@@ -17,12 +17,11 @@ use super::outcome::code::OutcomeCode;
 use super::prefixes::{self, PrefixTotals, Prefixes};
 use super::range::LeaseId;
 use super::request::Request;
-use super::rows::SessionCounts;
 use super::rows::{
     BUNDLE_KEY, HISTORY_LIMIT_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta,
-    Session, decode_bundle, decode_leadership, decode_number, decode_outcome, decode_pair,
-    encode_leadership, has_layout, nonce_key, number_key, pair, request_key, session_key,
-    split_key_value,
+    Session, SessionCounts, decode_bundle, decode_leadership, decode_number, decode_outcome,
+    decode_pair, encode_leadership, has_layout, nonce_key, number_key, pair, request_key,
+    session_key, split_key_value,
 };
 use super::sessions::{self, ClientSequence, is_old_id};
 use super::upkeep::{HistoryLimit, Upkeep};
@@ -406,8 +405,13 @@ impl<E: Engine> Store<E> {
     /// Returns whether the key exists and is attached to a lease.
     #[doc(hidden)] // Internal.
     pub fn has_lease(&self, key: &[u8]) -> bool {
-        self.engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease.is_some())
-            == Some(true)
+        leases::of_key(&self.engine, key).is_some()
+    }
+
+    /// Returns whether the key has a lease that ends once the key gets another one.
+    #[doc(hidden)] // Internal.
+    pub fn has_own_lease(&self, key: &[u8]) -> bool {
+        leases::ends_with_key(&self.engine, key)
     }
 
     /// Returns a copy-on-write clone, which can apply a slot while this store serves reads.
@@ -431,8 +435,7 @@ impl<E: Engine> Store<E> {
     /// Returns whether an entry with this timestamp would expire a lease.
     #[doc(hidden)] // Internal.
     pub fn has_lease_due(&self, stamp: ClusterTime) -> bool {
-        self.leases.count > 0
-            && leases::next_due(&self.engine).is_some_and(|due| due <= self.leases.time(stamp))
+        self.leases.is_due(&self.engine, stamp)
     }
 
     /// Returns the tracker that records the highest leader term among the applied entries.

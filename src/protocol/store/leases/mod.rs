@@ -32,7 +32,7 @@ use super::engine::{Engine, ReadEngine, Space};
 use super::locks::lock_of;
 use super::outcome::Refusal;
 use super::range::{KeyRange, LeaseId};
-use super::rows::{decode_pair, pair};
+use super::rows::{decode_pair, pair, split_key_value};
 use super::writer::Writer;
 use crate::paxos::ballot::ClusterTime;
 use crate::store::versions::{BUDGET_VERSION, TENANTS_VERSION};
@@ -132,6 +132,11 @@ pub struct LeaseTotals {
 }
 
 impl LeaseTotals {
+    /// Returns whether an entry with this timestamp would expire a lease.
+    pub(super) fn is_due(&self, engine: &impl ReadEngine, stamp: ClusterTime) -> bool {
+        self.count > 0 && next_due(engine).is_some_and(|due| due <= self.time(stamp))
+    }
+
     pub(super) fn of(engine: &impl ReadEngine) -> LeaseTotals {
         let decode = |row: &[u8]| (decode_pair(row), decode_pair(&row[16..]));
         let row = engine.peek(Space::Meta, &TOTALS_KEY, decode);
@@ -269,6 +274,17 @@ pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
     let start = row_key(ATTACHED, id, &[]);
     let end = KeyRange::Prefix(&start).end().expect("the prefix does not start with 0xff");
     engine.count_between(Space::Meta, &start, Some(&end))
+}
+
+/// Returns the lease that `key` is attached to.
+pub(super) fn of_key(engine: &impl ReadEngine, key: &[u8]) -> Option<LeaseId> {
+    engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease).flatten()
+}
+
+/// Returns whether `key` has a lease that ends once the key gets another one.
+pub(super) fn ends_with_key(engine: &impl ReadEngine, key: &[u8]) -> bool {
+    of_key(engine, key)
+        .is_some_and(|id| holders::ends_when_empty(engine, id) && key_count(engine, id) == 1)
 }
 
 /// Returns the work needed to expire all leases that are due at lease time `now`: one unit per

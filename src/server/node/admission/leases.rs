@@ -64,8 +64,8 @@ pub(super) fn is_certificate_at_limit(
 
 /// Returns the maximum number of new leases that a request can create. Two cases are not counted:
 ///
-/// * A put with a TTL, if the key already has a lease. Clients repeat such a put to keep the key
-///   alive.
+/// * A put with a TTL, if it replaces a lease that only this key uses, and which therefore ends.
+///   Clients repeat such a put to keep the key alive.
 /// * The leases in an admin's import. The import has checked beforehand that all of its data fits.
 pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>) -> u64 {
     if matches!(request, Request::Import(_)) {
@@ -75,7 +75,7 @@ pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>)
     request.parts(&mut |part| match part {
         Part::Adds(key, _) => last_key = Some(key),
         Part::Grants(_) => {
-            let renews = store.zip(last_key.take()).is_some_and(|(it, key)| it.has_lease(key));
+            let renews = store.zip(last_key.take()).is_some_and(|(it, key)| it.has_own_lease(key));
             count += u64::from(!renews);
         }
         _ => {}

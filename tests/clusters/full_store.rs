@@ -2,9 +2,11 @@
 
 use crate::beside_others;
 use crate::coordination::{sh, with_edge};
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, poll_until};
+use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, poll_until};
 use serde_json::json;
 use std::fs;
+use std::io::Write;
+use std::process::Stdio;
 
 /// The smallest allowed `store_bytes_max`.
 const LIMIT: u64 = 1 << 20;
@@ -152,6 +154,24 @@ fn with_app(variables: &[&str]) -> Cluster {
 }
 
 const AS_APP: &str = "paxos -F keys/people/app.ssh_config";
+
+#[test]
+fn stalled_imports_of_other_users_do_not_hold_up_an_admin() {
+    let _beside = beside_others();
+    let cluster = with_app(&[]);
+    cluster.keys(&["issue", "other", "--role", "write"]).expect(0);
+    let line = |at| format!("{{\"key\":\"a/x/{at}\",\"value\":\"{at:01000}\"}}\n");
+    let input: String = (0..8_000).map(line).collect();
+    let _stalled = ["app", "other"].map(|user| {
+        let mut ssh = cluster.ssh_with(&cluster.path(&format!("keys/people/{user}.ssh_config")));
+        let mut ssh =
+            Guarded(ssh.args(["node1", "paxos import"]).stdin(Stdio::piped()).spawn().unwrap());
+        // The input exceeds all buffers, so this returns only after the import has got its permit.
+        ssh.0.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
+        ssh
+    });
+    cluster.ssh_input("node1", "paxos import", input.as_bytes()).expect(0);
+}
 
 #[test]
 fn leaked_leases_are_refused_and_shown_at_every_node() {

@@ -347,6 +347,10 @@ impl Access {
         ))
     }
 
+    pub(super) fn is_admin(&self) -> bool {
+        self.may(Rights::admin)
+    }
+
     /// Checks that the client may see protocol events in `paxos top`. A denial is not logged,
     /// because `top` repeats this check every second and would flood the log.
     pub(super) fn check_protocol_events(&self) -> Result<(), Failure> {

@@ -29,7 +29,7 @@ use tokio::sync::Mutex;
 pub(super) const BACKUPS_MAX: usize = 2;
 
 /// The maximum number of concurrent large imports per tenant (a user of the cluster). A second
-/// tenant may import at the same time, so a node runs at most two large imports in total.
+/// tenant may import at the same time, so a pool allows at most two large imports in total.
 const IMPORTS_MAX: usize = 1;
 
 /// How long the API keeps waiting for the node's response after a request's deadline has passed.
@@ -52,6 +52,8 @@ pub(super) struct Executor<B> {
     pub(super) workers: Workers,
     /// The permits for large imports, which are held entirely in memory.
     pub(super) imports: Arc<Pool>,
+    /// The permits for admins, who must not wait for hours behind rate-limited imports.
+    pub(super) admin_imports: Arc<Pool>,
     verbs: Vec<(&'static str, VerbMetrics)>,
     pub(super) coordination: CoordinationMetrics,
     pub(super) last_backup: LastBackup,
@@ -80,6 +82,7 @@ impl<B: Backend> Executor<B> {
             backups,
             workers: Workers::default(),
             imports: Pool::new(Resource::Imports, IMPORTS_MAX),
+            admin_imports: Pool::new(Resource::Imports, IMPORTS_MAX),
             verbs,
             coordination,
             last_backup,

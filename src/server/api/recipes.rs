@@ -217,7 +217,7 @@ pub(super) async fn serve<B: Backend>(
     let node =
         RecipeClient { output: Some(output), ..RecipeClient::new(executor, access, timeout) };
     let import = matches!(recipe, Recipe::Import { .. } | Recipe::Undo(_)).then(|| Import {
-        permits: &executor.imports,
+        permits: if access.is_admin() { &executor.admin_imports } else { &executor.imports },
         user: access.tenant(),
         held: Mutex::new((output.holder().hold(0), None)),
         refused: Notify::new(),

@@ -58,11 +58,8 @@ impl Etcd {
             self.send(Request::GrantLease { id, ttl_seconds, note: String::new() }).await,
         ) {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, started),
-            // `ConditionFailed` means either that the lease id is in use, or that the cluster is
-            // too old for leases (below version 4). A known revision rules out the second case,
-            // because the sidecar learns the revision from a transaction, and transactions also
-            // require version 4.
-            Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {
+            // If the cluster version is too low for leases, the failure has a reason.
+            Err(failure) if failure.code == Code::ConditionFailed && failure.reason.is_none() => {
                 Err(Status::LEASE_EXISTS)
             }
             Err(failure) => Err(failure.into()),

@@ -22,7 +22,10 @@ const ENCODED_CHARS_MIN: usize = 40;
 
 /// Redacts all private keys in `text`. Text that contains no key marker is returned unchanged.
 pub fn without_private_keys(text: &str) -> Cow<'_, str> {
-    if !text.contains(PEM_MARK) && !ENCODED_MARKS.iter().any(|mark| text.contains(mark)) {
+    // An editor or a chat program may have changed the dashes of the `BEGIN` and `END` lines.
+    let has_label =
+        text.contains("PRIVATE KEY") && (text.contains("BEGIN") || text.contains("END"));
+    if !has_label && !text.contains(PEM_MARK) && !ENCODED_MARKS.iter().any(|it| text.contains(it)) {
         return Cow::Borrowed(text);
     }
     let (mut kept, mut rest) = (String::new(), text);
@@ -40,7 +43,13 @@ pub fn without_private_keys(text: &str) -> Cow<'_, str> {
         rest = after;
     }
     push_text(&mut kept, rest, is_after_begin);
-    Cow::Owned(without_encoded(&kept, |_run| false))
+    Cow::Owned(without_encoded(&kept, is_fragment))
+}
+
+/// Returns whether a short run of base64 characters looks like a piece of a key that was wrapped or
+/// split. Unlike a word, it mixes capitals after its first character with other characters.
+fn is_fragment(run: &str) -> bool {
+    run.chars().skip(1).any(|c| c.is_ascii_uppercase()) && !run.chars().all(char::is_uppercase)
 }
 
 /// Appends `text` to `kept`. If `is_after_begin`, `text` starts with a key that was cut off before
@@ -135,5 +144,18 @@ mod tests {
     fn a_public_key_stays() {
         let text = format!("ssh-ed25519 {LINE} is revoked");
         assert_eq!(without_private_keys(&text), text);
+    }
+
+    #[test]
+    fn no_piece_of_a_mangled_key_remains() {
+        for dashes in ["-----", "----", "–––", ""] {
+            for (width, separator) in [(70, "\n"), (35, " "), (14, "\n> "), (10, ", ")] {
+                let pieces = LINE.as_bytes().chunks(width).map(|it| str::from_utf8(it).unwrap());
+                let pieces = Vec::from_iter(pieces);
+                let text = format!("{dashes}BEGIN PRIVATE KEY{dashes} {}", pieces.join(separator));
+                let kept = without_private_keys(&text);
+                assert!(pieces.iter().all(|piece| !kept.contains(piece)), "{kept}");
+            }
+        }
     }
 }

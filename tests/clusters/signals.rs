@@ -1,7 +1,9 @@
-//! Tests that a signal interrupts `paxos-ctl` while it waits for nodes.
+//! Tests that a signal interrupts `paxos-ctl` while it waits for nodes, and `paxos` as process 1.
 
 use crate::beside_others;
-use crate::harness::{Cluster, Guarded, NODES, RUN_LIMIT, poll_within};
+use crate::coordination::sh;
+use crate::harness::{ALL_ROLES, Cluster, Guarded, NODES, Quorums, RUN_LIMIT, poll_within};
+use crate::skip::skip;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Stdio;
@@ -42,4 +44,22 @@ fn a_signal_ends_a_wait_for_nodes_and_its_step_is_not_done() {
     is_stopped_in(&cluster, &["start", "node1"], "wait for");
     is_stopped_in(&cluster, &["restart", "node1", "--force"], "node1: restart");
     cluster.ctl(&["start"]).expect(0);
+}
+
+#[test]
+fn sigterm_ends_every_command_that_runs_as_process_1() {
+    let _others = beside_others();
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    if sh(&cluster, "unshare --pid --fork true").exit() != 0 {
+        return skip("it needs root, for a pid namespace");
+    }
+    for command in ["batch", "logs --follow", "put key -", "import", "watch key", "lock name"] {
+        // Repeat the signal, because it is discarded until the program has started.
+        let script = format!(
+            "mkfifo input; unshare --pid --fork --kill-child paxos {command} 0<>input & parent=$!
+            (while sleep 0.2; do pkill -x -P $parent paxos; done) >&- 2>&- &
+            wait $parent; status=$?; kill $!; rm input; exit $status"
+        );
+        sh(&cluster, &script).expect(143);
+    }
 }

@@ -81,6 +81,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
     if words.first().is_some_and(|arg| arg == b"sidecar") {
         return super::sidecar::run(words.into_iter().skip(1).map(OsString::from_vec).collect());
     }
+    signals::exit_on_sigterm_as_init();
     sockets::claim_own_login();
     let ended = prepare(words).and_then(|plan| match plan {
         Plan::Print(response) => Ok(output::print_response(&response, format)),

@@ -3,6 +3,8 @@
 use crate::ctrl_c::{Interrupts, enclosing_lock};
 use crate::wire::error::{Code, Failure};
 use rustix::process::Signal;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use tokio::signal::unix::{self, SignalKind};
 
@@ -38,6 +40,19 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
     ignored >> (signal.as_raw() - 1) & 1 == 1
 }
 
+/// Whether SIGTERM ends this process, because no command has asked to handle it.
+static EXITS_ON_SIGTERM: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(true.into()));
+
+/// Makes SIGTERM end this process even if it is process 1 of a container. The kernel discards
+/// signals to process 1 unless it has a handler.
+pub(super) fn exit_on_sigterm_as_init() {
+    if std::process::id() == 1 {
+        let (signal, flag) = (Signal::TERM.as_raw(), Arc::clone(&EXITS_ON_SIGTERM));
+        let status = crate::cli::exit::by_signal(signal).into();
+        let _stays_ignored = signal_hook::flag::register_conditional_shutdown(signal, status, flag);
+    }
+}
+
 /// A set of signals for which handlers are installed.
 pub(crate) struct Signals(Vec<(Signal, unix::Signal, Option<Interrupts>)>);
 
@@ -63,6 +78,8 @@ impl Signals {
             let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
             if *signal == Signal::INT {
                 crate::ctrl_c::listen();
+            } else if *signal == Signal::TERM {
+                EXITS_ON_SIGTERM.store(false, Ordering::SeqCst);
             }
             Ok((*signal, caught, senders.transpose()?))
         };

@@ -10,6 +10,7 @@ use crate::config::{Environment, Loaded, tenant_name};
 use crate::desired::{NodeSpec, tuning};
 use crate::host::HostState;
 use crate::host::found::FileState;
+use crate::host::{Layout, NodePaths};
 use crate::wire::build::{Capabilities, Capability};
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
@@ -105,11 +106,35 @@ pub(crate) fn without_deferred(
         // The desired binary supports every setting, but the node is not running that binary yet.
         // Assume the worst, which is that it runs the first release.
         first
+    } else if let Some(running) = replaced_capabilities(cluster, &known, found) {
+        with_known_keys(&known, &running)
     } else if accepts_new_tenant_names(found) {
         known
     } else {
         with_old_tenant_names(known)
     }
+}
+
+/// Returns the capabilities of a running binary that is about to be replaced. If the node crashed
+/// before its planned restart, that binary would read the new settings file.
+///
+/// The binary has to be downloaded, so this is done only if `node` adds a setting to the installed
+/// file. Returns `None` otherwise, or if the download fails.
+fn replaced_capabilities(
+    cluster: &Cluster,
+    node: &NodeSpec,
+    found: &HostState,
+) -> Option<Capabilities> {
+    let installed = String::from_utf8_lossy(found.files.last()?.as_deref()?);
+    let is_installed = |key: &&str| key.split('.').all(|it| installed.contains(&format!("{it}:")));
+    let is_replaced = found.running.is_some() && found.executable == FileState::Differs;
+    if !is_replaced || node.layout == Layout::Image || node.tuning.keys().all(is_installed) {
+        return None;
+    }
+    let folder = tempfile::tempdir().ok()?;
+    let copy = folder.path().join("paxos");
+    cluster.host.fetch_executable(&NodePaths::of(node), found.running, &copy).ok()?;
+    Some(Capabilities::of(&crate::files::bounded::read_executable(&copy).ok()?))
 }
 
 /// Generates the settings file of a stopped node during a recovery. Omits the settings that the

@@ -243,3 +243,14 @@ fn any_mix_of_roles_passes() {
         demand_green(&cluster);
     }
 }
+
+#[test]
+fn concurrent_runs_take_turns() {
+    let _others = beside_others();
+    let cluster = found(&harness::NODES.map(|node| (node, ALL_ROLES)));
+    std::thread::scope(|scope| {
+        let verify = || assert_eq!(failed(&cluster.ctl(&["verify", "-o", "json"])), []);
+        (0..3).for_each(|_| _ = scope.spawn(verify));
+    });
+    assert_eq!(cluster.ssh("node1", "paxos list --count").expect(0).out(), "0\n");
+}

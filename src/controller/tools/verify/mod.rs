@@ -13,6 +13,7 @@ mod recorded;
 pub(crate) mod streams;
 mod traces;
 pub mod transfer;
+mod turn;
 pub mod verdict;
 
 use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
@@ -552,8 +553,7 @@ impl Checks<'_> {
         ]
     }
 
-    /// Finds leftover keys from earlier runs, and adds them to the keys to delete. Keys of a
-    /// concurrent run may be deleted too, but that run rewrites its keys when it needs them.
+    /// Finds leftover keys from earlier runs, and adds them to the keys to delete.
     fn find_earlier(&self) {
         let command = format!("paxos list {PREFIX} --keys-only --limit {EARLIER_MAX}");
         let listed = self.each(&self.proposers(), &command);

@@ -1,0 +1,90 @@
+//! Makes concurrent runs of `paxos-ctl verify` take turns, by means of a lock in the cluster.
+//! Otherwise one run would change the leader, or delete keys, in the middle of another's checks.
+
+use crate::advice::rounded;
+use crate::client::endpoint::{ChannelEvent, CommandStream, NodeEndpoint};
+use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, leader};
+use crate::host::wait::poll_until;
+use crate::wire::error::{Code, Failure};
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// Tries for a second to get the lock, and holds it until standard input ends. The lock's keys are
+/// not under [`super::PREFIX`], whose keys each run deletes.
+const LOCK: &[u8] = b"paxos lock _verify.lock --wait 1s --ttl 10s -E 9";
+
+/// The exit status that `LOCK` asks for if another run holds the lock.
+const HELD: u32 = 9;
+
+/// How long to wait for other runs. A run on a healthy cluster takes a few seconds.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// How long to keep trying if the cluster cannot grant the lock. The other run may just have made
+/// the leader resign.
+const ELECTION_MAX: Duration = Duration::from_secs(1);
+
+/// Holds the lock until it is dropped.
+pub(super) struct Turn<'a>(&'a NodeClient, CommandStream);
+
+impl<'a> Turn<'a> {
+    /// Waits for the lock. Returns `None` if the cluster cannot grant one, for example without a
+    /// quorum or below cluster version 4. The checks must still run in that case.
+    pub(super) fn wait(
+        client: &'a NodeClient,
+        contacts: &[Contact],
+        is_interrupted: impl Fn() -> bool,
+    ) -> Result<Option<Turn<'a>>, Failure> {
+        let mut last_held = Instant::now();
+        let attempt = || {
+            let leader = leader(&client.query_all(contacts, QUERY_TIMEOUT));
+            let contact = contacts.iter().find(|it| Some(&it.name) == leader.as_ref());
+            let endpoint = contact.map(|it| client.endpoint(it));
+            Ok::<_, Failure>(
+                match endpoint.map_or(Attempt::Unavailable, |it| client.run(try_lock(&it))) {
+                    Attempt::Acquired(stream) => Some(Some(Turn(client, stream))),
+                    _ if is_interrupted() => Some(None),
+                    Attempt::Held => {
+                        last_held = Instant::now();
+                        None
+                    }
+                    Attempt::Unavailable => (last_held.elapsed() > ELECTION_MAX).then_some(None),
+                },
+            )
+        };
+        if let Some(turn) = poll_until(WAIT_MAX, super::POLL_INTERVAL, attempt)? {
+            return Ok(turn);
+        }
+        let message = format!("another verify is still running after {}", rounded(WAIT_MAX));
+        Err(Failure::new(Code::Busy, message, "try again when it has finished"))
+    }
+}
+
+enum Attempt {
+    Acquired(CommandStream),
+    Held,
+    Unavailable,
+}
+
+async fn try_lock(endpoint: &NodeEndpoint) -> Attempt {
+    let (started, limit) = (Instant::now(), endpoint.with_start_time(QUERY_TIMEOUT));
+    let Ok(mut stream) = endpoint.ask(LOCK, limit).await else { return Attempt::Unavailable };
+    loop {
+        match timeout((2 * limit).saturating_sub(started.elapsed()), stream.output.next()).await {
+            Ok(ChannelEvent::Stdout(_token)) => return Attempt::Acquired(stream),
+            Ok(ChannelEvent::Exit(status)) if status == HELD => return Attempt::Held,
+            Ok(ChannelEvent::Stderr(_)) => {}
+            _ => return Attempt::Unavailable,
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let Turn(client, CommandStream { input, output }) = self;
+        let release = async {
+            let _expires_anyway = input.end().await;
+            while !matches!(output.next().await, ChannelEvent::Exit(_) | ChannelEvent::Closed(_)) {}
+        };
+        let _expires_anyway = client.run(async { timeout(QUERY_TIMEOUT, release).await });
+    }
+}

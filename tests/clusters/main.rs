@@ -34,6 +34,7 @@ mod names;
 mod pages;
 mod pods;
 mod progress;
+mod prompts;
 #[allow(dead_code, reason = "tests/sim uses more of it")]
 #[path = "../sim/random.rs"]
 mod random;

@@ -181,8 +181,7 @@ impl Bootstrap {
         candidates: &[PathBuf],
     ) -> Result<Bootstrap, LoginError> {
         let command = command_line(login.becomes_root, private, candidates);
-        let mut ssh = RemoteProcess::over_ssh(login, &command)?;
-        let deadline = Instant::now() + GREETING_TIMEOUT;
+        let (mut ssh, deadline) = RemoteProcess::over_ssh(login, &command, GREETING_TIMEOUT)?;
         let mut before = String::new();
         let mut greet = || -> io::Result<(Machine, String, String)> {
             let mut line = || ssh.output.read_line(deadline);

@@ -16,12 +16,14 @@
 //! that disconnects before logging in.
 
 use crate::host::wait::poll_until;
+use crate::transport::client::terminal::{self, Progress, TerminalLogin};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::process::{Child, Command};
+use std::io;
+use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A shell script that executes its arguments with SIGINT ignored.
 const IGNORE_SIGINT: &str = r#"trap "" INT; exec "$0" "$@""#;
@@ -35,6 +37,10 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval while waiting for a child to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// How long a login waits while the user answers the prompts of other logins. It is enough for
+/// about fifty passphrases.
+const PROMPTS_MAX: Duration = Duration::from_secs(600);
+
 /// The pids of the running children.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
@@ -47,6 +53,40 @@ pub fn deaf(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", IGNORE_SIGINT]).arg(program);
     command
+}
+
+/// Starts `command` with pipes for its standard input, output and error.
+pub(super) fn spawn_piped(mut command: Command) -> io::Result<Child> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+}
+
+/// Starts a login that may prompt on the terminal, and waits until it has finished or has run for
+/// `limit`. Returns the process and the time when it started, or `None` if other logins kept the
+/// terminal for [`PROMPTS_MAX`].
+pub(super) fn log_in_at_terminal(
+    mut terminal: TerminalLogin,
+    command: impl Fn() -> Command,
+    limit: Duration,
+) -> io::Result<Option<(Child, Instant)>> {
+    let mut running: Option<(Child, Instant)> = None;
+    poll_until(PROMPTS_MAX, terminal::POLL_INTERVAL, || {
+        if running.is_none() && terminal.may_start() {
+            let child = spawn_piped(terminal.prepare(command()))?;
+            terminal.started(child.id());
+            running = Some((child, Instant::now()));
+        }
+        let Some((child, started)) = &mut running else { return io::Result::Ok(None) };
+        match child.stdout.as_ref().map(|output| terminal.progress(output)) {
+            Some(Progress::Running) if started.elapsed() < limit => Ok(None),
+            Some(Progress::NeedsTerminal) => {
+                child.wait()?;
+                running = None;
+                Ok(None)
+            }
+            _ => Ok(Some(())),
+        }
+    })?;
+    Ok(running)
 }
 
 /// A child process that is killed when this value is dropped or `end_all` is called.
@@ -109,7 +149,6 @@ pub fn end_all() {
 mod tests {
     use super::*;
     use std::io::Read;
-    use std::process::Stdio;
 
     #[test]
     fn a_child_ignores_sigint_and_keeps_its_arguments() {

@@ -15,6 +15,7 @@ use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, mpsc};
@@ -170,6 +171,8 @@ impl Login {
         let mut ssh = deaf(SSH);
         ssh.args(["-W", &format!("127.0.0.1:{port}"), "-S", "none", "-o", "LogLevel=INFO"]);
         ssh.args(self.words()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        // This process may outlive `paxos-ctl`, so keep it from prompting on the terminal.
+        ssh.process_group(0);
         let login = LoginAttempt::begin(&self.host, port);
         let mut child = ssh.spawn().ok()?;
         let (stderr, (sender, errors)) = (child.stderr.take(), mpsc::sync_channel(1));

@@ -7,6 +7,7 @@ use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL, SshExit};
 use super::login::{Login, SSH};
 use super::pipe::{StderrCollector, TimedReader};
 use crate::host::pod::{KUBECTL, Pod};
+use crate::transport::client::terminal::TerminalLogin;
 use crate::wire::agent_frame::{read_frame, write_frame};
 use crate::wire::error::REPORT_DEFECT;
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::{ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -48,29 +49,52 @@ pub(crate) struct RemoteProcess {
 }
 
 impl RemoteProcess {
-    /// Runs a shell command on a host over SSH.
-    pub(super) fn over_ssh(login: &Login, command: &str) -> Result<RemoteProcess, ConnectError> {
-        let mut ssh = child::deaf(SSH);
-        ssh.arg("-T").args(login.words_of_master()).arg(command);
-        RemoteProcess::spawn(Destination::Host(login.clone()), ssh, SSH, NO_CLIENT)
+    /// Runs a shell command on a host over SSH. The command must print something at once, which
+    /// shows that the login is over. Also returns the deadline for that output, which is `limit`
+    /// after the login's turn at the terminal has come.
+    pub(super) fn over_ssh(
+        login: &Login,
+        command: &str,
+        limit: Duration,
+    ) -> Result<(RemoteProcess, Instant), ConnectError> {
+        let ssh = || {
+            let mut ssh = child::deaf(SSH);
+            ssh.arg("-T").args(login.words_of_master()).arg(command);
+            ssh
+        };
+        // `BatchMode` forbids prompts, but the `ssh` for a jump host does not inherit that option.
+        let started = match TerminalLogin::new().filter(|_| login.is_behind_another() == Ok(true)) {
+            Some(terminal) => child::log_in_at_terminal(terminal, ssh, limit).transpose(),
+            None => Some(child::spawn_piped(ssh()).map(|child| (child, Instant::now()))),
+        };
+        let started = started.ok_or_else(|| {
+            let reason = "the logins to other hosts are still prompting";
+            ConnectError::new(reason, "add the key for the jump host to an ssh-agent")
+        })?;
+        let deadline = started.as_ref().map_or_else(|_| Instant::now(), |(_, at)| *at + limit);
+        let (host, child) = (Destination::Host(login.clone()), started.map(|(child, _)| child));
+        Ok((RemoteProcess::of(host, child, SSH, NO_CLIENT)?, deadline))
     }
 
     /// Runs `kubectl` with the arguments `args`. `pod` is used for error messages.
     pub(super) fn at_pod(pod: &Pod, args: &[String]) -> Result<RemoteProcess, ConnectError> {
         let mut kubectl = child::deaf(KUBECTL);
         kubectl.args(args);
-        RemoteProcess::spawn(Destination::Pod(pod.clone()), kubectl, KUBECTL, NO_KUBECTL)
+        RemoteProcess::of(
+            Destination::Pod(pod.clone()),
+            child::spawn_piped(kubectl),
+            KUBECTL,
+            NO_KUBECTL,
+        )
     }
 
-    fn spawn(
+    fn of(
         target: Destination,
-        mut command: Command,
+        child: io::Result<Child>,
         program: &str,
         hint: &str,
     ) -> Result<RemoteProcess, ConnectError> {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command
-            .spawn()
+        let mut child = child
             .map_err(|error| ConnectError::new(format!("cannot run {program}: {error}"), hint))?;
         let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let child = Tethered::new(child);
@@ -184,10 +208,11 @@ mod tests {
 
     #[test]
     fn a_write_that_is_not_read_times_out() {
-        let mut sleep = Command::new("sleep");
+        let mut sleep = std::process::Command::new("sleep");
         sleep.arg("600");
         let mut process =
-            RemoteProcess::spawn(Destination::Pod(pod()), sleep, "sleep", "").unwrap();
+            RemoteProcess::of(Destination::Pod(pod()), child::spawn_piped(sleep), "sleep", "")
+                .unwrap();
         // Send more data than the pipe buffer holds.
         let sent = process.send_within(&vec![0; 4 << 20], Duration::from_millis(50));
         assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::TimedOut);

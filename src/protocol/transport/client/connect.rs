@@ -1,6 +1,7 @@
 //! Resolves a node's host name and opens the connection on which the SSH handshake will run.
 
-use super::proxy::{ProxyProcess, Stream};
+use super::proxy::{ProxyProcess, StderrTail, Stream};
+use super::terminal::TerminalLogin;
 use super::{DialError, Endpoint, unused_login};
 use crate::advice::rounded;
 use crate::files::pod::is_in_pod;
@@ -46,6 +47,8 @@ pub(super) async fn open_stream(
     endpoint: &Endpoint,
     target: &str,
     limit: Duration,
+    terminal: &mut Option<TerminalLogin>,
+    stderr: &mut StderrTail,
 ) -> Result<Stream, DialError> {
     let Some(args) = &endpoint.by_way_of else {
         let mut connecting = std::pin::pin!(connect(&endpoint.host, endpoint.port, target, limit));
@@ -56,8 +59,8 @@ pub(super) async fn open_stream(
         return connecting.await.map(Stream::Dialled);
     };
     unused_login::wait_for_capacity(&endpoint.host, endpoint.port).await;
-    let proxy = ProxyProcess::start(args, &endpoint.host, endpoint.port);
-    let proxy = proxy.map_err(|source| {
+    let proxy = ProxyProcess::log_in(args, (&endpoint.host, endpoint.port), terminal, stderr);
+    let proxy = proxy.await.map_err(|source| {
         let (target, program) = (target.to_string(), args.join(" "));
         DialError::Program { target, program, source }
     })?;

@@ -19,6 +19,7 @@ pub mod credentials;
 mod error;
 pub mod proxy;
 pub mod revoked_hosts;
+pub mod terminal;
 pub mod unused_login;
 
 use super::counters::Counters;
@@ -41,6 +42,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use terminal::TerminalLogin;
 
 #[doc(hidden)] // Internal.
 pub use super::socket::Upload;
@@ -245,13 +247,13 @@ async fn connect_and_log_in(
     let control = SocketControl::default();
     let deadline = tokio::time::Instant::now() + limit;
     let timeout = |stage| DialError::Timeout { target: target.clone(), stage, limit };
-    let connecting = open_stream(endpoint, &target, limit);
-    let mut stream = tokio::time::timeout_at(deadline, connecting)
+    // Keep the terminal until the handshake is over. Otherwise the next login would prompt just
+    // before the caller abandons it.
+    let mut terminal = endpoint.by_way_of.as_ref().and_then(|_| TerminalLogin::new());
+    let connecting = open_stream(endpoint, &target, limit, &mut terminal, stderr);
+    let stream = tokio::time::timeout_at(deadline, connecting)
         .await
         .map_err(|_| timeout("connecting"))??;
-    if let Stream::Proxy(proxy) = &mut stream {
-        *stderr = std::mem::take(&mut proxy.stderr);
-    }
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // So if the handshake does not complete, this guard aborts the stream to stop that task.
     let unfinished = control.abort_on_drop();

@@ -5,6 +5,7 @@
 //! still be logging in to a bastion, it is first given time to finish, because sshd penalises
 //! aborted logins. See [`super::unused_login`].
 
+use super::terminal::{POLL_INTERVAL, Progress, TerminalLogin};
 use super::unused_login::LoginAttempt;
 use crate::wire::show::escape::one_line;
 use std::io;
@@ -38,7 +39,6 @@ pub(crate) struct ProxyProcess {
     /// Set while the command may still be logging in to a bastion. It becomes `None` once the
     /// command has produced output or exited.
     login: Option<LoginAttempt>,
-    pub(super) stderr: StderrTail,
 }
 
 /// How many bytes of the command's standard error are kept. The last bytes are kept, because the
@@ -79,21 +79,59 @@ impl StderrTail {
 }
 
 impl ProxyProcess {
+    /// Starts the proxy command for a host and port. At a terminal, also waits until the command
+    /// can no longer prompt.
+    pub(super) async fn log_in(
+        args: &[String],
+        target: (&str, u16),
+        terminal: &mut Option<TerminalLogin>,
+        stderr: &mut StderrTail,
+    ) -> io::Result<ProxyProcess> {
+        let Some(terminal) = terminal else { return Self::start(args, target, None, stderr) };
+        let mut running = None;
+        loop {
+            if running.is_none() && terminal.may_start() {
+                running = Some(Self::start(args, target, Some(terminal), stderr)?);
+            }
+            if let Some(mut proxy) = running.take() {
+                match proxy.process.as_ref().map(|(_, output)| terminal.progress(output)) {
+                    Some(Progress::Running) => running = Some(proxy),
+                    Some(Progress::NeedsTerminal) => proxy.login = None,
+                    Some(Progress::Finished) | None => return Ok(proxy),
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. The command's
     /// standard error is captured, so that failed connection attempts do not each print an error on
     /// the terminal.
-    pub(crate) fn start(args: &[String], host: &str, port: u16) -> io::Result<ProxyProcess> {
+    fn start(
+        args: &[String],
+        (host, port): (&str, u16),
+        terminal: Option<&mut TerminalLogin>,
+        stderr: &mut StderrTail,
+    ) -> io::Result<ProxyProcess> {
         let filled = |arg: &String| fill(arg, host, port);
         let mut args = args.iter().map(filled);
         let nothing = || io::Error::new(io::ErrorKind::InvalidInput, "the proxy command is empty");
-        let mut command = Command::new(args.next().ok_or_else(nothing)?);
-        command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut command = std::process::Command::new(args.next().ok_or_else(nothing)?);
+        command.args(args);
+        let mut command = Command::from(match &terminal {
+            Some(terminal) => terminal.prepare(command),
+            None => command,
+        });
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let stderr = child.stderr.take().map(StderrTail::of).unwrap_or_default();
+        if let Some((terminal, pid)) = terminal.zip(child.id()) {
+            terminal.started(pid);
+        }
+        *stderr = child.stderr.take().map(StderrTail::of).unwrap_or_default();
         match (child.stdin.take(), child.stdout.take()) {
             (Some(input), Some(output)) => {
                 let login = Some(LoginAttempt::begin(host, port));
-                Ok(ProxyProcess { process: Some((child, output)), input, login, stderr })
+                Ok(ProxyProcess { process: Some((child, output)), input, login })
             }
             _ => Err(io::Error::other("cannot open pipes to the proxy command")),
         }
@@ -202,7 +240,8 @@ mod tests {
     #[tokio::test]
     async fn a_program_is_a_connection() {
         let args = ["sh", "-c", "echo $0 $1; exec cat", "%h", "%p"].map(str::to_owned);
-        let mut stream = Stream::Proxy(Box::new(ProxyProcess::start(&args, "db1", 7022).unwrap()));
+        let proxy = ProxyProcess::start(&args, ("db1", 7022), None, &mut StderrTail::default());
+        let mut stream = Stream::Proxy(Box::new(proxy.unwrap()));
         let mut output = [0; 9];
         stream.read_exact(&mut output).await.unwrap();
         assert_eq!(output, *b"db1 7022\n");

@@ -9,7 +9,8 @@
 //! bastion, so it proves that the login to the bastion has finished.
 //!
 //! A shell script does the waiting, and then kills the command. Unlike a thread, the script can
-//! outlive this process, so a short-lived `paxos` command can exit immediately.
+//! outlive this process, so a short-lived `paxos` command can exit immediately. A login that
+//! could use the terminal is the exception; see [`super::terminal`].
 
 use std::io;
 use std::os::fd::OwnedFd;

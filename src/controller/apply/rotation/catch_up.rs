@@ -214,11 +214,14 @@ mod tests {
         NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
         fixture.manager().rotate(CaRole::Peer, Goal::Done, &mut silent).unwrap();
         switch_keys(&mut fixture, &mut other);
-        let rotate = |role| fixture.manager().rotate(role, Goal::Done, &mut silent);
-        let refused = rotate(CaRole::Operator).unwrap_err();
-        assert!(refused.hint.contains("keys rotate --ca peer"), "{refused:?}");
-        rotate(CaRole::Peer).unwrap();
-        rotate(CaRole::Operator).unwrap();
+        let before = installed(&fixture);
+        for role in CaRole::ALL {
+            let refused = fixture.manager().rotate(role, Goal::Done, &mut silent).unwrap_err();
+            assert!(refused.hint.contains("keys directory"), "{refused:?}");
+            assert_eq!(installed(&fixture), before);
+        }
+        switch_keys(&mut fixture, &mut other);
+        fixture.manager().rotate(CaRole::Operator, Goal::Done, &mut silent).unwrap();
     }
 
     #[test]

@@ -147,15 +147,12 @@ fn steps(
 /// Refuses a rotation after which no copy of the keys directory would have all private keys.
 fn must_keep_keys_together(issuer: &Issuer, wanted: CaRole) -> Result<(), Failure> {
     let missing = issuer.replaced_elsewhere()?;
-    let Some(role) = missing.first().filter(|_| !missing.contains(&wanted)) else { return Ok(()) };
+    let Some(role) = missing.iter().find(|role| **role != wanted) else { return Ok(()) };
     let message = format!(
         "another copy of the keys directory has replaced the {role} CA, and this copy lacks the \
          new key; nothing was signed"
     );
-    let hint = ctl_hint!(
-        "copy that keys directory here; if it is lost, replace that CA first: {}",
-        "keys rotate --ca {role}"
-    );
+    let hint = "rotate from that keys directory, or copy it here first";
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 

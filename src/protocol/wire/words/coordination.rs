@@ -1,15 +1,16 @@
 //! The syntax, help text and argument parsing of the subcommands `watch`, `lease`, `lock`, `elect`,
 //! `export` and `import`.
 
-use super::grammar::{FlagSpec, VerbSpec, forms, option, switch};
+use super::grammar::{FlagSpec, VerbSpec, option, switch};
 use super::keys::{REQUEST_ID, REVISION};
 use super::operands::{
     Arguments, check_conflicts, check_note_length, operand, parse_key, parse_lease, parse_prefix,
-    parse_ttl, parse_value, unexpected_argument,
+    parse_ttl, parse_value,
 };
 use super::recipe::{
     EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Recipe, RequestOrRecipe, WatchPlan,
 };
+use super::usage::{unexpected_argument, usage};
 use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
@@ -395,7 +396,7 @@ pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
         }
         _ => Err(Failure::usage(
             "`elect` requires either a VALUE or --observe; --limit requires --observe",
-            format!("usage: {}", forms(&ELECT).join(" or ")),
+            usage(&ELECT),
         )),
     }
 }

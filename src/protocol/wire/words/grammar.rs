@@ -9,6 +9,7 @@
 //! * The parser's errors include specific hints, for example that the user's quotes were lost on
 //!   the way through ssh.
 
+use super::usage::check_operands;
 use super::{data, other_tools};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
@@ -445,13 +446,15 @@ fn find_flag<'w>(
     let of = verb.map_or(String::new(), |verb| format!(" for `{}`", verb.name));
     let name = printable(name);
     let misplaced = misplaced_flag(verb, &name);
-    let hint = misplaced.or_else(|| other_tools::flag(verb, &name)).unwrap_or_else(|| {
-        let dashes = "use -- before a key or value that starts with -, as in: put -- KEY -1";
-        match nearest(&name.to_lowercase(), known().map(|spec| spec.long)) {
-            Some(near) => format!("did you mean {near}? Otherwise, {dashes}"),
-            None => dashes.to_owned(),
-        }
-    });
+    let hint = misplaced
+        .or_else(|| other_tools::flag(verb.map(|it| it.name), &name))
+        .unwrap_or_else(|| {
+            let dashes = "use -- before a key or value that starts with -, as in: put -- KEY -1";
+            match nearest(&name.to_lowercase(), known().map(|spec| spec.long)) {
+                Some(near) => format!("did you mean {near}? Otherwise, {dashes}"),
+                None => dashes.to_owned(),
+            }
+        });
     Err(Failure::usage(format!("unknown flag {name}{of}"), hint))
 }
 
@@ -483,47 +486,6 @@ fn flag_value<'w>(
             let long = spec.long;
             Failure::usage(format!("missing value for {long}"), format!("usage: {long} {name}"))
         }),
-    }
-}
-
-pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> {
-    let (fewest, most) = spec.operands;
-    if (fewest..=most).contains(&operands.len()) {
-        return Ok(());
-    }
-    let forms = forms(spec).join(" or ");
-    let lookalike = other_tools::lookalike_hint(operands.iter().map(Vec::as_slice));
-    if operands.len() < fewest {
-        return Err(Failure::usage(
-            format!(
-                "missing {} for `{}`",
-                if fewest == 1 { "argument" } else { "arguments" },
-                spec.name
-            ),
-            lookalike.unwrap_or_else(|| format!("usage: {forms}")),
-        ));
-    }
-    let message = match &operands[most..] {
-        [extra] => format!("unexpected argument \"{}\" for `{}`", printable(extra), spec.name),
-        extra => format!(
-            "{} unexpected arguments for `{}`, starting with \"{}\"",
-            extra.len(),
-            spec.name,
-            printable(&extra[0])
-        ),
-    };
-    let hint = lookalike.unwrap_or_else(|| format!("usage: {forms}. {}", quotes_hint(spec)));
-    Err(Failure::usage(message, hint))
-}
-
-/// Returns a hint for a user whose quoted argument was split into several words. The local shell
-/// removes the quotes, ssh joins the arguments with spaces, and the node splits the line at the
-/// spaces. An argument that contains spaces must therefore be quoted twice.
-fn quotes_hint(spec: &VerbSpec) -> String {
-    let plain = "ssh removes one level of quotes, so quote an argument twice if it has spaces";
-    match spec.name {
-        "put" => format!("{plain}, as in \"'two words'\", or pipe the value into: put KEY -"),
-        _ => format!("{plain}, as in \"'two words'\""),
     }
 }
 

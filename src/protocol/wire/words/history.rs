@@ -1,8 +1,9 @@
 //! The syntax, help text and argument parsing of the subcommands `history` and `undo`.
 
-use super::grammar::{VerbSpec, forms, option, switch};
+use super::grammar::{VerbSpec, option, switch};
 use super::operands::{Arguments, number, operand, parse_key, parse_prefix};
 use super::recipe::{HistoryPlan, Recipe, RequestOrRecipe, UndoPlan};
+use super::usage::usage;
 use crate::store::events::Position;
 use crate::store::history::lookback::Lookback;
 use crate::store::history::undo::Goal;
@@ -77,7 +78,7 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
         (None, Some(revision), true) => Goal::To(revision),
         _ => {
             let message = "`undo` requires either a revision, or --prefix and --to";
-            return Err(Failure::usage(message, format!("usage: {}", forms(&UNDO).join(" or "))));
+            return Err(Failure::usage(message, usage(&UNDO)));
         }
     };
     let prefix = prefix.unwrap_or_default();

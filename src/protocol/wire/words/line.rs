@@ -102,7 +102,7 @@ fn check_command(spec: &VerbSpec, args: &[Vec<u8>], operands: &[Vec<u8>]) -> Res
     if operands.len() == own + behind || operands.get(own).is_some_and(|word| word == b"--") {
         return Ok(());
     }
-    grammar::check_operands(&VerbSpec { operands: (own, own), ..*spec }, operands)
+    super::usage::check_operands(&VerbSpec { operands: (own, own), ..*spec }, operands)
 }
 
 /// Returns whether the first `--` is also the last argument.

@@ -129,7 +129,7 @@ fn changes_of_the_members() {
         ("--id 4", "--id cannot be used"),
         ("quorums --phase1 0 --phase2 1", "invalid number"),
         ("leave node4", "unexpected argument"),
-        ("remove", "missing arguments"),
+        ("remove", "wrong number of arguments"),
         ("address node4", "wrong number of arguments"),
     ] {
         let failure = parse(&format!("members {line}")).unwrap_err();
@@ -230,19 +230,20 @@ fn refusals() {
             "unknown command \"node\"",
             "\"paxos node\" starts a node; run it directly on the node's host",
         ),
-        ("put", "missing arguments for `put`", "usage: paxos put KEY VALUE or paxos put KEY -"),
+        ("put", "missing arguments for `put`", "usage:\n  paxos put KEY VALUE\n  paxos put KEY -"),
         ("get", "missing argument for `get`", "usage: paxos get KEY"),
         (
             "put k two words",
             "unexpected argument \"words\" for `put`",
-            "usage: paxos put KEY VALUE or paxos put KEY -. ssh removes one level of quotes, so \
+            "usage:\n  paxos put KEY VALUE\n  paxos put KEY -\n\
+             ssh removes one level of quotes, so \
              quote an argument twice if it has spaces, as in \"'two words'\", or pipe the value \
              into: put KEY -",
         ),
         (
             "get a b c",
             "2 unexpected arguments for `get`, starting with \"b\"",
-            "usage: paxos get KEY. ssh removes one level of quotes, so quote an argument twice if \
+            "usage: paxos get KEY\nssh removes one level of quotes, so quote an argument twice if \
              it has spaces, as in \"'two words'\"",
         ),
         ("put '' v", "the key is empty", "a key must have at least one byte"),
@@ -327,7 +328,12 @@ fn refusals() {
         (
             "leader steal",
             "unexpected argument \"steal\" for `leader`",
-            "usage: paxos leader or paxos leader transfer [NODE] or paxos leader resign",
+            "usage:\n  paxos leader\n  paxos leader transfer [NODE]\n  paxos leader resign",
+        ),
+        (
+            "lease grant",
+            "wrong number of arguments for `lease grant`",
+            "usage: paxos lease grant DURATION",
         ),
         ("help nothing", "unknown command \"nothing\"", "\"paxos help\" lists the commands"),
     ];

@@ -2,7 +2,8 @@
 //! membership change.
 
 use super::grammar::{Sorted, VerbSpec};
-use super::request::{number, unexpected_argument};
+use super::request::number;
+use super::usage::unexpected_argument;
 use super::verb::Verb;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
@@ -39,7 +40,7 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
             let (phase1, phase2) = (size(sorted, "--phase1")?, size(sorted, "--phase2")?);
             (&["--phase1", "--phase2"], Some(MemberChange::Quorums { phase1, phase2 }))
         }
-        [word, ..] => return Err(usage_error(spec, word, operands.len())),
+        [word, ..] => return Err(unexpected_argument(spec, word)),
     };
     let stray = FLAGS.iter().find(|flag| sorted.has(flag) && !taken.contains(flag));
     if let Some(flag) = stray {
@@ -50,20 +51,6 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let Some(change) = change else { return Ok(Verb::Members) };
     change.check().map_err(|error| refusal(&error))?;
     Ok(Verb::ChangeMembers(change))
-}
-
-/// Returns the error for an unknown subcommand, or for a wrong number of operands.
-fn usage_error(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
-    let is_form = |form: &&&str| form.split(' ').next().is_some_and(|name| name.as_bytes() == word);
-    let Some(form) = spec.forms.iter().find(is_form) else {
-        return unexpected_argument(spec, word);
-    };
-    let name = printable(word);
-    let message = match words {
-        1 => format!("missing arguments for `members {name}`"),
-        _ => format!("wrong number of arguments for `members {name}`"),
-    };
-    Failure::usage(message, paxos_hint!("usage: {}", "members {form}"))
 }
 
 fn required<'s>(sorted: &'s Sorted, flag: &str, value: &str) -> Result<&'s [u8], Failure> {

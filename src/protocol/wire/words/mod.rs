@@ -32,6 +32,7 @@ mod tenants;
 pub mod top;
 pub mod txn;
 mod txn_json;
+mod usage;
 pub mod verb;
 
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! Parsers for the argument types that subcommands share: keys, values, numbers, ids and durations.
 
-use super::grammar::{Sorted, VerbSpec, forms};
+use super::grammar::Sorted;
 use crate::store::command::REQUEST_ID_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::store::leases::TTL_SECONDS_MAX;
@@ -138,14 +138,6 @@ pub(super) fn check_conflicts(sorted: &Sorted, flag: &str, others: &[&str]) -> R
         }
         None => Ok(()),
     }
-}
-
-/// Returns the error for an argument that the subcommand does not accept in this position.
-pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
-    Failure::usage(
-        format!("unexpected argument \"{}\" for `{}`", printable(word), spec.name),
-        format!("usage: {}", forms(spec).join(" or ")),
-    )
 }
 
 pub(crate) fn check_note_length(bytes: usize) -> Result<(), Failure> {

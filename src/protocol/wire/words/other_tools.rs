@@ -2,8 +2,6 @@
 //! zkCli, redis-cli and the shell, and suggests the `paxos` equivalent. It also detects lookalike
 //! characters, such as curly quotes, that come from word processors and web pages.
 
-use super::grammar::VerbSpec;
-
 type Hint = fn() -> String;
 
 /// The commands of other tools, in lower case, each with a hint on what to type instead.
@@ -74,9 +72,23 @@ pub(crate) fn verb(name: &str) -> Option<String> {
     row.map(|(_, hint)| hint())
 }
 
+/// Returns a hint if `verb word` is a command of another tool.
+pub(crate) fn subcommand(verb: &str, word: &str) -> Option<String> {
+    Some(match (verb, word) {
+        ("snapshot", "restore") => {
+            ctl_hint!("a backup is restored into a new cluster: {}", "restore FILE INVENTORY")
+        }
+        ("snapshot", "status") => paxos_hint!("use {}", "snapshot info FILE"),
+        ("lease", "keep-alive") => paxos_hint!("use {}", "lease renew ID --keep"),
+        ("lease", "timetolive") => paxos_hint!("use {}", "lease show ID"),
+        ("members", "list") => paxos_hint!("use {}", "members"),
+        _ => return None,
+    })
+}
+
 /// Returns a hint if `name`, which includes its leading dashes, is a flag of another tool.
-pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
-    let verb = verb.map_or("COMMAND", |verb| verb.name);
+pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
+    let verb = verb.unwrap_or("COMMAND");
     let hint = match (verb, name.trim_start_matches('-')) {
         ("list", "prefix") => "pass the prefix as an argument, as in: list PREFIX",
         ("list", "recurse" | "recursive" | "R" | "r") => "leave it out: list is always recursive",

@@ -2,9 +2,10 @@
 //! the store while a child command runs.
 
 use super::coordination::{LOCK_TTL_SECONDS, command_after};
-use super::grammar::{VerbSpec, forms, option, switch};
+use super::grammar::{VerbSpec, option, switch};
 use super::operands::{Arguments, operand, parse_key, parse_ttl, parse_value};
 use super::recipe::{Recipe, RegisterPlan, RequestOrRecipe};
+use super::usage::usage;
 use crate::wire::error::Failure;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let (command, line) = (command_after(args, 2)?, args.value("--check"));
     let interval = args.duration("--check-every")?;
     if command.is_empty() {
-        let hint = format!("usage: {}", forms(&REGISTER).concat());
+        let hint = usage(&REGISTER);
         return Err(Failure::usage("missing command after -- for `register`", hint));
     } else if line.map_or(interval.is_some(), |line| line.trim_ascii().is_empty()) {
         return Err(Failure::usage(

@@ -4,9 +4,10 @@
 use super::grammar::{self, Sorted, VerbSpec};
 use super::logs;
 use super::member_words;
-pub(super) use super::operands::{BOM, parse_consistency, parse_number, unexpected_argument};
+pub(super) use super::operands::{BOM, parse_consistency, parse_number};
 pub use super::operands::{LIST_LIMIT_MAX, check_key_length};
 pub use super::operands::{number, parse_id};
+use super::usage::{unexpected_argument, usage};
 pub use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat};
 pub use super::verb::{SaveTo, SnapshotCommand, Verb};
 use crate::store::command::{REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
@@ -115,10 +116,7 @@ fn parse_trace(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
             Ok(Verb::Trace { slot: number(slot, "a slot", 1, u64::MAX)? })
         }
         (None, Some(key)) => Ok(Verb::TraceKey(super::operands::parse_key(key)?)),
-        _ => Err(Failure::usage(
-            "trace needs either a slot number or --key",
-            format!("usage: {}", grammar::forms(spec).join(" or ")),
-        )),
+        _ => Err(Failure::usage("trace needs either a slot number or --key", usage(spec))),
     }
 }
 

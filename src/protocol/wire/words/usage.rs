@@ -1,0 +1,77 @@
+//! The errors for arguments that fit none of a subcommand's usage lines.
+
+use super::grammar::{VerbSpec, forms};
+use super::other_tools;
+use crate::wire::error::Failure;
+use crate::wire::show::escape::printable;
+
+/// Returns the hint that lists the subcommand's usage lines.
+pub(super) fn usage(spec: &VerbSpec) -> String {
+    listed(&forms(spec))
+}
+
+fn listed(forms: &[String]) -> String {
+    match forms {
+        [form] => format!("usage: {form}"),
+        _ => format!("usage:\n  {}", forms.join("\n  ")),
+    }
+}
+
+/// Returns the error for an argument that the subcommand does not accept in this position. If
+/// `word` begins some of the usage lines, the fault is in the arguments after it.
+pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
+    let (verb, word) = (spec.name, printable(word));
+    let begins = |form: &&str| {
+        form.split(' ').next() == Some(&*word)
+            && !word.contains(char::is_uppercase)
+            && !word.is_empty()
+    };
+    let own = spec.forms.iter().zip(forms(spec)).filter(|(form, _)| begins(form));
+    let own = Vec::from_iter(own.map(|(_, line)| line));
+    if !own.is_empty() {
+        let message = format!("wrong number of arguments for `{verb} {word}`");
+        return Failure::usage(message, listed(&own));
+    }
+    let hint = other_tools::subcommand(verb, &word).unwrap_or_else(|| usage(spec));
+    Failure::usage(format!("unexpected argument \"{word}\" for `{verb}`"), hint)
+}
+
+pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> {
+    let (fewest, most) = spec.operands;
+    if (fewest..=most).contains(&operands.len()) {
+        return Ok(());
+    }
+    let lookalike = other_tools::lookalike_hint(operands.iter().map(Vec::as_slice));
+    if operands.len() < fewest {
+        return Err(Failure::usage(
+            format!(
+                "missing {} for `{}`",
+                if fewest == 1 { "argument" } else { "arguments" },
+                spec.name
+            ),
+            lookalike.unwrap_or_else(|| usage(spec)),
+        ));
+    }
+    let message = match &operands[most..] {
+        [extra] => format!("unexpected argument \"{}\" for `{}`", printable(extra), spec.name),
+        extra => format!(
+            "{} unexpected arguments for `{}`, starting with \"{}\"",
+            extra.len(),
+            spec.name,
+            printable(&extra[0])
+        ),
+    };
+    let hint = lookalike.unwrap_or_else(|| format!("{}\n{}", usage(spec), quotes_hint(spec)));
+    Err(Failure::usage(message, hint))
+}
+
+/// Returns a hint for a user whose quoted argument was split into several words. The local shell
+/// removes the quotes, ssh joins the arguments with spaces, and the node splits the line at the
+/// spaces. An argument that contains spaces must therefore be quoted twice.
+fn quotes_hint(spec: &VerbSpec) -> String {
+    let plain = "ssh removes one level of quotes, so quote an argument twice if it has spaces";
+    match spec.name {
+        "put" => format!("{plain}, as in \"'two words'\", or pipe the value into: put KEY -"),
+        _ => format!("{plain}, as in \"'two words'\""),
+    }
+}

@@ -295,7 +295,7 @@ pub(super) fn command_after(
     let rest = args.operands.get(operands..).unwrap_or_default();
     let command = rest.strip_prefix(&[b"--".to_vec()]).unwrap_or(rest);
     if !rest.is_empty() && command.first().is_none_or(Vec::is_empty) {
-        return Err(Failure::usage("the command after -- is empty", "add a command after --"));
+        return Err(empty_command());
     }
     Ok(command.to_vec())
 }
@@ -374,7 +374,7 @@ pub(super) fn parse_lock(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
     if args.has("--show") {
         return parse_show(args, &LOCK);
     }
-    parse_hold(args, None, args.operands.get(1..).unwrap_or_default())
+    parse_hold(args, None, command_after(args, 1)?)
 }
 
 pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
@@ -391,8 +391,8 @@ pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
             let limit = args.number("--limit", 1, u64::MAX)?;
             Ok(Recipe::Observe { name: parse_key(name)?, limit, vacancies }.into())
         }
-        ([_, value, command @ ..], false) if !args.has("--limit") => {
-            parse_hold(args, Some(parse_value(value)?), command)
+        ([_, value, ..], false) if !args.has("--limit") => {
+            parse_hold(args, Some(parse_value(value)?), command_after(args, 2)?)
         }
         _ => Err(Failure::usage(
             "`elect` requires either a VALUE or --observe; --limit requires --observe",
@@ -417,18 +417,14 @@ fn parse_show(args: &Arguments<'_>, verb: &VerbSpec) -> Result<RequestOrRecipe, 
 /// Returns the error for a `--` with no command after it. A typical cause is `-- $COMMAND` with an
 /// unset shell variable.
 pub(super) fn empty_command() -> Failure {
-    let hint = "add a command, or omit -- to hold the lock until standard input is closed";
-    Failure::usage("the command after -- is empty", hint)
+    Failure::usage("the command after -- is empty", "add a command, or omit -- to run none")
 }
 
 fn parse_hold(
     args: &Arguments<'_>,
     value: Option<Bytes>,
-    command: &[Vec<u8>],
+    command: Vec<Vec<u8>>,
 ) -> Result<RequestOrRecipe, Failure> {
-    if command.first().is_some_and(Vec::is_empty) {
-        return Err(empty_command());
-    }
     let [signals_group, ignores_reload] = [SIGNAL_GROUP, IGNORE_RELOAD].map(|it| args.has(it.long));
     if command.is_empty() && (signals_group || ignores_reload) {
         let message = "--signal-group and --ignore-reload require a command";
@@ -454,7 +450,7 @@ fn parse_hold(
         Some(id) => Ok(Recipe::Take(lock, parse_lease(id)?).into()),
         None => {
             let ttl = args.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
-            let (ttl_seconds, command) = (ttl.unwrap_or(LOCK_TTL_SECONDS), command.to_vec());
+            let ttl_seconds = ttl.unwrap_or(LOCK_TTL_SECONDS);
             let at_least = args.duration("--at-least")?.unwrap_or_default();
             let note = parse_note(args)?;
             let plan = HoldPlan {

@@ -384,6 +384,7 @@ pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
         } else if is_flag {
             let (spec, attached) = find_flag(sorted.verb, word)?;
             let value = flag_value(spec, attached, &mut args)?;
+            check_value(sorted.verb, spec, &value, attached.is_some())?;
             if sorted.has(spec.long) {
                 return Err(Failure::usage(
                     format!("{} is given twice", spec.long),
@@ -482,11 +483,36 @@ fn flag_value<'w>(
             "leave out = and the value",
         )),
         (Some(_), Some(value)) => Ok(value.to_vec()),
-        (Some(name), None) => args.next().cloned().ok_or_else(|| {
-            let long = spec.long;
-            Failure::usage(format!("missing value for {long}"), format!("usage: {long} {name}"))
-        }),
+        (Some(name), None) => args.next().cloned().ok_or_else(|| missing_value(spec.long, name)),
     }
+}
+
+/// The flags whose value is the user's data, which may even look like a flag.
+const DATA_FLAGS: [&str; 7] =
+    ["--if-value", "--value", "--after", "--before", "--lock", "--note", "--grep"];
+
+/// Refuses the values that a flag gets from an unset shell variable: the empty string if the
+/// variable is quoted, and otherwise the next flag.
+fn check_value(
+    verb: Option<&'static VerbSpec>,
+    flag: &FlagSpec,
+    value: &[u8],
+    is_attached: bool,
+) -> Result<(), Failure> {
+    let Some(name) = flag.value.filter(|_| !DATA_FLAGS.contains(&flag.long)) else { return Ok(()) };
+    let mut known = verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS);
+    let is_next =
+        |it: &FlagSpec| it.short.into_iter().chain([it.long]).any(|it| it.as_bytes() == value);
+    let is_missing = match value {
+        [] => name != "PREFIX",
+        [b'-', ..] => !is_attached && (value == b"--" || known.any(is_next)),
+        _ => false,
+    };
+    if is_missing { Err(missing_value(flag.long, name)) } else { Ok(()) }
+}
+
+fn missing_value(flag: &str, placeholder: &str) -> Failure {
+    Failure::usage(format!("missing value for {flag}"), format!("usage: {flag} {placeholder}"))
 }
 
 /// Returns the verb's usage lines as complete commands.

@@ -87,6 +87,10 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
             let hint = paxos_hint!("to restore every key, run: {}", "undo --all --to {revision}");
             Err(Failure::usage("an empty prefix means every key", hint))
         }
+        (_, true, false) if args.has("--prefix") => Err(Failure::usage(
+            "an empty prefix means every key",
+            "give a prefix, or omit --prefix",
+        )),
         (_, false, true) => Err(Failure::usage("--all requires an empty prefix", "leave it out")),
         _ => {
             let (is_confirmed, skips_changed) = (args.has("--yes"), args.has("--skip-changed"));

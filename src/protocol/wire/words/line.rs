@@ -12,11 +12,13 @@ use super::operands::Arguments;
 use super::operands::BOM;
 use super::recipe::RequestOrRecipe;
 use super::request::{TIMEOUT_DEFAULT, parse_format, parse_timeout, parse_verb, split_id};
+use super::usage::{too_many, usage};
 use super::verb::{Format, Verb};
 use super::{WORDS_MAX, WordsError, data, spelling, top};
 use crate::wire::client_request::Kind;
 use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
+use std::cmp::Ordering;
 use std::time::Duration;
 
 /// A parsed and validated command.
@@ -73,11 +75,8 @@ fn parse_with_timeout(
         Verb::Help(sorted.verb)
     } else if let Some(spec) = sorted.verb {
         match Kind::ALL.iter().find(|kind| data::verb(**kind).spec.name == spec.name) {
-            Some(Kind::Lock | Kind::Elect) if ends_with_dashes(args) => {
-                return Err(empty_command());
-            }
-            Some(kind @ (Kind::Watch | Kind::Register)) => {
-                check_command(spec, args, &sorted.operands)?;
+            Some(kind @ (Kind::Watch | Kind::Register | Kind::Lock | Kind::Elect)) => {
+                check_command(*kind, spec, args, &sorted.operands)?;
                 parse_data_verb(*kind, sorted)?
             }
             Some(kind) => parse_data_verb(*kind, sorted)?,
@@ -93,21 +92,40 @@ fn parse_with_timeout(
     Ok(ParsedCommand { verb, timeout, format })
 }
 
-/// `watch` and `register` can run another program. Checks that this program is separated from the
-/// other arguments by `--`. Otherwise, a user who typed `watch my key` instead of `watch "my key"`
-/// would watch the key `my` and run the program `key`.
-fn check_command(spec: &VerbSpec, args: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
-    let (own, _) = spec.operands;
-    let behind = args.iter().skip_while(|word| *word != b"--").skip(1).count();
-    if operands.len() == own + behind || operands.get(own).is_some_and(|word| word == b"--") {
-        return Ok(());
+/// For a subcommand that can run another program, checks that `--` stands between its own operands
+/// and that program. Otherwise `lock $UNSET -- nice job` would take the lock `nice`, and
+/// `watch my key` would run the program `key`.
+///
+/// Operands that start with a dash need a `--` before them, as in `lock -- -name -- COMMAND`.
+fn check_command(
+    kind: Kind,
+    spec: &VerbSpec,
+    args: &[Vec<u8>],
+    operands: &[Vec<u8>],
+) -> Result<(), Failure> {
+    let own = if matches!(kind, Kind::Elect | Kind::Register) { 2 } else { 1 };
+    let Some(dashes) = args.iter().position(|word| word == b"--") else {
+        // Like etcdctl, `lock` and `elect` also accept a program without `--`.
+        let is_valid = matches!(kind, Kind::Lock | Kind::Elect) || operands.len() <= own;
+        return if is_valid { Ok(()) } else { Err(too_many(spec, &operands[own..])) };
+    };
+    let behind = &args[dashes + 1..];
+    let before = operands.len().saturating_sub(behind.len());
+    let has_second_dashes = operands.get(own).is_some_and(|word| word == b"--");
+    let has_no_program =
+        operands.len() <= own && (before == 0 || behind.iter().any(|word| word.starts_with(b"-")));
+    match before.cmp(&own) {
+        Ordering::Greater => Err(too_many(spec, &operands[own..before])),
+        Ordering::Less if has_second_dashes || has_no_program => Ok(()),
+        // ssh turns `watch --prefix -- ''` into `watch --prefix --`.
+        _ if kind == Kind::Watch && operands == [b""] => Ok(()),
+        _ if behind.is_empty() => Err(empty_command()),
+        Ordering::Equal => Ok(()),
+        Ordering::Less => Err(Failure::usage(
+            format!("missing argument before -- for `{}`; is a shell variable unset?", spec.name),
+            usage(spec),
+        )),
     }
-    super::usage::check_operands(&VerbSpec { operands: (own, own), ..*spec }, operands)
-}
-
-/// Returns whether the first `--` is also the last argument.
-fn ends_with_dashes(args: &[Vec<u8>]) -> bool {
-    args.iter().position(|word| word == b"--").is_some_and(|at| at + 1 == args.len())
 }
 
 /// Parses a whole command line as it arrives over SSH, such as `paxos put k v`.

@@ -55,6 +55,12 @@ pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
 /// Parses an administrative subcommand.
 pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operand = |index: usize| sorted.operands.get(index).map(Vec::as_slice);
+    if spec.name != "usage" && sorted.operands.iter().any(Vec::is_empty) {
+        return Err(Failure::usage(
+            format!("an argument of `{}` is empty", spec.name),
+            usage(spec),
+        ));
+    }
     Ok(match spec.name {
         "status" => Verb::Status,
         "users" => Verb::Users,

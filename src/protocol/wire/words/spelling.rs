@@ -95,8 +95,10 @@ impl ArgsBuilder {
     /// subcommands share, such as `--timeout`, are left out, because `common_flags` produces them.
     fn sorted(&mut self, sorted: &Sorted) {
         for (flag, value) in sorted.flags.iter().filter(|(flag, _)| !COMMON_FLAGS.contains(flag)) {
-            self.arg(flag.long.as_bytes());
-            self.0.extend(flag.value.map(|_| value.clone()));
+            match flag.value {
+                Some(_) => self.0.push([flag.long.as_bytes(), b"=", value].concat()),
+                None => self.arg(flag.long.as_bytes()),
+            }
         }
         self.arg(b"--");
         self.0.extend(sorted.operands.iter().cloned());

@@ -52,7 +52,13 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
             lookalike.unwrap_or_else(|| usage(spec)),
         ));
     }
-    let message = match &operands[most..] {
+    let failure = too_many(spec, &operands[most..]);
+    Err(Failure { hint: lookalike.unwrap_or_else(|| failure.hint.clone()), ..failure })
+}
+
+/// Returns the error for the `extra` operands, of which there is at least one.
+pub(super) fn too_many(spec: &VerbSpec, extra: &[Vec<u8>]) -> Failure {
+    let message = match extra {
         [extra] => format!("unexpected argument \"{}\" for `{}`", printable(extra), spec.name),
         extra => format!(
             "{} unexpected arguments for `{}`, starting with \"{}\"",
@@ -61,8 +67,7 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
             printable(&extra[0])
         ),
     };
-    let hint = lookalike.unwrap_or_else(|| format!("{}\n{}", usage(spec), quotes_hint(spec)));
-    Err(Failure::usage(message, hint))
+    Failure::usage(message, format!("{}\n{}", usage(spec), quotes_hint(spec)))
 }
 
 /// Returns a hint for a user whose quoted argument was split into several words. The local shell

@@ -1,6 +1,7 @@
 //! The syntax, help text and argument parsing of the subcommands `watch`, `lease`, `lock`, `elect`,
 //! `export` and `import`.
 
+use super::data_command::STDIN;
 use super::grammar::{FlagSpec, VerbSpec, option, switch};
 use super::keys::{REQUEST_ID, REVISION};
 use super::operands::{
@@ -10,7 +11,7 @@ use super::operands::{
 use super::recipe::{
     EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Recipe, RequestOrRecipe, WatchPlan,
 };
-use super::usage::{unexpected_argument, usage};
+use super::usage::{not_a_file, unexpected_argument, usage};
 use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
@@ -518,8 +519,10 @@ pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
         let mut of_etcd = ["--add", "--dry-run", "--client-certs"].into_iter().chain(ETCD_LOGIN);
         return match of_etcd.find(|flag| args.has(flag)) {
             Some(flag) => Err(missing_flag(flag, "--from-etcd")),
-            None if !args.operands.is_empty() => Err(missing_flag("a prefix", "--from-etcd")),
-            None => Ok(Recipe::Import { with_leased: args.has("--with-leased") }.into()),
+            None => match args.operands.first().filter(|word| *word != STDIN) {
+                Some(file) => Err(not_a_file(&IMPORT, file)),
+                None => Ok(Recipe::Import { with_leased: args.has("--with-leased") }.into()),
+            },
         };
     };
     let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !args.has(flag));

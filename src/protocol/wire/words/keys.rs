@@ -129,7 +129,7 @@ pub(super) fn parse_delete(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
 pub(super) fn delete_request(args: &Arguments<'_>) -> Result<Request, Failure> {
     let word = operand(args, 0);
     check_conflicts(args, "--prefix", &["--if-value", "--if-revision"])?;
-    let hint = || paxos_hint!("to delete every key, run: {}", "delete --prefix '' --all");
+    let hint = || format!("to delete every key, add {}", (args.spelling)("--all"));
     match (args.has("--prefix"), args.has("--all"), word.is_empty()) {
         (false, false, _) => {
             Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(args)? })

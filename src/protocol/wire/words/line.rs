@@ -12,7 +12,7 @@ use super::operands::Arguments;
 use super::operands::BOM;
 use super::recipe::RequestOrRecipe;
 use super::request::{TIMEOUT_DEFAULT, parse_format, parse_timeout, parse_verb, split_id};
-use super::usage::{too_many, usage};
+use super::usage::{not_a_file, too_many, usage};
 use super::verb::{Format, Verb};
 use super::{WORDS_MAX, WordsError, data, spelling, top};
 use crate::wire::client_request::Kind;
@@ -79,6 +79,9 @@ fn parse_with_timeout(
                 check_command(*kind, spec, args, &sorted.operands)?;
                 parse_data_verb(*kind, sorted)?
             }
+            Some(Kind::Txn) if sorted.operands.first().is_some_and(|it| is_file_name(it)) => {
+                return Err(not_a_file(spec, &sorted.operands[0]));
+            }
             Some(kind) => parse_data_verb(*kind, sorted)?,
             None if spec.name == "top" => Verb::Top(top::parse(&sorted)?, sorted),
             None => parse_verb(spec, &sorted)?,
@@ -90,6 +93,11 @@ fn parse_with_timeout(
         ));
     };
     Ok(ParsedCommand { verb, timeout, format })
+}
+
+/// Returns whether the operand of `txn` is a single word, which no transaction is.
+fn is_file_name(word: &[u8]) -> bool {
+    !word.is_empty() && word != STDIN && !word.iter().any(|byte| b"{ \t\n".contains(byte))
 }
 
 /// For a subcommand that can run another program, checks that `--` stands between its own operands

@@ -682,3 +682,12 @@ fn a_name_may_follow_two_dashes() {
         assert_eq!(parse(line).unwrap_err().code, Code::Usage, "{line}");
     }
 }
+
+#[test]
+fn a_file_name_gets_the_advice_to_redirect_it() {
+    for spec in grammar::VERBS.iter().filter(|spec| spec.forms.contains(&"< FILE")) {
+        let failure = parse(&format!("{} my.json", spec.name)).unwrap_err();
+        assert!(failure.hint.ends_with(&format!("paxos {} < my.json", spec.name)), "{failure:?}");
+    }
+    assert!(parse("import -").is_ok());
+}

@@ -59,6 +59,9 @@ const VERBS: &[(&[&str], Hint)] = &[
             "get KEY"
         )
     }),
+    (&["sidecar"], || {
+        "a sidecar runs beside its application: paxos sidecar --ssh-config SSH_CONFIG".to_owned()
+    }),
     (&["node"], || "\"paxos node\" starts a node; run it directly on the node's host".to_owned()),
     (
         &["deploy", "destroy", "init", "kill", "restart", "start", "stop", "upgrade", "verify"],
@@ -123,7 +126,11 @@ pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
         (_, "write-out" | "w") => "use -o json or -o table",
         (_, "command-timeout" | "dial-timeout") => "use --timeout 5s",
         (_, "yes" | "y") => "leave it out: paxos never prompts for confirmation",
-        (_, "version" | "V") => return Some(paxos_hint!("use {}", "version")),
+        (_, "version" | "V") | ("COMMAND", "v") => return Some(paxos_hint!("use {}", "version")),
+        ("status" | "health" | "members", "watch") => {
+            return Some(paxos_hint!("for a live view, use {}", "top"));
+        }
+        ("get" | "list", "watch") => return Some(paxos_hint!("use {}", "watch KEY")),
         ("lock" | "elect", _) if !name.starts_with("--") => {
             return Some(paxos_hint!(
                 "put the command and its flags after --, as in: {}",

@@ -52,6 +52,9 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
             lookalike.unwrap_or_else(|| usage(spec)),
         ));
     }
+    if let (["< FILE"], [file]) = (spec.forms, operands) {
+        return Err(not_a_file(spec, file));
+    }
     let failure = too_many(spec, &operands[most..]);
     Err(Failure { hint: lookalike.unwrap_or_else(|| failure.hint.clone()), ..failure })
 }
@@ -79,4 +82,12 @@ fn quotes_hint(spec: &VerbSpec) -> String {
         "put" => format!("{plain}, as in \"'two words'\", or pipe the value into: put KEY -"),
         _ => format!("{plain}, as in \"'two words'\""),
     }
+}
+
+/// Returns the error for a file name in place of standard input. The subcommand never opens a file,
+/// because over ssh that would be the node's file.
+pub(super) fn not_a_file(spec: &VerbSpec, name: &[u8]) -> Failure {
+    let (verb, name) = (spec.name, printable(&super::join([name])));
+    let message = format!("`{verb}` reads standard input, and does not open files");
+    Failure::usage(message, paxos_hint!("redirect the file: {}", "{verb} < {name}"))
 }

@@ -32,7 +32,7 @@ without `--to`, all nodes are tried |
 | `paxos COMMAND` | the node on this machine, through its local socket; `--socket PATH` selects \
 another socket, and `--cluster NAME` selects one of several local clusters |
 
-These flags come before the command. You can also set them with the environment variables \
+These flags select the nodes. You can also set them with the environment variables \
 `PAXOS_SSH_CONFIG`, `PAXOS_TO` and `PAXOS_SOCKET`.
 
 `ssh` removes quotes: quote twice, or pass the value on standard input with `-`. \

@@ -35,7 +35,7 @@ use crate::transport::client::config_text::ANY_NODE;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
-use crate::wire::words::grammar::asks_for_json;
+use crate::wire::words::grammar::{self, COMMON_FLAGS, VerbSpec, asks_for_json};
 use crate::wire::words::help;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::logs::LogQuery;
@@ -54,7 +54,7 @@ Run a server:
                         delivered its credentials
   sidecar [FLAGS]       connect an application to the cluster (--help lists FLAGS)
 
-Connection flags, which come before the command:
+Connection flags:
   -F SSH_CONFIG         connect to the nodes in this file (or PAXOS_SSH_CONFIG)
   --to NODE[,NODE]      use the first of these nodes that can serve the request
                         (or PAXOS_TO; default: all nodes)
@@ -129,6 +129,14 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     }
     let (route, typed, args) = split_route(args)?;
     with_invocation(|invocation| invocation.connection_flags = typed);
+    if let (Some(config), Some(b"sidecar")) = (&route.ssh_config, args.first().map(Vec::as_slice)) {
+        let config = shell_words::quote(&config.to_string_lossy()).into_owned();
+        let hint = format!("run: paxos sidecar --ssh-config {config}");
+        return Err(Failure::usage(
+            "a sidecar has its own flags, which follow the word sidecar",
+            hint,
+        ));
+    }
     let mut request = line::parse_args(&args)?;
     if let Some(response) = run_locally(&request.verb)? {
         return Ok(Plan::Print(response));
@@ -178,35 +186,49 @@ fn version() -> CommandResult {
     CommandResult::Text { name: "version", text: Build::own().version.clone() }
 }
 
-/// Extracts the connection flags that precede the subcommand, using environment variables as
-/// defaults. Returns the route, the flags as shell-quoted text, and the remaining arguments. Error
-/// hints include that text in the commands that they suggest.
+/// Extracts the connection flags, using environment variables as defaults. Returns the route, the
+/// flags as shell-quoted text, and the remaining arguments. Error hints include that text in the
+/// commands that they suggest.
 fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
+    let (mut verb, mut operands) = (None::<&VerbSpec>, 0);
+    let has_dashes = args.iter().any(|arg| arg == b"--");
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
         if arg == b"--" || !arg.starts_with(b"-") {
+            operands += usize::from(verb.is_some());
+            verb = verb.or_else(|| grammar::verb(&arg));
+            // In `lock NAME grep -F x`, the flag belongs to the program.
+            let is_program = |it: &VerbSpec| {
+                let own = if it.name == "elect" { 2 } else { it.operands.0 };
+                it.operands.1 == usize::MAX && operands > own
+            };
+            let is_last = arg == b"--" || verb.is_none_or(|it| !has_dashes && is_program(it));
             rest.push(arg);
-            break;
+            if is_last {
+                break;
+            }
+            continue;
         }
         let (name, glued) = match arg.iter().position(|&byte| byte == b'=') {
             Some(at) => (arg[..at].to_vec(), Some(arg[at + 1..].to_vec())),
             None => (arg.clone(), None),
         };
-        let is_ours = matches!(&name[..], b"-F" | b"--to" | b"--socket" | b"--cluster");
-        let takes_value = is_ours || matches!(&name[..], b"-o" | b"--output" | b"--timeout");
-        let value = match glued {
-            Some(value) => Some(value),
-            None if takes_value => args.next(),
-            None => None,
-        };
-        if !is_ours {
-            rest.push(arg.clone());
-            // In the form `--flag=value`, the value is already part of `arg`.
-            rest.extend(value.filter(|_| !arg.contains(&b'=')));
+        let of_verb =
+            verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS).find(|it| {
+                it.long.as_bytes() == name || it.short.is_some_and(|short| short.as_bytes() == name)
+            });
+        // In `leader transfer --to NODE`, the user means the next leader, so let the parser refuse.
+        let is_ours = matches!(&name[..], b"-F" | b"--socket" | b"--cluster")
+            || (name == b"--to" && verb.is_none_or(|verb| verb.name != "leader"));
+        if of_verb.is_some() || !is_ours {
+            let takes_next = glued.is_none() && of_verb.is_some_and(|flag| flag.value.is_some());
+            rest.push(arg);
+            rest.extend(takes_next.then(|| args.next()).flatten());
             continue;
         }
+        let value = glued.or_else(|| args.next());
         let flag = String::from_utf8_lossy(&name).into_owned();
         let value = value.filter(|value| !value.is_empty()).ok_or_else(|| {
             Failure::usage(
@@ -291,7 +313,18 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
         };
         Failure::new(Code::BadSettings, error.to_string(), hint)
     };
-    let config = SshConfig::load(path).map_err(bad)?;
+    let config = SshConfig::load(path);
+    let is_yaml = path.extension().is_some_and(|it| it == "yaml" || it == "yml") && path.is_file();
+    if is_yaml && !config.as_ref().is_ok_and(|config| !config.hosts.is_empty()) {
+        let inventory = shell_words::quote(&path.to_string_lossy()).into_owned();
+        let message = format!("-F takes an ssh_config, but {inventory} looks like an inventory");
+        let hint = ctl_hint!(
+            "use keys/CLUSTER/ssh_config, or create such a file: {}",
+            "ssh-config {inventory} > ssh_config"
+        );
+        return Err(Failure::new(Code::BadSettings, message, hint));
+    }
+    let config = config.map_err(bad)?;
     output::warn(&config.warnings);
     let names: Vec<&str> = match to.filter(|to| *to != ANY_NODE) {
         Some(to) => to.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
@@ -363,11 +396,20 @@ mod tests {
     }
 
     #[test]
-    fn our_flags_are_taken_from_the_front_only() {
-        let (route, rest) = split("-F f --timeout 2s --to=a,b -o json get --to k -F");
+    fn connection_flags_are_taken_unless_they_belong_to_the_command() {
+        let (route, rest) = split("--timeout 2s --to=a,b -o json get k -F f");
         assert_eq!(route.ssh_config.as_deref(), Some(Path::new("f")));
         assert_eq!(route.to.as_deref(), Some("a,b"));
-        assert_eq!(rest, ["--timeout", "2s", "-o", "json", "get", "--to", "k", "-F"]);
+        assert_eq!(rest, ["--timeout", "2s", "-o", "json", "get", "k"]);
+        for line in [
+            "undo --all --to 7",
+            "leader transfer --to node2",
+            "put k v --if-value -F",
+            "lock name grep -F x",
+            "lock name -- ssh -F x",
+        ] {
+            assert_eq!(split(line).1.join(" "), line);
+        }
         let (route, rest) = split("--socket /s --output=json status");
         assert_eq!(route, Route { socket: Some("/s".into()), ..Route::default() });
         assert_eq!(rest, ["--output=json", "status"]);

@@ -459,12 +459,15 @@ fn find_flag<'w>(
     Err(Failure::usage(format!("unknown flag {name}{of}"), hint))
 }
 
-/// Returns a hint if `name` is a connection flag, which is valid only before the verb.
+/// Returns a hint if `name` is a connection flag, which only the local `paxos` command has.
 fn misplaced_flag(verb: Option<&'static VerbSpec>, name: &str) -> Option<String> {
+    if name == "--to" && verb.is_some_and(|verb| verb.name == "leader") {
+        return Some(paxos_hint!("name the next leader without --to: {}", "leader transfer NODE"));
+    }
     if name.starts_with("-F") || matches!(name, "--to" | "--socket") {
         let verb = verb.map_or("COMMAND", |verb| verb.name);
         return Some(format!(
-            "-F, --to and --socket are client flags and must come before the command, as in: \
+            "-F, --to and --socket are flags of the local paxos command, as in: \
              paxos -F SSH_CONFIG --to NODE {verb}"
         ));
     }

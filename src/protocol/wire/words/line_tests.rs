@@ -267,13 +267,13 @@ fn refusals() {
         (
             "get k --to node1 -F F",
             "unknown flag --to for `get`",
-            "-F, --to and --socket are client flags and must come before the command, as in: \
+            "-F, --to and --socket are flags of the local paxos command, as in: \
              paxos -F SSH_CONFIG --to NODE get",
         ),
         (
             "get k -F F",
             "unknown flag -F for `get`",
-            "-F, --to and --socket are client flags and must come before the command, as in: \
+            "-F, --to and --socket are flags of the local paxos command, as in: \
              paxos -F SSH_CONFIG --to NODE get",
         ),
         (

@@ -152,6 +152,11 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
         _ => route,
     };
     let endpoints = endpoints(&route)?;
+    if matches!(request.verb, Verb::Recipe(Recipe::FromEtcd(_), _)) {
+        // A failed import suggests a command that deletes keys, which must not rely on the
+        // environment or on a default to find the cluster.
+        with_invocation(|invocation| invocation.connection_flags = target_flag(&route, &endpoints));
+    }
     read_value(&mut request.verb)?;
     if std::io::stderr().is_terminal() && request.format != Some(Format::Json) {
         request.verb = request.verb.at_terminal();
@@ -286,6 +291,16 @@ impl Route {
             },
         }
     }
+}
+
+/// Returns the connection flag that selects the same cluster as `route`, after a space.
+fn target_flag(route: &Route, endpoints: &[NodeEndpoint]) -> String {
+    let (flag, path) = match (&route.ssh_config, endpoints.first()) {
+        (Some(config), _) => ("-F", config),
+        (None, Some(NodeEndpoint::Socket(socket))) => ("--socket", socket),
+        (None, _) => return String::new(),
+    };
+    format!(" {flag} {}", shell_words::quote(&path.to_string_lossy()))
 }
 
 /// Returns the route's endpoints in order of preference.

@@ -20,7 +20,7 @@ use crate::keys::OPERATOR;
 use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use clap::builder::{OsStr, Resettable};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use serde_json::json;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -330,12 +330,39 @@ pub fn grammar() -> clap::Command {
 }
 
 /// Returns the argument parser for this process. It ignores environment variables that are empty.
-pub(super) fn command() -> clap::Command {
+fn command() -> clap::Command {
     with_grouped_commands(Arguments::command()).mut_args(|argument| {
         let name = argument.get_env().and_then(|name| name.to_str());
         let is_empty = name.is_some_and(environment::is_empty);
         if is_empty { argument.env(Resettable::<OsStr>::Reset) } else { argument }
     })
+}
+
+/// The arguments that may be empty. Any other empty argument probably comes from an unset shell
+/// variable, and could widen the command, as in `deploy --limit "$HOSTS"`.
+const MAY_BE_EMPTY: [&str; 4] = ["reason", "prefix", "grep", "command"];
+
+/// Parses the command line.
+pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {
+    let mut command = command();
+    let matches = command.try_get_matches_from_mut(args)?;
+    let (mut defined, mut given) = (&command, &matches);
+    while let Some((name, next)) = given.subcommand() {
+        (defined, given) = (defined.find_subcommand(name).expect("it was matched"), next);
+    }
+    let is_empty = |argument: &&clap::Arg| {
+        let id = argument.get_id().as_str();
+        let mut values = given.get_raw(id).into_iter().flatten();
+        !MAY_BE_EMPTY.contains(&id) && values.any(std::ffi::OsStr::is_empty)
+    };
+    if let Some(argument) = defined.get_arguments().find(is_empty) {
+        let message = format!(
+            "the value for '{argument}' is empty\n\ngive a value, or leave the argument out; is a \
+             shell variable unset?"
+        );
+        return Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, message));
+    }
+    Arguments::from_arg_matches(&matches)
 }
 
 /// Finds the requested output format without fully parsing the arguments. If parsing fails, the
@@ -419,8 +446,7 @@ pub(super) fn completions(shell: clap_complete::Shell) -> Reply {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arguments, Verb};
-    use clap::Parser;
+    use super::*;
 
     #[test]
     fn commands_that_may_advise_force_accept_it() {
@@ -429,5 +455,61 @@ mod tests {
             let verb = Arguments::try_parse_from(line.split(' ')).unwrap().verb;
             assert!(matches!(verb, Verb::OfCluster(verb) if verb.is_forced()), "{command}");
         }
+    }
+
+    /// Returns each command that has no subcommands, with the words that select it.
+    fn leaves(command: &clap::Command, words: &[String]) -> Vec<(Vec<String>, clap::Command)> {
+        let words = [words, &[command.get_name().to_owned()]].concat();
+        let below = command.get_subcommands().filter(|it| it.get_name() != "help");
+        let below = Vec::from_iter(below.flat_map(|it| leaves(it, &words)));
+        if below.is_empty() { vec![(words, command.clone())] } else { below }
+    }
+
+    /// Returns the words that give `value` to an argument.
+    fn typed(argument: &clap::Arg, value: Option<&str>) -> Vec<String> {
+        let flag = argument.get_long().map(|long| format!("--{long}"));
+        let dashes = argument.is_last_set().then(|| "--".to_owned());
+        let value = value.filter(|_| argument.get_action().takes_values());
+        flag.into_iter().chain(dashes).chain(value.map(str::to_owned)).collect()
+    }
+
+    #[test]
+    fn an_unset_or_empty_argument_is_refused_unless_that_is_intended() {
+        let mut root = grammar();
+        root.build();
+        let is_valid =
+            |words: &[String]| parse(&Vec::from_iter(words.iter().map(Into::into))).is_ok();
+        let sample = |argument: &clap::Arg| {
+            let possible = argument.get_possible_values();
+            typed(argument, Some(possible.first().map_or("7", |value| value.get_name())))
+        };
+        let mut tried = 0;
+        for (words, command) in leaves(&root, &[]) {
+            let all = Vec::from_iter(command.get_arguments().filter(|it| it.get_id() != "help"));
+            for argument in all.iter().filter(|it| it.get_action().takes_values()) {
+                // Some arguments are valid only together with another one.
+                let lines = all.iter().map(|companion| {
+                    let others = all.iter().filter(|it| it.is_required_set() || *it == companion);
+                    let others = Vec::from_iter(others.filter(|it| *it != argument));
+                    let (last, first): (Vec<&&clap::Arg>, Vec<_>) =
+                        others.into_iter().partition(|it| it.is_last_set());
+                    let [first, last] =
+                        [first, last].map(|it| Vec::from_iter(it.iter().flat_map(|it| sample(it))));
+                    let words = &words;
+                    move |own: Vec<String>| [&words[..], &first, &own, &last].concat()
+                });
+                let Some(line) = lines.into_iter().find(|line| is_valid(&line(sample(argument))))
+                else {
+                    continue;
+                };
+                let (empty, unset) = (line(typed(argument, Some(""))), line(typed(argument, None)));
+                let may_be_empty = MAY_BE_EMPTY.contains(&argument.get_id().as_str());
+                assert_eq!(is_valid(&empty), may_be_empty, "{empty:?}");
+                let is_optional = argument.is_positional() && !argument.is_required_set();
+                assert!(is_optional || !is_valid(&unset), "{unset:?}");
+                tried += 1;
+            }
+        }
+        assert!(tried > 200, "{tried}");
     }
 }

@@ -52,14 +52,13 @@ use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use crate::wire::words::top::TopQuery;
 use arguments::{
-    Arguments, ClusterVerb, Verb, command, completions, positional_args, takes_names,
-    usage_failure, wanted_format,
+    Arguments, ClusterVerb, Verb, completions, parse, positional_args, takes_names, usage_failure,
+    wanted_format,
 };
 use audit::audit;
 use backup::{RestoreArgs, backup, restore};
 use bench::bench;
 use check::check;
-use clap::FromArgMatches;
 use deploy::{Invocation, deploy, raise, rollback, upgrade};
 use exec::exec;
 use k8s::k8s;
@@ -83,7 +82,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
     let path = args.first().map(|name| name.to_string_lossy()).filter(|name| name.contains('/'));
     let path = path.map(|path| shell_words::quote(&path).into_owned());
     with_invocation(|invocation| invocation.ctl_path = path);
-    match command().try_get_matches_from(&args).and_then(|m| Arguments::from_arg_matches(&m)) {
+    match parse(&args) {
         Ok(parsed) => match dispatch(&parsed, format) {
             Ok(reply) => print(&reply, format),
             Err(failure) => fail(&failure, format),

@@ -328,6 +328,10 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
 
 fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let Issue { name, role, valid, public_key, .. } = wanted;
+    if (name.ends_with(".yaml") || name.ends_with(".yml")) && Path::new(name).is_file() {
+        let message = format!("the name is missing: {name} is a file");
+        return Err(Failure::usage(message, ctl_hint!("use {}", "keys issue NAME --role ROLE")));
+    }
     let rights = role.parse::<Rights>().map_err(|error| {
         Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
     })?;

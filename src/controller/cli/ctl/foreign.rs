@@ -19,14 +19,29 @@ const VERBS: &[(&[&str], Hint)] = &[
         ctl_hint!("use {}", "destroy INVENTORY")
     }),
     (&["shell", "ssh"], || ctl_hint!("use {}", "exec INVENTORY -- COMMAND")),
+    (&["rotate"], || ctl_hint!("use {} or {}", "keys rotate --ca ROLE", "keys rotate --node NODE")),
+    (&["issue"], || ctl_hint!("use {}", "keys issue NAME --role ROLE")),
+    (&["revoke"], || ctl_hint!("use {}", "keys revoke NAME")),
+    (&["renew"], || ctl_hint!("use {}", "keys renew")),
     (&["version"], || ctl_hint!("use {}", "--version")),
     (&["batch", "get", "leader", "metrics", "put", "set", "trace"], || {
         "that command belongs to paxos: ssh -F SSH_CONFIG NODE paxos help".to_owned()
     }),
 ];
 
-/// Returns a hint if `error` is about a subcommand that belongs to another tool.
+/// Returns a hint if `error` is about a subcommand that belongs to another tool or to `keys`, or
+/// about a `keys rotate` that does not say what to rotate.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
+    if let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
+        && missing.iter().any(|argument| argument.starts_with("<--ca "))
+    {
+        return Some(ctl_hint!(
+            "say what to replace: {} for a CA (host, peer, operator or root), or {} for a \
+             node's key",
+            "keys rotate --ca ROLE",
+            "keys rotate --node NODE"
+        ));
+    }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return None;
     }

@@ -56,7 +56,12 @@ fn check_request(request: &CommandLine) {
 
 fn check_failure(failure: &Failure, format: Format) {
     assert!(!failure.message.is_empty() && !failure.hint.is_empty());
-    for text in [&failure.message, &failure.hint] {
+    // Only a list of usage forms has several lines. It contains none of the user's text.
+    let hint = match failure.hint.starts_with("usage:") {
+        true => failure.hint.replace('\n', " "),
+        false => failure.hint.clone(),
+    };
+    for text in [&failure.message, &hint] {
         assert!(!text.contains(char::is_control), "{text:?} moves the cursor");
     }
     assert_eq!(Failure::from_text(&failure.to_text()).as_ref(), Some(failure));

@@ -139,7 +139,7 @@ fn mistakes_cost_no_connection() {
         assert_eq!((code(&output), text(&output.stdout)), (64, ""), "{words:?}");
         let mut lines = text(&output.stderr).lines();
         assert!(lines.next().unwrap().ends_with("(usage)"), "{output:?}");
-        assert!(lines.next().unwrap().starts_with("hint: ") && lines.next().is_none());
+        assert!(lines.next().unwrap().starts_with("hint: "), "{output:?}");
     }
     let output = paxos().args(["gett", "--json"]).output().unwrap();
     assert_eq!((code(&output), text(&output.stderr)), (64, ""));

@@ -259,7 +259,6 @@ fn hints_work_as_typed() {
         ("put k v --lease 7b", "`", "`"),
         ("undo 1 --prefix none", "hint: ", " lists"),
         ("peers", "hint: use ", "\n"),
-        ("delete --prefix ''", "run: ", "\n"),
     ] {
         let command = hinted(&format!("paxos -F 'my config' {words}"), before, after);
         assert!(command.starts_with("paxos -F 'my config' "), "{words}: {command}");

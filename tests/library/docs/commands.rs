@@ -86,7 +86,9 @@ fn node(words: &[String], whole: bool) -> Option<String> {
     let words: Vec<Vec<u8>> =
         words.map(|word| if is_open(word) { "1" } else { word }.into()).collect();
     let failure = check_words(&words).err()?;
-    (whole || !failure.message.starts_with("missing ")).then_some(failure.message)
+    let names_only_a_form = words.len() == 2 && failure.message.starts_with("wrong number ");
+    let is_incomplete = names_only_a_form || failure.message.starts_with("missing ");
+    (whole || !is_incomplete).then_some(failure.message)
 }
 
 /// The commands that a source file gives to `ctl_hint!` and `paxos_hint!`.

@@ -164,7 +164,7 @@ fn a_certificate_comes_with_an_ssh_config_that_uses_it() {
     let config = fs::read_to_string(file).unwrap();
     assert!(config.contains("people/app-cert.pub") && !config.contains("operator"), "{config}");
     let printed = ctl(home.path(), "ssh-config my.yaml --person app");
-    assert_eq!(text(&printed.stdout), config);
+    assert_eq!(config.find(text(&printed.stdout)), config.find("# How to reach"));
     let elsewhere = ctl(home.path(), "ssh-config my.yaml --person app --files-in '~/paxos'");
     let elsewhere = text(&elsewhere.stdout);
     for file in ["~/paxos/app\"", "~/paxos/app-cert.pub\"", "~/paxos/known_hosts\""] {

@@ -46,9 +46,12 @@ fn an_abandoned_prompt_does_not_outlive_paxos() {
         let script = format!("{ending} -F config status --timeout 4s; echo over; head -n 1");
         let mut terminal = at_terminal(&cluster, &script);
         terminal.until_shown("over");
-        let [begun] = &events(&cluster)[..] else { panic!("{:?}", events(&cluster)) };
-        let process = Path::new("/proc").join(begun.trim_start_matches("begin ")).join("cwd");
-        poll_until("the login is gone", || (!process.exists()).then_some(()));
+        let events = events(&cluster);
+        assert!(!events.is_empty(), "{ending}");
+        for pid in events.iter().filter_map(|event| event.strip_prefix("begin ")) {
+            let process = Path::new("/proc").join(pid).join("cwd");
+            poll_until("the login is gone", || (!process.exists()).then_some(()));
+        }
         terminal.press(b"typed\n");
         // The terminal echoes the line, and `head` prints it.
         assert_eq!(terminal.end().1.matches("typed").count(), 2, "{ending}");

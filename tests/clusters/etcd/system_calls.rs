@@ -27,8 +27,8 @@ const WORKLOAD: &str = r#"
     paxos --socket cli list large/ >/dev/null
     paxos --socket cli lock job -- true
     paxos --socket cli watch first --initial --limit 1
-    paxos export >keys
-    ssh -F "$PAXOS_SSH_CONFIG" node1 paxos import <keys
+    paxos export >exported
+    ssh -F "$PAXOS_SSH_CONFIG" node1 paxos import <exported
     paxos delete --prefix large/
     paxos snapshot save backup
     for command in status metrics logs 'config reload' 'compact 2' 'history first'; do

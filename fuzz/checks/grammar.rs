@@ -54,14 +54,15 @@ fn check_request(request: &CommandLine) {
     assert_eq!(again.meaning(), request.meaning(), "forwarded, it means something else");
 }
 
+/// Joins the lines of a list of usage forms, which contains none of the user's text. No other hint
+/// may have several lines.
+pub(super) fn on_one_line(hint: &str) -> String {
+    if hint.starts_with("usage:") { hint.replace('\n', " ") } else { hint.to_owned() }
+}
+
 fn check_failure(failure: &Failure, format: Format) {
     assert!(!failure.message.is_empty() && !failure.hint.is_empty());
-    // Only a list of usage forms has several lines. It contains none of the user's text.
-    let hint = match failure.hint.starts_with("usage:") {
-        true => failure.hint.replace('\n', " "),
-        false => failure.hint.clone(),
-    };
-    for text in [&failure.message, &hint] {
+    for text in [&failure.message, &on_one_line(&failure.hint)] {
         assert!(!text.contains(char::is_control), "{text:?} moves the cursor");
     }
     assert_eq!(Failure::from_text(&failure.to_text()).as_ref(), Some(failure));

@@ -52,7 +52,7 @@ fn check_requests(key: &Bytes, query: &str, headers: Headers<'_>) {
 }
 
 fn check_failure(failure: &Failure) {
-    for text in [&failure.message, &failure.hint] {
+    for text in [&failure.message, &super::grammar::on_one_line(&failure.hint)] {
         assert!(!text.is_empty() && !text.contains(char::is_control), "{text:?}");
     }
 }

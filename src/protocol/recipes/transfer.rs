@@ -45,6 +45,11 @@ pub struct Import {
 impl Import {
     /// Parses an export. The revisions and versions in it are ignored.
     pub fn parse(input: &[u8], with_leased: bool) -> Result<Import, Failure> {
+        if input.starts_with(b"PAXOSNAP") {
+            let message = "nothing was written: the input is a backup, not an export";
+            let hint = paxos_hint!("convert it, and import the result: {}", "export --from FILE");
+            return Err(Failure::usage(message, hint));
+        }
         let mut import = Import::default();
         for (number, line) in (1u64..).zip(as_text(input).split(|byte| *byte == b'\n')) {
             // Concatenated files can have a byte-order mark at the start of any line.

@@ -324,6 +324,7 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let bad = |error: ConfigError| {
         let hint = match &error {
             ConfigError::Expansion { option: "RevokedHostKeys", .. } => error.hint(),
+            ConfigError::Unknown { known, .. } => format!("give --to one of these names: {known}"),
             _ => ctl_hint!("{} prints a valid ssh_config", "ssh-config"),
         };
         Failure::new(Code::BadSettings, error.to_string(), hint)

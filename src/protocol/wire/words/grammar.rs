@@ -450,10 +450,15 @@ fn find_flag<'w>(
     let hint = misplaced
         .or_else(|| other_tools::flag(verb.map(|it| it.name), &name))
         .unwrap_or_else(|| {
-            let dashes = "use -- before a key or value that starts with -, as in: put -- KEY -1";
-            match nearest(&name.to_lowercase(), known().map(|spec| spec.long)) {
-                Some(near) => format!("did you mean {near}? Otherwise, {dashes}"),
-                None => dashes.to_owned(),
+            let flags = Vec::from_iter(known().map(|spec| spec.long));
+            let bare = flags.iter().map(|flag| flag.trim_start_matches('-'));
+            let all = format!("the flags are {}", flags.join(", "));
+            match name.strip_prefix("--").map(|name| nearest(&name.to_lowercase(), bare)) {
+                Some(Some(near)) => format!("did you mean --{near}? Otherwise, {all}"),
+                Some(None) => all,
+                None => format!(
+                    "use -- before a key or value that starts with -, as in: put -- KEY -1; {all}"
+                ),
             }
         });
     Err(Failure::usage(format!("unknown flag {name}{of}"), hint))

@@ -236,28 +236,22 @@ fn refusals() {
             "put k two words",
             "unexpected argument \"words\" for `put`",
             "usage:\n  paxos put KEY VALUE\n  paxos put KEY -\n\
-             ssh removes one level of quotes, so \
-             quote an argument twice if it has spaces, as in \"'two words'\", or pipe the value \
+             quote an argument that has spaces, and \
+             quote it twice for ssh, as in \"'two words'\", or pipe the value \
              into: put KEY -",
         ),
         (
             "get a b c",
             "2 unexpected arguments for `get`, starting with \"b\"",
-            "usage: paxos get KEY\nssh removes one level of quotes, so quote an argument twice if \
-             it has spaces, as in \"'two words'\"",
+            "usage: paxos get KEY\nto read several keys, use paxos list PREFIX; quote an argument \
+             that has spaces, and quote it twice for ssh",
         ),
         ("put '' v", "the key is empty", "a key must have at least one byte"),
         (
             "get k --rwa",
             "unknown flag --rwa for `get`",
-            "did you mean --raw? Otherwise, use -- before a key or value that starts with -, as \
-             in: put -- KEY -1",
-        ),
-        (
-            "put k -v",
-            "unknown flag -v for `put`",
-            "did you mean --if-value? Otherwise, use -- before a key or value that starts with -, \
-             as in: put -- KEY -1",
+            "did you mean --raw? Otherwise, the flags are --raw, --revision, --consistency, \
+             --min-revision, --timeout, --output, --json, --help",
         ),
         (
             "list --prefix a",
@@ -277,9 +271,10 @@ fn refusals() {
              paxos -F SSH_CONFIG --to NODE get",
         ),
         (
-            "put k -1",
-            "unknown flag -1 for `put`",
-            "use -- before a key or value that starts with -, as in: put -- KEY -1",
+            "status -1",
+            "unknown flag -1 for `status`",
+            "use -- before a key or value that starts with -, as in: put -- KEY -1; the flags are \
+             --timeout, --output, --json, --help",
         ),
         ("get k --raw=1", "--raw takes no value", "leave out = and the value"),
         (

@@ -123,6 +123,9 @@ pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
                 "specify nodes before the command: paxos -F SSH_CONFIG --to NODE {verb}"
             ));
         }
+        (_, "cacert" | "cert" | "key" | "user" | "password" | "insecure-skip-tls-verify") => {
+            return Some(format!("clients log in with an SSH key: paxos -F SSH_CONFIG {verb}"));
+        }
         (_, "write-out" | "w") => "use -o json or -o table",
         (_, "command-timeout" | "dial-timeout") => "use --timeout 5s",
         (_, "yes" | "y") => "leave it out: paxos never prompts for confirmation",

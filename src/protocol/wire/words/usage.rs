@@ -77,9 +77,11 @@ pub(super) fn too_many(spec: &VerbSpec, extra: &[Vec<u8>]) -> Failure {
 /// removes the quotes, ssh joins the arguments with spaces, and the node splits the line at the
 /// spaces. An argument that contains spaces must therefore be quoted twice.
 fn quotes_hint(spec: &VerbSpec) -> String {
-    let plain = "ssh removes one level of quotes, so quote an argument twice if it has spaces";
+    let plain = "quote an argument that has spaces, and quote it twice for ssh";
     match spec.name {
         "put" => format!("{plain}, as in \"'two words'\", or pipe the value into: put KEY -"),
+        "get" => paxos_hint!("to read several keys, use {}; {plain}", "list PREFIX"),
+        "delete" | "watch" => format!("give one key, or use --prefix; {plain}"),
         _ => format!("{plain}, as in \"'two words'\""),
     }
 }

@@ -20,6 +20,7 @@ use crate::keys::OPERATOR;
 use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use clap::builder::{OsStr, Resettable};
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use serde_json::json;
 use std::ffi::OsString;
@@ -356,11 +357,8 @@ pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {
         !MAY_BE_EMPTY.contains(&id) && values.any(std::ffi::OsStr::is_empty)
     };
     if let Some(argument) = defined.get_arguments().find(is_empty) {
-        let message = format!(
-            "the value for '{argument}' is empty\n\ngive a value, or leave the argument out; is a \
-             shell variable unset?"
-        );
-        return Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, message));
+        let message = format!("the value for '{argument}' is empty; is a shell variable unset?");
+        return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
     }
     Arguments::from_arg_matches(&matches)
 }
@@ -375,15 +373,32 @@ pub(super) fn wanted_format(args: &[OsString]) -> Format {
     if json { Format::Json } else { Format::Table }
 }
 
-pub(super) fn usage_failure(error: &clap::Error) -> Failure {
+/// Converts the error in parsing `args`. Unless there is more specific advice, the hint lists the
+/// arguments of the subcommand.
+pub(super) fn usage_failure(error: &clap::Error, args: &[OsString]) -> Failure {
     let text = error.render().to_string();
     let text = text.trim().trim_start_matches("error: ");
     let (message, rest) = text.split_once("\n\n").unwrap_or((text, ""));
-    let hint = match (foreign::hint(error), rest.is_empty()) {
-        (Some(hint), _) => hint,
-        (None, true) => ctl_hint!("see {}", "--help"),
-        (None, false) => rest.replace("\n\n", "\n"),
-    };
+    // clap's advice to pass an unknown flag as a value is never right here.
+    let is_useful = |line: &&str| line.contains("tip: ") && !line.contains("as a value");
+    let tips: String =
+        rest.lines().filter(is_useful).map(|it| format!("{}\n", it.trim())).collect();
+    let root = grammar();
+    let (mut command, mut name) = (&root, root.get_name().to_owned());
+    for word in args {
+        if let Some(below) = command.find_subcommand(word) {
+            (command, name) = (below, format!("{name} {}", below.get_name()));
+        }
+    }
+    let hint = foreign::hint(error, command).unwrap_or_else(|| match error.kind() {
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => rest.replace("\n\n", "\n"),
+        _ if std::ptr::eq(command, &raw const root) => ctl_hint!("{tips}see {}", "--help"),
+        _ => {
+            let listed = command.clone().bin_name(name).help_template("usage: {usage}\n{all-args}");
+            let help = listed.disable_help_flag(true).render_help().to_string();
+            tips + &help.trim_end().replace("\n\n", "\n")
+        }
+    });
     Failure::usage(message, hint)
 }
 

@@ -91,7 +91,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
             output::stdout(error.render().to_string().as_bytes());
             exit::DONE
         }
-        Err(error) => fail(&usage_failure(&error), format),
+        Err(error) => fail(&usage_failure(&error, &args), format),
     }
 }
 

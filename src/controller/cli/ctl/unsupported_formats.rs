@@ -9,8 +9,13 @@ use std::path::{Path, PathBuf};
 /// Returns an error if the inventory is in an unsupported format, or `None` if it appears to be
 /// plain YAML.
 pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
-    let form = form(text)?;
     let path = file.to_string_lossy();
+    if text.lines().any(|line| line.starts_with("- ")) && text.contains("hosts:") {
+        let message = format!("{path} looks like a playbook, which paxos-ctl does not use");
+        let hint = format!("give only the inventory. {}", init_hint());
+        return Some(Failure::new(Code::BadSettings, message, hint));
+    }
+    let form = form(text)?;
     let message = format!("{path} is {form}, but only YAML inventories are supported");
     let hint = format!(
         "convert it: ansible-inventory -i {} --list --yaml > {}\n{}",

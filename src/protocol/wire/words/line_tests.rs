@@ -248,9 +248,9 @@ fn refusals() {
         ),
         ("put '' v", "the key is empty", "a key must have at least one byte"),
         (
-            "get k --rwa",
-            "unknown flag --rwa for `get`",
-            "did you mean --raw? Otherwise, the flags are --raw, --revision, --consistency, \
+            "get k --revison",
+            "unknown flag --revison for `get`",
+            "did you mean --revision? Otherwise, the flags are --raw, --revision, --consistency, \
              --min-revision, --timeout, --output, --json, --help",
         ),
         (

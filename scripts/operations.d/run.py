@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Iterator
 
 import paxos
-from cluster import NAME, Cluster, Controller, node_port
+from cluster import NAME, Cluster, Controller, node_port, print_of
 from commands import BAD_SETTINGS, BUSY, OPERATIONS, Deploy, KeysDirectory, Operation, World
 from defects import DEFECTS, sequence_for_defects
 from model import ABSENT, Plan, steps_begun
@@ -56,9 +56,24 @@ class Run:
     def is_incomplete(self, keys: KeysDirectory) -> bool:
         return self.world.lacks_private_keys(keys) or self.world.lacks_members(keys)
 
+    def copy_signing_keys(self, source: KeysDirectory, target: KeysDirectory) -> None:
+        """Copies each private CA key that `target` needs to sign certificates."""
+        missing = target.bundle().keys() - target.own_keys()
+        for public in source.path.glob("*-authority.pub"):
+            if print_of(public.read_text()) in missing & source.own_keys():
+                for file in (public, public.with_suffix("")):
+                    print(f"$ cp -p {file} {target.path}")
+                    shutil.copy(file, target.path)
+
     def copy_keys(self, operator: str) -> None:
         """Gives the operator a copy of the colleague's keys, or the reverse if those are old."""
         colleague, = set(OPERATORS) - {operator}
+        if all(map(self.world.lacks_private_keys, self.keys.values())):
+            # An offline rotation has split the private keys, so neither copy may be discarded.
+            self.copy_signing_keys(self.keys[colleague], self.keys[operator])
+            self.copy_signing_keys(self.keys[operator], self.keys[colleague])
+            if not self.is_incomplete(self.keys[operator]):
+                return
         if self.is_incomplete(self.keys[colleague]):
             operator, colleague = colleague, operator
         if self.keys[operator] is not self.keys[colleague]:

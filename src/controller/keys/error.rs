@@ -100,7 +100,7 @@ impl Advise for KeysError {
             }
             Self::NoSigner { .. } => {
                 "put it back for this command, or add it to an ssh-agent (ssh-add, SSH_AUTH_SOCK); \
-                 if another operator has replaced that key, copy their keys directory"
+                 if another operator has replaced that key, copy it from their keys directory"
             }
             Self::Interrupted => "run the same command again",
             Self::NotIssued(_) => &ctl_hint!("{} shows the issued certificates", "keys list"),

@@ -674,4 +674,11 @@ Host node2
         assert!(node("Host a\n").starts_with("Host a in F has no HostKeyAlias"));
         assert!(node("Host b\nHost c\n").starts_with("F has no Host a; it lists b, c"));
     }
+
+    #[test]
+    fn a_private_key_is_refused_without_being_quoted() {
+        let key = concat!("-----BEGIN OPENSSH PRIVATE", " KEY-----\nQyNTUxOQAAACDx3kTfW0pLq8\n");
+        let error = parse(key).err().unwrap().to_string();
+        assert!(error.starts_with("F:1: this is a private key"), "{error}");
+    }
 }

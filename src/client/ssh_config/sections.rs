@@ -1,6 +1,7 @@
 //! Splits the text of an ssh_config into sections and options.
 
 use crate::transport::client::config_text::{ANY_NODE, arguments, matches_patterns, split_line};
+use crate::wire::show::redact::without_private_keys;
 
 /// A line number and an error message.
 pub(super) type Fault = (usize, String);
@@ -17,6 +18,11 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
     let mut current = Section { patterns: vec!["*".to_owned()], options: Vec::new() };
     for (number, line) in (1..).zip(text.lines()) {
         let Some((keyword, rest)) = split_line(line) else { continue };
+        // Stop here, because the warnings about unknown keywords would quote the key's lines.
+        if without_private_keys(line) != line {
+            let reason = "this is a private key, which an ssh_config only names in IdentityFile";
+            return Err((number, reason.to_owned()));
+        }
         let args = Value::of(rest).all;
         let patterns = match keyword.as_str() {
             "host" if args.is_empty() || args.iter().any(|word| word.contains(' ')) => {

@@ -14,6 +14,7 @@ use super::{data, other_tools};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
+use crate::wire::show::redact::{REDACTED, without_encoded};
 
 /// The definition of a flag.
 #[derive(Debug, PartialEq, Eq)]
@@ -531,7 +532,12 @@ pub fn forms(spec: &VerbSpec) -> Vec<String> {
 }
 
 fn unknown_verb(word: &[u8]) -> Failure {
-    let name = printable(word);
+    // If a private key is piped into `batch`, each of its lines is an unknown command.
+    let is_encoded = |text: &&str| without_encoded(text, |_| false) != *text;
+    let name = match str::from_utf8(word).ok().filter(is_encoded) {
+        Some(_) => REDACTED.to_owned(),
+        None => printable(word),
+    };
     let plain = name.to_ascii_lowercase();
     let list = paxos_hint!("\"{}\" lists the commands", "help");
     let known = other_tools::verb(&plain).or_else(|| other_tools::lookalike_hint([word]));

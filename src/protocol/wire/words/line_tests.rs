@@ -330,6 +330,11 @@ fn refusals() {
             "wrong number of arguments for `lease grant`",
             "usage: paxos lease grant DURATION",
         ),
+        (
+            "QyNTUxOQAAACDx3kTfW0pLq8ZrVb7YcN2sHjU5mAe9GdKo4XiB6vRtCwAAAJgk1Pz9JNT8",
+            "unknown command \"[redacted]\"",
+            "\"paxos help\" lists the commands",
+        ),
         ("help nothing", "unknown command \"nothing\"", "\"paxos help\" lists the commands"),
     ];
     for (line, message, hint) in cases {

@@ -114,6 +114,9 @@ fn run_on_cluster(
     verb: &ClusterVerb,
     format: Format,
 ) -> Result<Reply, Failure> {
+    if let ClusterVerb::Keys(verb) = verb {
+        verb.check_first_argument()?;
+    }
     let words = positional_args(verb);
     let (file, names) = split(parsed, words)?;
     let (mut cluster, ref desired) = open(parsed, &file)?;

@@ -191,6 +191,22 @@ impl KeysVerb {
         }
     }
 
+    /// Fails if the inventory stands in the place of the subcommand's first argument.
+    pub(super) fn check_first_argument(&self) -> Result<(), Failure> {
+        let (given, usage) = match self {
+            KeysVerb::Issue(it) => (Path::new(&it.name), "issue NAME --role ROLE"),
+            KeysVerb::Revoke { what, .. } => (Path::new(what), "revoke NAME"),
+            KeysVerb::Diagnose { file, .. } => (file.as_path(), "diagnose KEYFILE"),
+            _ => return Ok(()),
+        };
+        if given.extension().is_some_and(|it| it == "yaml" || it == "yml") && given.is_file() {
+            let given = shell_words::quote(&given.to_string_lossy()).into_owned();
+            let message = format!("an argument is missing before the inventory {given}");
+            return Err(Failure::usage(message, ctl_hint!("use {}", "keys {usage} {given}")));
+        }
+        Ok(())
+    }
+
     /// Returns whether the subcommand accepts node names as positional arguments.
     pub(super) fn takes_names(&self) -> bool {
         matches!(self, KeysVerb::Renew { .. })
@@ -328,10 +344,6 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
 
 fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let Issue { name, role, valid, public_key, .. } = wanted;
-    if (name.ends_with(".yaml") || name.ends_with(".yml")) && Path::new(name).is_file() {
-        let message = format!("the name is missing: {name} is a file");
-        return Err(Failure::usage(message, ctl_hint!("use {}", "keys issue NAME --role ROLE")));
-    }
     let rights = role.parse::<Rights>().map_err(|error| {
         Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
     })?;

@@ -9,7 +9,7 @@ use crate::cli::ctl::reply::Reply;
 use crate::cli::{exit, output};
 use crate::facts::cluster::Cluster;
 use crate::keys::KeysError;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::harmless;
 use crate::wire::words::request::Format;
 use clap::Args;
@@ -64,6 +64,18 @@ impl KeysCommand<'_> {
     /// Renews the certificates of `nodes`. If `nodes` is empty, renews all certificates that expire
     /// soon.
     pub(super) fn renew(self, nodes: &[String], people: &PeopleArgs) -> Result<Reply, Failure> {
+        let keys = self.cluster.existing_keys()?;
+        let is_person = |name: &&String| {
+            self.cluster.topology.node(name).is_none() && keys.has_person(name).unwrap_or(false)
+        };
+        if let Some(name) = nodes.iter().find(is_person) {
+            let hint = ctl_hint!("use {}", "keys renew --person {name}");
+            return Err(Failure::new(
+                Code::NotFound,
+                format!("{name} is a person, not a node"),
+                hint,
+            ));
+        }
         let (wanted, args) = (people.request(nodes), [nodes, &people.args()].concat());
         let mut renewal = None;
         // If any certificate could not be renewed, the journal records the run as failed.

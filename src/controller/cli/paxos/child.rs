@@ -106,7 +106,8 @@ pub(super) fn command(args: &[Vec<u8>]) -> Command {
 
 /// Reports that `program` could not be executed, and returns status 126 or 127 as a shell would.
 pub(in crate::cli) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
-    output::stderr(format!("paxos: cannot run \"{}\": {error}\n", printable(program)).as_bytes());
+    let (program, hint) = (printable(program), "check the program's path and its permissions");
+    output::stderr(format!("paxos: cannot run \"{program}\": {error}; {hint}\n").as_bytes());
     if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_RUNNABLE }
 }
 

@@ -447,10 +447,11 @@ fn write_record_fields<M: SerializeMap>(record: &Record, map: &mut M) -> Result<
 
 /// Returns the failure for a key that does not exist.
 pub fn not_found(key: &[u8]) -> Failure {
+    let wildcard = if key.contains(&b'*') { "* is not a wildcard, so use a prefix; " } else { "" };
     let key = printable(key);
     Failure::new(
         Code::NotFound,
         format!("there is no key \"{key}\""),
-        paxos_hint!("\"{}\" lists the existing keys", "list --keys-only"),
+        paxos_hint!("{wildcard}\"{}\" lists the existing keys", "list --keys-only"),
     )
 }

@@ -151,7 +151,10 @@ pub fn parse_command_line(line: &[u8]) -> Result<ParsedCommand, (Failure, Format
         }
         Some((program, _)) => {
             let message = format!("\"{}\": command not found", printable(program));
-            let hint = paxos_hint!("commands start with the word paxos, as in: {}", "status");
+            let hint = paxos_hint!(
+                "a node has no shell; commands start with the word paxos, as in: {}",
+                "status"
+            );
             Err((Failure::usage(message, hint), format))
         }
         None => {

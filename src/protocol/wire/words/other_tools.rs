@@ -84,6 +84,9 @@ pub(crate) fn subcommand(verb: &str, word: &str) -> Option<String> {
         ("snapshot", "status") => paxos_hint!("use {}", "snapshot info FILE"),
         ("lease", "keep-alive") => paxos_hint!("use {}", "lease renew ID --keep"),
         ("lease", "timetolive") => paxos_hint!("use {}", "lease show ID"),
+        ("config", "set") => {
+            ctl_hint!("set it under paxos_settings in the inventory, then run {}", "deploy")
+        }
         ("members", "list") => paxos_hint!("use {}", "members"),
         _ => return None,
     })
@@ -107,6 +110,7 @@ pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
         }
         ("get" | "list", "rev") => "use --revision R",
         ("watch", "rev") => "use --from-revision R",
+        ("lease", "ttl") => return Some(paxos_hint!("use {}", "lease grant DURATION")),
         ("watch", "prev-kv") => "use --prev",
         ("get" | "list", "count-only") => {
             return Some(paxos_hint!("use {}", "list PREFIX --count"));

@@ -56,6 +56,11 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
         return Err(not_a_file(spec, file));
     }
     let failure = too_many(spec, &operands[most..]);
+    let is_operator = |word: &Vec<u8>| matches!(&word[..], b"|" | b">" | b">>" | b"<" | b"&&");
+    let no_shell = "a node has no shell, so put pipes and redirections outside the quotes of ssh";
+    let lookalike = lookalike
+        .or_else(|| operands.iter().any(is_operator).then(|| no_shell.to_owned()))
+        .or_else(|| other_tools::subcommand(spec.name, &printable(&operands[0])));
     Err(Failure { hint: lookalike.unwrap_or_else(|| failure.hint.clone()), ..failure })
 }
 

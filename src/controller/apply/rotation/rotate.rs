@@ -26,6 +26,7 @@ use super::sidecars;
 use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::guard::sort_for_rolling;
+use crate::desired::NodeSpec;
 use crate::facts::cluster::Say;
 use crate::facts::observe::client::{QUERY_TIMEOUT, leader};
 use crate::facts::trust::{CatchUp, Stuck};
@@ -334,7 +335,7 @@ impl KeyManager<'_> {
     /// serves a read. This runs before a CA is dropped. If the cluster were already down, an outage
     /// caused by dropping the CA would go unnoticed.
     fn prove(&self, keys: &ClusterKeys, delivered: &[Delivered]) -> Result<(), Failure> {
-        let running = self.active(delivered);
+        let running = self.without_revoked(keys, self.active(delivered));
         if running.is_empty() {
             return Ok(());
         }
@@ -358,9 +359,25 @@ impl KeyManager<'_> {
         })
     }
 
+    /// Removes the nodes whose key is revoked. They can never log in, and get a new key only after
+    /// the rotation, so the rotation must not wait for them.
+    fn without_revoked<'n>(
+        &self,
+        keys: &ClusterKeys,
+        mut nodes: Vec<&'n NodeSpec>,
+    ) -> Vec<&'n NodeSpec> {
+        // Ask the hosts, because another copy of the keys directory may have replaced a node's key.
+        if keys.revoked_nodes().is_ok_and(|revoked| !revoked.is_empty()) {
+            nodes.retain(
+                |node| !matches!(self.key_of(node), Ok(Some(key)) if keys.is_revoked(&key)),
+            );
+        }
+        nodes
+    }
+
     /// Returns the nodes that have yet to drop the CA, faulty nodes first and the leader last.
     fn drop_order(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
-        let mut nodes = self.nodes_not_left_out();
+        let mut nodes = self.without_revoked(keys, self.nodes_not_left_out());
         let manager = NodeManager { cluster: self.cluster, client: self.strict_client(keys)? };
         let responses = manager.client.query(&nodes, QUERY_TIMEOUT);
         let leader = leader(&responses);
@@ -400,7 +417,8 @@ impl KeyManager<'_> {
                 // The node has activated the bundle, and has closed the connections that relied on
                 // the dropped CA. Only peer messages that arrive from now on prove that it has
                 // reconnected.
-                let (since, nodes) = (Instant::now(), self.nodes_not_left_out());
+                let since = Instant::now();
+                let nodes = self.without_revoked(keys, self.nodes_not_left_out());
                 self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
             }
         }

@@ -118,6 +118,16 @@ class World:
                    for line in it.revocations}
         return any(it.keys() - revoked - self.dropped_cas - keys.own_keys() for it in bundles)
 
+    def refused_sidecars(self, keys: KeysDirectory) -> set[str]:
+        """Returns the sidecars that this copy must remove before it may install them again.
+
+        A copy cannot tell a sidecar that a colleague has removed from one that was revoked, and
+        whose host has then deleted its key in order to get a new certificate.
+        """
+        recorded = {path.stem for path in keys.path.glob("sidecars/*.yaml")}
+        return self.revoked_sidecars | {host for host in recorded
+                                        if not (sidecar_directory(host) / "key").exists()}
+
     def lacks_members(self, keys: KeysDirectory) -> bool:
         """Returns whether another copy has added or removed a member."""
         members, state = set(self.cluster.members()), keys.path / "state.yaml"
@@ -199,7 +209,8 @@ class Operation:
 
 class Deploy(Operation):
     def expected_failures(self) -> set[int]:
-        lists_revoked = self.world.revoked_sidecars & set(self.command.inventory.section("sidecar"))
+        refused = self.world.refused_sidecars(self.keys)
+        lists_revoked = refused & set(self.command.inventory.section("sidecar"))
         is_refused = bool(lists_revoked) or self.command.lacks_root_key
         return super().expected_failures() | {*[BAD_SETTINGS] * is_refused}
 

@@ -268,8 +268,9 @@ class Run:
 
     def check_progress(self, last: Command) -> None:
         """With all hosts back, each copy must be able to revoke and to deploy."""
+        refused = {host for it in self.keys.values() for host in self.world.refused_sidecars(it)}
         values = {key: value for key, value in last.inventory.values.items()
-                  if key[::2] not in [("sidecar", it) for it in self.world.revoked_sidecars]}
+                  if key[::2] not in [("sidecar", it) for it in refused]}
         last = Command(last.operator, "status", (), Inventory(values))
         self.settle(last)
         for operator in {id(keys): it for it, keys in self.keys.items()}.values():

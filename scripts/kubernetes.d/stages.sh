@@ -125,6 +125,25 @@ restart() {
 stage_helm_upgrade() { operate "Upgrade" 1; }
 stage_restart() { under_load restart; }
 
+rotate_keys() {
+    operate "Keys"
+    paxos-ctl keys rotate --ca peer inventory/kubernetes.yaml
+    has_voters 3
+}
+
+# Rotates a pod's key and a CA. Then runs the daily renewal with a Secret that lacks the root key.
+stage_rotation() {
+    local files
+    under_load rotate_keys
+    files=$(k get secret paxos-keys --output json | jq -r '.data["keys.json"]')
+    store_keys "$(base64 -d <<<"$files" | jq -ce 'select(has("root")) | del(.root)' | base64 -w 0)"
+    k create job --from cronjob/paxos-renewal without-root
+    k wait --for condition=Complete --timeout 4m job/without-root
+    store_keys "$files"
+}
+
+store_keys() { k patch secret paxos-keys --patch-file /dev/stdin <<<"data: {keys.json: $1}"; }
+
 drain() {
     local machine
     machine=$(victim)

@@ -116,7 +116,7 @@ fn example(word: &str) -> &str {
         "{role}" | "ROLE" => "host",
         "{kept_roles}" => "learner",
         "ENDPOINT" => "http://etcd:2379",
-        "REVISION" => "1",
+        "REVISION" | "DURATION" => "1",
         _ if word.starts_with('{') => "1",
         _ => word.split('{').next().unwrap_or(word),
     }

@@ -194,15 +194,21 @@ impl KeysVerb {
     /// Fails if the inventory stands in the place of the subcommand's first argument.
     pub(super) fn check_first_argument(&self) -> Result<(), Failure> {
         let (given, usage) = match self {
-            KeysVerb::Issue(it) => (Path::new(&it.name), "issue NAME --role ROLE"),
-            KeysVerb::Revoke { what, .. } => (Path::new(what), "revoke NAME"),
-            KeysVerb::Diagnose { file, .. } => (file.as_path(), "diagnose KEYFILE"),
+            KeysVerb::Issue(it) => {
+                (Path::new(&it.name), ctl_hint!("use {}", "keys issue NAME --role ROLE"))
+            }
+            KeysVerb::Revoke { what, .. } => {
+                (Path::new(what), ctl_hint!("use {}", "keys revoke NAME"))
+            }
+            KeysVerb::Diagnose { file, .. } => {
+                (file.as_path(), ctl_hint!("use {}", "keys diagnose KEYFILE"))
+            }
             _ => return Ok(()),
         };
         if given.extension().is_some_and(|it| it == "yaml" || it == "yml") && given.is_file() {
             let given = shell_words::quote(&given.to_string_lossy()).into_owned();
             let message = format!("an argument is missing before the inventory {given}");
-            return Err(Failure::usage(message, ctl_hint!("use {}", "keys {usage} {given}")));
+            return Err(Failure::usage(message, format!("{usage} {given}")));
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ pub fn text(name: &str) -> Option<String> {
     variable(name)?.into_string().ok()
 }
 
-/// Like [`variable`], for a path.
+/// Returns the variable's value as a path, unless it is unset or empty.
 pub fn path(name: &str) -> Option<PathBuf> {
     variable(name).map(PathBuf::from)
 }

@@ -257,8 +257,8 @@ impl RevocationList {
     /// Returns whether the list revokes `certificate`. A serial number is unique only for one
     /// issuer, so a list does not apply to the certificates of another CA.
     ///
-    /// A list need not repeat its CA's name byte for byte: Go's `CreateCRL` encodes the name anew,
-    /// and drops attributes such as the email address. In case of doubt, the list applies.
+    /// Issuer names are compared by attribute, because Go's `CreateCRL` re-encodes the name and
+    /// omits attributes such as the email address. If they cannot be compared, the list applies.
     pub(crate) fn revokes(&self, certificate: &CertFields<'_>) -> bool {
         self.serials.contains(certificate.serial)
             && attributes(certificate.issuer).is_none_or(|issuer| self.issuer.is_subset(&issuer))

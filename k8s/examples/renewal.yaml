@@ -1,5 +1,5 @@
-# Renews the certificates of the pods and of an application every day; docs/run/keys.md says how to
-# set it up.
+# Renews the certificates of the pods and of an application daily; docs/reference/kubernetes.md
+# says how to set it up.
 #
 # The job runs in its own namespace to protect the CA keys: anyone who can read Secrets or start
 # pods there can become an administrator of the cluster. More people usually have access to the

@@ -3,7 +3,7 @@
 
 use crate::apply::recover::survivors::{Decision, decide_with};
 use crate::desired::state_directory;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::host::NodePaths;
 use crate::host::agent::local::LocalHost;
 use crate::host::interface::Host;
@@ -74,7 +74,7 @@ pub fn check_locally(
     topology: Topology,
     keys_dir: PathBuf,
     tool: PathBuf,
-    progress: Say<'_>,
+    progress: StepCallback<'_>,
 ) -> Result<Report, Failure> {
     let (file, host) = (topology.file.clone(), local_host());
     let cluster = Cluster {

@@ -35,7 +35,7 @@ pub mod check {
     }
 }
 pub mod cluster {
-    pub use paxos_ssh_controller::facts::cluster::Say;
+    pub use paxos_ssh_controller::facts::cluster::StepCallback as Say;
     pub use paxos_ssh_controller::released::calls::Progress;
     pub use paxos_ssh_controller::released::cluster::Cluster;
 }
@@ -131,7 +131,9 @@ pub mod host {
             pub use paxos_ssh_controller::host::reach::bootstrap::{Bootstrap, Machine};
         }
         pub mod child {
-            pub use paxos_ssh_controller::host::reach::child::{Tethered, deaf, end_all};
+            pub use paxos_ssh_controller::host::reach::child::{
+                ChildGuard as Tethered, end_all, ignoring_sigint as deaf,
+            };
         }
         pub mod connect_error {
             pub use paxos_ssh_controller::host::reach::connect_error::ConnectError;
@@ -285,8 +287,8 @@ pub mod settings_file {
 }
 pub mod state {
     pub use paxos_ssh_controller::facts::state::{
-        Backup, ClusterState, Founder, Handout, KnownMember, KnownMembers, RecoveryRecord, STATE,
-        StateError,
+        Backup, ClusterState, Founder, GenesisDelivery as Handout, KnownMember, KnownMembers,
+        RecoveryRecord, STATE, StateError,
     };
 }
 pub mod status {
@@ -295,7 +297,7 @@ pub mod status {
 pub mod verify {
     pub use paxos_ssh_controller::released::calls::verify::verify_cluster;
     pub use paxos_ssh_controller::tools::verify::{
-        Ask, Interrupted, Meanwhile, Nodes, PREFIX, Pace, Stream, verify,
+        Ask, Interrupted, Nodes, PREFIX, Pace, ResultsUnderLoad as Meanwhile, Stream, verify,
     };
 
     pub mod transfer {

@@ -12,6 +12,7 @@ pub mod message {
 }
 pub mod record {
     pub use paxos_ssh_protocol::gossip::record::{
-        ADDRESS_BYTES_MAX, Health, PROGRAM_BYTES_MAX, Patience, Record, Report, Stamp, State,
+        ADDRESS_BYTES_MAX, FailureTimeouts as Patience, Health, PROGRAM_BYTES_MAX, Record, Report,
+        Stamp, State,
     };
 }

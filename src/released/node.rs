@@ -8,7 +8,9 @@ pub use crate::node::start::{genesis as founding, restored, unsafe_recovery};
 pub use crate::node::state::timeouts as estimate;
 
 pub mod driver {
-    pub use paxos_ssh_server::node::driver::{Driver, Judge, Parts, RebuildError, StoreView};
+    pub use paxos_ssh_server::node::driver::{
+        BundleValidator as Judge, Driver, Parts, RebuildError, StoreView,
+    };
 }
 pub mod event {
     pub use paxos_ssh_server::released::node_event::{ChangeMembers, Event, Write};
@@ -58,7 +60,7 @@ pub mod runtime {
     }
     pub mod handle {
         pub use paxos_ssh_server::node::runtime::handle::{
-            Borrowed, NodeHandle, Sight, SnapshotStream, ViewOrigin,
+            Borrowed, NodeHandle, ReadView as Sight, SnapshotStream, ViewOrigin,
         };
     }
     pub mod inbox {

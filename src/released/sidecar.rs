@@ -11,7 +11,7 @@ pub mod ask {
 }
 pub mod cluster {
     pub use paxos_ssh_server::released::sidecar_calls::cluster::{ask, unasked};
-    pub use paxos_ssh_server::sidecar::cluster::{Cluster, ClusterHealth, Told};
+    pub use paxos_ssh_server::sidecar::cluster::{Cluster, ClusterHealth, JsonResponse as Told};
 }
 pub mod http {
     pub use paxos_ssh_server::sidecar::http::{Http, header_refusals};

@@ -49,7 +49,7 @@ pub(crate) struct Cluster {
 ///
 /// An error means that the user has interrupted the command. The caller must then skip the step and
 /// return the error unchanged.
-pub type Say<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
+pub type StepCallback<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
 
 impl Cluster {
     /// Returns the names of the inventory's nodes.

@@ -8,7 +8,7 @@ use super::access::{AccessLists, AccountIds};
 use super::observe::membership::Membership;
 use super::placement::homes::Elsewhere;
 use super::sidecar_files::SidecarFacts;
-use super::state::{ClusterState, Handout};
+use super::state::{ClusterState, GenesisDelivery};
 use super::trust::CatchUp;
 use crate::host::HostState;
 use crate::host::found::{FileState, PortHolder};
@@ -216,7 +216,7 @@ impl Facts {
     pub(crate) fn needs_join(&self, node: &str, found: &NodeFacts) -> bool {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
-        let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);
+        let is_founded = founder.is_some_and(|founder| founder.genesis == GenesisDelivery::Pending);
         // An initial member creates its log from the genesis file, so having that file is enough. A
         // node that joined later must already have a log.
         let joined = self.state.is_some() && founder.is_none();
@@ -234,7 +234,7 @@ impl Facts {
         let Some(member) = members.member(node) else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         let joined = member.has("acceptor") || found.running.is_some();
-        let had_log = founder.map_or(joined, |founder| founder.genesis == Handout::Given);
+        let had_log = founder.map_or(joined, |founder| founder.genesis == GenesisDelivery::Given);
         had_log && !found.log && !found.genesis_waiting
     }
 }

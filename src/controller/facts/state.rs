@@ -55,7 +55,7 @@ const WINDOW: u32 = 4096;
 /// Whether a node has been given its genesis file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Handout {
+pub enum GenesisDelivery {
     /// The node has never been started, so its genesis can safely be delivered, even repeatedly.
     Pending,
     /// The node has its genesis and may have been started. It must never get that genesis again.
@@ -79,7 +79,7 @@ pub struct Founder {
     /// Whether the node is a learner, and therefore stores the key-value data.
     pub learner: bool,
     /// Whether the node has been given its genesis file.
-    pub genesis: Handout,
+    pub genesis: GenesisDelivery,
 }
 
 /// A record of a recovery from quorum loss. See [`crate::apply::recover`].
@@ -307,7 +307,7 @@ impl ClusterState {
             proposer: node.proposer.map(|id| u64::from(id.value())),
             generation: node.acceptor.then(|| format!("{:016x}", draw())),
             learner: node.learner,
-            genesis: Handout::Pending,
+            genesis: GenesisDelivery::Pending,
         };
         ClusterState {
             version: STATE_VERSION,
@@ -410,7 +410,7 @@ impl ClusterState {
             proposer: member.roles.proposer.map(|id| u64::from(id.value())),
             generation: member.roles.acceptor.map(|life| format!("{:016x}", life.0)),
             learner: member.roles.learner,
-            genesis: Handout::Given,
+            genesis: GenesisDelivery::Given,
         };
         let KnownMembers { phase1, phase2, members } = KnownMembers::from(configuration);
         let voters = members.iter().filter(|m| m.roles.iter().any(|role| role == "acceptor"));
@@ -448,7 +448,7 @@ impl ClusterState {
                 proposer: has("proposer").then_some(proposer),
                 generation: has("acceptor").then(|| format!("{:016x}", 0)),
                 learner: has("learner"),
-                genesis: Handout::Given,
+                genesis: GenesisDelivery::Given,
                 id: member.id,
                 name: member.name,
                 address: member.address,
@@ -487,7 +487,7 @@ impl ClusterState {
     /// Records that a node has its genesis. The state must be saved before the node is started.
     pub fn mark_given(&mut self, name: &str) {
         for node in self.nodes.iter_mut().filter(|node| node.name == name) {
-            node.genesis = Handout::Given;
+            node.genesis = GenesisDelivery::Given;
         }
     }
 
@@ -592,8 +592,8 @@ mod tests {
         state.save(folder.path()).unwrap();
         let back = ClusterState::load(folder.path(), "c").unwrap();
         assert_eq!(back.as_ref(), Some(&state));
-        assert_eq!(state.node("n2").unwrap().genesis, Handout::Given);
-        assert_eq!(state.node("n1").unwrap().genesis, Handout::Pending);
+        assert_eq!(state.node("n2").unwrap().genesis, GenesisDelivery::Given);
+        assert_eq!(state.node("n1").unwrap().genesis, GenesisDelivery::Pending);
         let file = decode_genesis(&state.genesis_file("n3").unwrap()).unwrap();
         assert_eq!(file.genesis, state.genesis().unwrap());
         assert_eq!(file.generation, Some(VoterGeneration(u64::MAX - 2)));

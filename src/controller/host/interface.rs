@@ -182,7 +182,7 @@ impl dyn Host + '_ {
     /// Sends SIGHUP so that the node reloads its keys. Returns the pid, or `None` if the node is
     /// not running. Query the node's status to see whether it accepted the keys.
     pub fn reload(&self, paths: &NodePaths) -> Result<Option<u32>, HostError> {
-        ask!(self, Call::Reload(paths.clone()), Answer::Told(pid) => pid)
+        ask!(self, Call::Reload(paths.clone()), Answer::Signalled(pid) => pid)
     }
 
     /// Queries the node's status over its Unix socket on the host, which requires no SSH key.

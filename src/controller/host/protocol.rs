@@ -274,7 +274,8 @@ pub(crate) enum Answer {
     Dialled(Vec<Dialled>),
     /// The pid of the node that was signalled to reload its keys, or `None` if the node is not
     /// running.
-    Told(Option<u32>),
+    #[serde(rename = "Told")]
+    Signalled(Option<u32>),
     /// The summary of the write-ahead log.
     Surveyed(Box<Remains>),
     /// The state of a sidecar.

@@ -3,7 +3,7 @@
 //! It uses only output columns that both macOS and Linux's procps support, so that it can be tested
 //! on Linux.
 
-use super::reach::child::deaf;
+use super::reach::child::ignoring_sigint;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn list(which: &[&str]) -> Option<Vec<PsEntry>> {
     let columns = ["pid=", "uid=", "state=", "etime=", "args="].map(|column| ["-o", column]);
     // Shield `ps` from Ctrl-C. An interrupted `ps` prints nothing, so the caller would wrongly
     // conclude that the process it is looking for has exited.
-    let mut ps = deaf("ps");
+    let mut ps = ignoring_sigint("ps");
     let output = ps.arg("-ww").args(which).args(columns.concat()).stdin(Stdio::null()).output();
     Some(String::from_utf8_lossy(&output.ok()?.stdout).lines().filter_map(parse).collect())
 }

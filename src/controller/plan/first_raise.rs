@@ -3,7 +3,7 @@
 
 use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::{Facts, NodeFacts};
-use crate::facts::state::{Founder, Handout};
+use crate::facts::state::{Founder, GenesisDelivery};
 use crate::host::found::FileState;
 use crate::wire::build::Build;
 
@@ -36,7 +36,7 @@ pub(crate) fn first_version(topology: &Topology) -> Option<u16> {
 /// As an exception, the result is always false once the cluster has been upgraded.
 fn is_being_formed(facts: &Facts) -> bool {
     let Some(state) = &facts.state else { return true };
-    let is_pending = |node: &Founder| node.genesis == Handout::Pending;
+    let is_pending = |node: &Founder| node.genesis == GenesisDelivery::Pending;
     let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
     let is_missing =
         state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);

@@ -14,7 +14,7 @@ use super::step::{Action, Plan, Step};
 use crate::desired::{Desired, NodeSpec, Topology};
 use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::observe::faults::rolling_order;
-use crate::facts::state::Handout;
+use crate::facts::state::GenesisDelivery;
 use crate::host::found::FileState;
 use std::collections::BTreeMap;
 
@@ -174,7 +174,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     }
     let is_new = |name: &str, found: &NodeFacts| {
         let founder = facts.state.as_ref().and_then(|state| state.node(name));
-        founder.is_none_or(|founder| founder.genesis == Handout::Pending) && !found.log
+        founder.is_none_or(|founder| founder.genesis == GenesisDelivery::Pending) && !found.log
     };
     steps.extend(each(Action::GiveGenesis, established(&is_new)));
     let stopped = established(&|_, found| found.running.is_none());

@@ -202,11 +202,13 @@ pub enum Answer {
 ///
 /// The macro takes two lists of variants, separated by a semicolon. The variants in the first list
 /// are identical in both enums. Each variant in the second list has one extra optional field in
-/// `protocol`, which is named after the `+`.
+/// `protocol`, which is named after the `+`. Another semicolon may introduce a variant with one
+/// field that has a different name in `protocol`, written as `Released as Current`.
 macro_rules! same_variants {
     (
         $name:ident: $($variant:ident $fields:tt),*;
         $($grown:ident { $($old:ident),* } + $new:ident,)*
+        $(; $released:ident as $renamed:ident)?
     ) => {
         impl $name {
             pub(super) fn of(current: protocol::$name) -> Option<$name> {
@@ -215,6 +217,7 @@ macro_rules! same_variants {
                     $(protocol::$name::$grown { $($old,)* .. } => {
                         Some($name::$grown { $($old),* })
                     })*
+                    $(protocol::$name::$renamed(value) => Some($name::$released(value)),)?
                     _ => None,
                 }
             }
@@ -225,6 +228,7 @@ macro_rules! same_variants {
                     $($name::$grown { $($old),* } => {
                         protocol::$name::$grown { $($old,)* $new: None }
                     })*
+                    $($name::$released(value) => protocol::$name::$renamed(value),)?
                 }
             }
         }
@@ -266,9 +270,9 @@ same_variants! { Answer:
     Left(a),
     Probed(a),
     Dialled(a),
-    Told(a),
     Surveyed(a);
     Failed { what, reason, hint } + is_disk_full,
+    ; Told as Signalled
 }
 
 #[cfg(test)]

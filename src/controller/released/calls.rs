@@ -119,7 +119,7 @@ pub mod deploy {
         pub fn destroy(
             cluster: &Cluster,
             confirm: &str,
-            on_step: current::facts::cluster::Say<'_>,
+            on_step: current::facts::cluster::StepCallback<'_>,
         ) -> Result<Vec<PathBuf>, error::Failure> {
             Ok(current::apply::deploy::destroy::destroy_and_report(
                 &cluster.current(),
@@ -327,7 +327,8 @@ pub mod verify {
     use super::*;
 
     pub use current::tools::verify::{
-        Ask, Interrupted, Meanwhile, Nodes, PREFIX, Pace, Stream, transfer, verdict, verify,
+        Ask, Interrupted, Nodes, PREFIX, Pace, ResultsUnderLoad as Meanwhile, Stream, transfer,
+        verdict, verify,
     };
 
     /// Runs the eight checks of `paxos-ctl verify` in order. If `passive` is set, skips the checks

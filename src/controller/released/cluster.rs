@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use super::calls::Progress;
-pub use current::Say;
+pub use current::StepCallback as Say;
 
 /// The desired state of a cluster, together with the keys, executable and host access needed to
 /// deploy it.

@@ -67,7 +67,7 @@ impl Host for FakeHost {
             })),
             Call::Start(_) => Answer::Pid(7),
             Call::Halt(..) => Answer::Halted(Halted::WasNotRunning),
-            Call::Reload(_) => Answer::Told(self.running),
+            Call::Reload(_) => Answer::Signalled(self.running),
             Call::LogTail(..) => Answer::Lines(self.log_text.lines().map(str::to_owned).collect()),
             Call::Acquire(..) => Answer::Held(None),
             Call::Renew(_) | Call::Release(_) => Answer::Done,

@@ -10,7 +10,7 @@ use super::message::{
     AGES_MAX, AgedRecord, Ages, Buckets, Digest, GossipMessage, RECORDS_MAX, VERSIONS_MAX, Version,
 };
 use super::partners::Partners;
-use super::record::{Health, Patience, Record, Report, Stamp, State};
+use super::record::{FailureTimeouts, Health, Record, Report, Stamp, State};
 use super::table::{BUCKETS, Table, TableEntry};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::timing::Jitter;
@@ -186,8 +186,8 @@ impl Gossip {
         self.members.get(&id) == Some(&false)
     }
 
-    fn timeouts(&self) -> Patience {
-        Patience::with(self.members.values().filter(|votes| !**votes).count())
+    fn timeouts(&self) -> FailureTimeouts {
+        FailureTimeouts::with(self.members.values().filter(|votes| !**votes).count())
     }
 
     fn progress_interval(&self) -> u64 {

@@ -16,8 +16,8 @@
 //! **Failure detection.** The *age* of a node's record is the time since that node was last seen
 //! alive by any node. Ages are gossiped with the records, and each node keeps the lowest age that
 //! it hears for a record. Each node decides for itself who is dead, by comparing the ages with
-//! [timeouts](record::Patience), and never announces its decision. The nodes still reach nearly the
-//! same result, because they use the same timeouts and nearly the same ages.
+//! [timeouts](record::FailureTimeouts), and never announces its decision. The nodes still reach
+//! nearly the same result, because they use the same timeouts and nearly the same ages.
 //!
 //! **Exchanges.** The records in a table are divided into 32 buckets. In each
 //! [round](ROUND_SECONDS), a node sends one partner a digest, which has one hash per bucket. For

@@ -79,7 +79,7 @@ pub enum State {
 /// after how many it becomes `Unknown`. They depend only on the number of nodes, so all nodes use
 /// the same timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct FailureTimeouts {
     suspect: u64,
     unknown: u64,
 }
@@ -93,12 +93,12 @@ const SUSPECT_ROUNDS: u64 = 30;
 /// nodes.
 const RECORDS_PER_ROUND: u64 = 4;
 
-impl Patience {
+impl FailureTimeouts {
     /// Returns the timeouts for a cluster with the given number of records, one per node.
-    pub fn with(records: usize) -> Patience {
+    pub fn with(records: usize) -> FailureTimeouts {
         let rounds = SUSPECT_ROUNDS + records as u64 / RECORDS_PER_ROUND;
         let suspect = rounds * ROUND_SECONDS;
-        Patience { suspect, unknown: 2 * suspect }
+        FailureTimeouts { suspect, unknown: 2 * suspect }
     }
 
     /// Returns the state of a node that was last seen alive `age` seconds ago.

@@ -143,16 +143,16 @@ mod via {
 /// Defines mirrors and implements `Mirrored` for the original types. The syntax is
 /// `enum Mirror for Type = "Type" { … }`, or the same with `struct`.
 macro_rules! mirrors {
-    ($($sight:vis enum $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
+    ($($visibility:vis enum $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
         #[derive(Serialize, Deserialize)]
         #[serde(remote = $name)]
-        $sight enum $mirror $body
+        $visibility enum $mirror $body
         mirrors!($mirror, $kind);
     )*};
-    ($($sight:vis struct $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
+    ($($visibility:vis struct $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
         #[derive(Serialize, Deserialize)]
         #[serde(remote = $name)]
-        $sight struct $mirror $body
+        $visibility struct $mirror $body
         mirrors!($mirror, $kind);
     )*};
     ($mirror:ident, $kind:ty) => {

@@ -7,7 +7,7 @@ use crate::config::live::LiveSettings;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::trace::Traced;
-use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
+use crate::node::runtime::handle::{NodeHandle, ReadView, SnapshotStream, Stored, ViewOrigin};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{CallResult, RequestError};
@@ -181,7 +181,7 @@ pub trait Reads: Send + Sync + 'static {
 }
 
 impl Backend for NodeHandle {
-    type View = Sight;
+    type View = ReadView;
 
     fn start_write(
         &self,
@@ -227,7 +227,7 @@ impl Backend for NodeHandle {
         &self,
         consistency: Consistency,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Sight, RequestError>> + Send {
+    ) -> impl Future<Output = Result<ReadView, RequestError>> + Send {
         self.store_view(consistency == Consistency::Linearizable, deadline)
     }
 
@@ -300,27 +300,27 @@ impl Backend for NodeHandle {
     }
 }
 
-impl Reads for Sight {
+impl Reads for ReadView {
     fn here(&self) -> Option<Arc<StoreView>> {
         match self {
-            Sight::Here(view) => Some(Arc::clone(view)),
-            Sight::Elsewhere(_) => None,
+            ReadView::Here(view) => Some(Arc::clone(view)),
+            ReadView::Elsewhere(_) => None,
         }
     }
 
     fn origin(&self) -> Option<ViewOrigin> {
         match self {
-            Sight::Here(view) => Some(view.rows().origin()),
-            Sight::Elsewhere(_) => None,
+            ReadView::Here(view) => Some(view.rows().origin()),
+            ReadView::Elsewhere(_) => None,
         }
     }
 
     async fn get(&self, key: &Bytes) -> Result<Option<Record>, RequestError> {
         match self {
-            Sight::Here(view) => {
+            ReadView::Here(view) => {
                 Ok(view.get(key).map(|stored| Record::new(Bytes::copy_from_slice(key), stored)))
             }
-            Sight::Elsewhere(view) => {
+            ReadView::Elsewhere(view) => {
                 let mut found = view.query(Query::Get { key: key.clone() }).await?;
                 Ok(found.records.pop())
             }
@@ -335,7 +335,7 @@ impl Reads for Sight {
         keys_only: bool,
     ) -> Result<Found, RequestError> {
         match self {
-            Sight::Here(view) => {
+            ReadView::Here(view) => {
                 let mut rows =
                     view.list(prefix, after.map(|after| &after[..]), limit.saturating_add(1));
                 let ended = rows.len() <= limit;
@@ -343,7 +343,7 @@ impl Reads for Sight {
                 let records = rows.into_iter().map(|(key, stored)| Record::new(key, stored));
                 Ok(Found { revision: view.revision(), records: records.collect(), ended })
             }
-            Sight::Elsewhere(view) => {
+            ReadView::Elsewhere(view) => {
                 let (prefix, after) = (prefix.clone(), after.cloned());
                 view.query(Query::List { prefix, after, limit: limit as u64, keys_only }).await
             }

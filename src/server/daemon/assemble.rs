@@ -8,7 +8,7 @@ use super::sd_notify::LogProgress;
 use crate::api::server::Api;
 use crate::config::{PeerHint, Settings};
 use crate::disk::log::DiskLog;
-use crate::node::driver::{Driver, Judge, Parts};
+use crate::node::driver::{BundleValidator, Driver, Parts};
 use crate::node::members::contacts::Contacts;
 use crate::node::observe::report::Identity;
 use crate::node::runtime::clock::SystemWorld;
@@ -83,7 +83,7 @@ pub(super) fn follow_members(
 }
 
 /// Returns a validator for the trust bundles (trusted CAs and revocations) published in the log.
-fn bundle_validator(keyring: &Keyring) -> Judge {
+fn bundle_validator(keyring: &Keyring) -> BundleValidator {
     let mut succession = keyring.succession();
     Box::new(move |epoch, signed| succession.judge(epoch, signed))
 }

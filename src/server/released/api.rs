@@ -12,7 +12,7 @@ use crate::config;
 use crate::node::observe::node_status;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::trace::Traced;
-use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored};
+use crate::node::runtime::handle::{NodeHandle, ReadView, SnapshotStream, Stored};
 use crate::node::state::caller::Caller;
 use crate::node::state::events;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -136,7 +136,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
 }
 
 impl Backend for NodeHandle {
-    type View = Sight;
+    type View = ReadView;
 
     fn write(
         &self,
@@ -152,7 +152,7 @@ impl Backend for NodeHandle {
         &self,
         consistency: Consistency,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Sight, RequestError>> + Send {
+    ) -> impl Future<Output = Result<ReadView, RequestError>> + Send {
         self.sight(consistency == Consistency::Linearizable, deadline)
     }
 

@@ -7,7 +7,7 @@ use super::wire_request::{Format, Request, Verb};
 use crate::client::Client;
 use crate::client::endpoint::AskError;
 use crate::sidecar as current;
-use crate::sidecar::cluster::{Cluster, Told};
+use crate::sidecar::cluster::{Cluster, JsonResponse};
 use crate::sidecar::metrics::Metrics;
 use crate::sidecar::settings::Values;
 use crate::sidecar::target::{Query, Resource};
@@ -25,7 +25,11 @@ pub mod cluster {
 
     /// Runs a command on a node. Use it only for commands that read no standard input and whose
     /// response is short.
-    pub async fn ask(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
+    pub async fn ask(
+        client: &Client,
+        verb: Verb,
+        timeout: Duration,
+    ) -> Result<JsonResponse, Failure> {
         let line = Request { verb, timeout, format: Some(Format::Json) }.to_line();
         Ok(current::cluster::query_json(client, &line, timeout).await?)
     }

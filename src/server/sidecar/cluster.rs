@@ -42,7 +42,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Notify;
 
-pub use super::node_query::Told;
+pub use super::node_query::JsonResponse;
 pub(crate) use super::node_query::{command_failure, query_json};
 
 /// How often the sidecar checks the credential files and the cluster's health. This is frequent
@@ -376,7 +376,7 @@ impl Cluster {
         tenant: &Tenant,
         verb: Verb,
         timeout: Duration,
-    ) -> Result<Told, Failure> {
+    ) -> Result<JsonResponse, Failure> {
         let started = Instant::now();
         let _permit = self.queries.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
             let message = "too many cluster queries are waiting at this sidecar";

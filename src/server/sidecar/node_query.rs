@@ -89,7 +89,7 @@ impl Verdict {
 }
 
 /// A node's JSON response.
-pub struct Told {
+pub struct JsonResponse {
     /// The response exactly as the node sent it.
     pub text: Bytes,
     /// The parsed response.
@@ -105,7 +105,7 @@ pub(super) async fn query_node(
     client: &Client,
     verb: Verb,
     timeout: Duration,
-) -> Result<Told, Failure> {
+) -> Result<JsonResponse, Failure> {
     query_json(
         client,
         &ParsedCommand { verb, timeout, format: Some(Format::Json) }.to_line(),
@@ -120,14 +120,14 @@ pub(crate) async fn query_json(
     client: &Client,
     line: &[u8],
     timeout: Duration,
-) -> Result<Told, Failure> {
+) -> Result<JsonResponse, Failure> {
     let call = async {
         let mut command = client.command(line, timeout).await.map_err(command_failure)?;
         let reply = read_response(&mut command).await?;
         if reply.json["health"] == "no_quorum" {
             client.fail_over_from(&command);
         }
-        Ok::<Told, Failure>(reply)
+        Ok::<JsonResponse, Failure>(reply)
     };
     let late = |_| no_response("timed out");
     let reply = tokio::time::timeout(timeout, call).await.map_err(late)??;
@@ -138,7 +138,7 @@ pub(crate) async fn query_json(
     }
 }
 
-async fn read_response(command: &mut Command) -> Result<Told, Failure> {
+async fn read_response(command: &mut Command) -> Result<JsonResponse, Failure> {
     let mut text = BytesMut::new();
     loop {
         match command.channel.next().await {
@@ -153,7 +153,7 @@ async fn read_response(command: &mut Command) -> Result<Told, Failure> {
     }
     let json =
         serde_json::from_slice(&text).map_err(|_| no_response("the response is not valid JSON"))?;
-    Ok(Told { text: text.freeze(), json })
+    Ok(JsonResponse { text: text.freeze(), json })
 }
 
 fn no_response(reason: &str) -> Failure {

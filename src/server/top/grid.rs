@@ -68,9 +68,11 @@ impl Grid<'_> {
             left = left.saturating_sub(width + usize::from(GAP));
         }
         let height = usize::from(area.height.saturating_sub(1));
-        let in_sight = |row: usize| scroll.max((row + 1).saturating_sub(height)).min(row);
-        let scroll =
-            self.selected.map_or(scroll, in_sight).min(self.rows.len().saturating_sub(height));
+        let scroll_to_show = |row: usize| scroll.max((row + 1).saturating_sub(height)).min(row);
+        let scroll = self
+            .selected
+            .map_or(scroll, scroll_to_show)
+            .min(self.rows.len().saturating_sub(height));
         let head = head.into_iter().map(Stylize::bold).collect();
         let rows = std::iter::once(head).chain(self.rows.into_iter().skip(scroll));
         for (cells, line) in rows.zip(area.rows()) {

@@ -9,7 +9,7 @@ use super::sidecars::remove_from_host;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::stop::halt;
 use crate::desired::{Connection, NodeSpec};
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::placement::homes::{key_names, must_be_here};
 use crate::facts::sidecars::{Sidecar, folder};
 use crate::facts::state::STATE;
@@ -50,7 +50,7 @@ pub(crate) struct NotRemoved {
 pub(crate) fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<NotRemoved, Failure> {
     let name = &cluster.topology.cluster;
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
@@ -148,7 +148,7 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
 fn remove_sidecars(
     cluster: &Cluster,
     left: &mut Vec<PathBuf>,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<Vec<Failure>, Failure> {
     // Continue even if the cluster's keys cannot be opened. They serve only to check that a sidecar
     // belongs to this cluster, and the sidecar's installation record can also show that.

@@ -10,7 +10,7 @@ use crate::apply::nodes::guard::Disruption;
 use crate::apply::nodes::stop::stop_node;
 use crate::apply::rotation::commands::Signing;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::found::NodeFacts;
 use crate::facts::observe::membership::newest;
 use crate::facts::placement::host_records::{forget_host, recorded_paths, state_if_owned};
@@ -91,7 +91,7 @@ impl Deployer<'_> {
     pub(super) fn revoke_lost_keys(
         &mut self,
         nodes: &[&NodeSpec],
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         for name in nodes.iter().map(|node| &node.name) {
             let old = self.issuer.keys().node_path(name, NODE_KEY);

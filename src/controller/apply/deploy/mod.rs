@@ -42,7 +42,7 @@ use super::rotation::commands::KeyManager;
 use super::rotation::delivery::{Delivered, DeliveryState};
 use crate::desired::NodeSpec;
 use crate::facts::access::look_up;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::placement::homes::record_directories;
 use crate::facts::placement::host_records::record_hosts;
@@ -99,7 +99,7 @@ pub(crate) fn apply(
     plan: &Plan,
     facts: &Facts,
     revision: Option<u64>,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<PathBuf, Failure> {
     if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
@@ -163,7 +163,7 @@ impl<'a> Deployer<'a> {
         &mut self,
         all_steps: &[Step],
         mut exclusive: Option<&ClusterLock>,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<PathBuf, Failure> {
         let (steps, of_sidecars) =
             all_steps.split_at(all_steps.partition_point(|it| it.of_sidecar().is_none()));
@@ -223,7 +223,7 @@ impl<'a> Deployer<'a> {
     fn execute_step(
         &mut self,
         step: &Step,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Vec<(String, Failure)>, Failure> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
@@ -297,7 +297,7 @@ impl<'a> Deployer<'a> {
     }
 
     /// Writes the new trust bundle to the log, for unreachable nodes and for later backups.
-    fn publish_bundle(&self, on_step: Say<'_>) -> Result<(), Failure> {
+    fn publish_bundle(&self, on_step: StepCallback<'_>) -> Result<(), Failure> {
         let nodes =
             self.cluster.node_names().into_iter().filter(|it| !self.failed.contains_key(it));
         let nodes =
@@ -313,7 +313,7 @@ impl<'a> Deployer<'a> {
     /// Saves a copy of the binary that this deployment is about to replace, so that `rollback` can
     /// return to it. Unlike `upgrade`, this does not record the new binary as the target of later
     /// deployments.
-    fn keep_replaced_program(&mut self, on_step: Say<'_>) -> Result<(), Failure> {
+    fn keep_replaced_program(&mut self, on_step: StepCallback<'_>) -> Result<(), Failure> {
         let (cluster, nodes) = (self.cluster, download_sources(self.cluster, self.facts));
         let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
         let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;

@@ -13,7 +13,7 @@ use crate::config::{Environment, Loaded};
 use crate::desired::{Connection, NodeSpec};
 use crate::facts::cluster::Cluster;
 use crate::facts::settings_file::settings_text;
-use crate::facts::state::{Backup, ClusterState, Founder, Handout};
+use crate::facts::state::{Backup, ClusterState, Founder, GenesisDelivery};
 use crate::files::bounded;
 use crate::host::{NodePaths, names};
 use crate::wire::build::{Build, COORDINATION_VERSION};
@@ -31,7 +31,7 @@ const CHUNK_BYTES: u64 = 4 << 20;
 pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
     if let Some(state) = cluster.state()? {
         let is_same = state.backup.as_ref().is_some_and(|before| before.holds == backup.holds);
-        let is_pending = |node: &Founder| node.genesis == Handout::Pending;
+        let is_pending = |node: &Founder| node.genesis == GenesisDelivery::Pending;
         if !is_same || !state.nodes.iter().any(is_pending) {
             let name = &cluster.topology.cluster;
             let message = format!(

@@ -4,7 +4,7 @@
 use super::sidecars::RECONNECT_PAUSE;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::sidecars::key_name;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecar_ports::PortSettings;
 use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::{SidecarState, Task};
@@ -78,7 +78,7 @@ pub(crate) fn start(
     cluster: &Cluster,
     sidecars: &[Sidecar],
     restarts: bool,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<Vec<String>, Failure> {
     let verb = if restarts { "restart" } else { "start" };
     let _exclusive = ClusterLock::of_installed_unchecked(cluster, verb, false)?;

@@ -8,7 +8,7 @@ use super::Deployer;
 use crate::apply::rotation::commands::KeyManager;
 use crate::apply::rotation::delivery::DeliveryState;
 use crate::apply::rotation::revoke::other_copies_warning;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecar_files::{SidecarFacts, checksum, program};
 use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::Task;
@@ -37,7 +37,7 @@ impl Deployer<'_> {
     pub(super) fn deploy_sidecars(
         &mut self,
         steps: &[Step],
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         let (mut failed_restart, mut pause) = (None, Duration::ZERO);
         let all_steps = steps;
@@ -119,7 +119,11 @@ impl Deployer<'_> {
     /// The revocation is not delivered to nodes that were unreachable during planning. Each such
     /// node causes a warning rather than an error, because the sidecar has stopped using the old
     /// certificate.
-    fn revoke_old_certificate(&mut self, id: &str, on_step: Say<'_>) -> Result<(), Failure> {
+    fn revoke_old_certificate(
+        &mut self,
+        id: &str,
+        on_step: StepCallback<'_>,
+    ) -> Result<(), Failure> {
         let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.unreachable.is_some());
         let left_out: Vec<String> = unreachable.map(|(name, _)| name.clone()).collect();
         let manager = KeyManager { cluster: self.cluster, left_out: &left_out };
@@ -140,7 +144,7 @@ impl Deployer<'_> {
         &mut self,
         sidecar: &mut Sidecar,
         action: &SidecarAction,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         let (cluster, keys) = (self.cluster, self.issuer.keys());
         match action {

@@ -5,7 +5,7 @@
 
 use crate::advice::rounded;
 use crate::host::pod::{KUBECTL, PROGRAM, Pod};
-use crate::host::reach::child::{Tethered, deaf};
+use crate::host::reach::child::{ChildGuard, ignoring_sigint};
 use crate::host::reach::pipe::{StderrCollector, TimedReader};
 use crate::wire::show::redact::{REDACTED, without_encoded};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -39,7 +39,7 @@ pub(crate) fn apply(
     pod: Option<&Pod>,
     namespace: Option<&str>,
 ) -> Result<Value, String> {
-    let mut command = deaf(KUBECTL);
+    let mut command = ignoring_sigint(KUBECTL);
     command.args(["apply", "--filename=-", "--server-side", "--force-conflicts"]);
     command.args(["--field-manager=paxos-ctl", "--output=json"]).args(target_args(pod, namespace));
     let result =
@@ -49,7 +49,7 @@ pub(crate) fn apply(
 
 /// Reads the named Secret from the pod's namespace. Returns `None` if it does not exist.
 pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
-    let mut command = deaf(KUBECTL);
+    let mut command = ignoring_sigint(KUBECTL);
     command.args(["get", "--ignore-not-found", "--output=json"]).args(target_args(Some(pod), None));
     let text = run_piped(command.arg(format!("secret/{name}")), Vec::new(), KUBECTL_TIMEOUT)?;
     if text.trim_ascii().is_empty() { Ok(None) } else { parsed(&text).map(Some) }
@@ -57,7 +57,7 @@ pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
 
 /// Tries to run the node binary in the pod, and returns the error if that fails.
 pub(crate) fn why_not_running(pod: &Pod) -> Option<String> {
-    let mut command = deaf(KUBECTL);
+    let mut command = ignoring_sigint(KUBECTL);
     run_piped(command.args(pod.exec(&[PROGRAM, "--version"])), Vec::new(), KUBECTL_TIMEOUT).err()
 }
 
@@ -125,7 +125,7 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("it cannot be started: {error}"))?;
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-    let mut child = Tethered::new(child);
+    let mut child = ChildGuard::new(child);
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
         return Err("cannot open pipes to the process".to_owned());
     };

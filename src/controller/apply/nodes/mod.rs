@@ -10,7 +10,7 @@ use super::nodes::exclusive::ClusterLock;
 use super::nodes::guard::{Disruption, sort_for_rolling};
 use super::nodes::stop::stop_node;
 use crate::desired::{Connection, NodeSpec};
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::observe::client::{Contact, NodeClient, NodeResponse, QUERY_TIMEOUT, leader};
 use crate::facts::observe::faults::{ClusterFaults, has_quorum};
 use crate::facts::observe::membership::Membership;
@@ -67,7 +67,7 @@ struct MemberSurvey {
 pub(crate) fn rolling_restart(
     cluster: &Cluster,
     names: &[String],
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<Vec<String>, Failure> {
     let mut nodes = cluster.named_nodes(names)?;
     must_be_here(cluster, &nodes)?;

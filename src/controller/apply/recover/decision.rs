@@ -13,7 +13,7 @@ use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::stop::halt;
 use crate::apply::rotation::commands::KeyManager;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::state::{ClusterState, RecoveryRecord};
 use crate::host::found::FileState;
@@ -56,7 +56,7 @@ impl<'a> Recovery<'a> {
         begun: Option<&UnfinishedRecovery>,
         seen: &Survivors<'a>,
         mut from: &'a NodeSpec,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Option<PreparedRecovery<'a>>, Failure> {
         let open = begun.filter(|begun| begun.is_continued).map(|begun| &begun.recovery);
         let waits = self.waiting_recovery(from)?;
@@ -109,7 +109,7 @@ impl<'a> Recovery<'a> {
     fn stop_and_read(
         &self,
         nodes: &[&NodeSpec],
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<BTreeMap<String, Remains>, Failure> {
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         on_step(&format!("stop the survivors: {}", names.join(", ")))?;
@@ -127,7 +127,7 @@ impl<'a> Recovery<'a> {
     fn stored(
         &self,
         seen: &Survivors<'a>,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Option<StoreSummary>, Failure> {
         let of = |status: &StatusReport| {
             Some(StoreSummary { version: status.cluster_version?, revision: status.revision? })
@@ -184,7 +184,7 @@ impl<'a> Recovery<'a> {
         node: &NodeSpec,
         stored: Option<StoreSummary>,
         seen: &Survivors<'_>,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let program = cluster.executable(Some(&self.state), node);

@@ -29,7 +29,7 @@ use super::nodes::NodeManager;
 use super::nodes::exclusive::ClusterLock;
 use super::rotation::commands::{KeyManager, Signing};
 use crate::desired::NodeSpec;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::node_settings::settings_for_recovery;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::observe::membership::Membership;
@@ -136,7 +136,7 @@ pub(crate) fn recover(
     from: &str,
     lost: &[String],
     revision: Option<u64>,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<Recovered, Failure> {
     let from = cluster.known_node(from)?;
     if lost.contains(&from.name) {
@@ -178,7 +178,7 @@ impl<'a> Recovery<'a> {
         &mut self,
         from: &'a NodeSpec,
         issuer: &mut Issuer,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Recovered, Failure> {
         let (cluster, lost) = (self.cluster, self.lost);
         let begun = begun(&mut self.state, &from.name, lost)?;
@@ -242,7 +242,11 @@ impl<'a> Recovery<'a> {
 
     /// Revokes the keys of the lost nodes. Returns the nodes whose key is not in the keys
     /// directory.
-    fn revoke_lost(&self, issuer: &mut Issuer, on_step: Say<'_>) -> Result<Vec<String>, Failure> {
+    fn revoke_lost(
+        &self,
+        issuer: &mut Issuer,
+        on_step: StepCallback<'_>,
+    ) -> Result<Vec<String>, Failure> {
         let mut unrevoked = Vec::new();
         for name in self.state.recoveries.iter().flat_map(|recovery| &recovery.lost) {
             let key = issuer.keys().node_path(name, "node_key.pub");
@@ -290,7 +294,7 @@ impl<'a> Recovery<'a> {
         &self,
         from: &NodeSpec,
         survivors: &[&NodeSpec],
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Option<u64>, Failure> {
         let mut order = survivors.to_vec();
         order.sort_by_key(|node| node.name != from.name);

@@ -8,7 +8,7 @@ use super::commands::KeyManager;
 use super::delivery::{Missed, resume_hint, unfinished};
 use super::sidecars;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::facts::sidecar_files::needs_renewal;
 use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
@@ -120,7 +120,7 @@ impl Certified {
     pub(crate) fn end_with_operator(
         &mut self,
         issuer: &Issuer,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         for name in self.nodes.iter().chain(&self.people) {
             on_step(&format!("{name}: certified anew"))?;

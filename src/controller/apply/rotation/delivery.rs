@@ -13,7 +13,7 @@
 
 use super::commands::KeyManager;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::facts::placement::locate::found_elsewhere;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
@@ -77,7 +77,7 @@ impl<'a> KeyManager<'a> {
     pub(crate) fn deliver(
         &self,
         keys: &ClusterKeys,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         on_step(&Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string())?;
         self.deliver_quietly(keys, on_step)
@@ -88,7 +88,7 @@ impl<'a> KeyManager<'a> {
     pub(super) fn deliver_quietly(
         &self,
         keys: &ClusterKeys,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         let (delivered, missed) = self.deliver_to_reachable(keys, on_step)?;
         if missed.is_empty() {
@@ -103,7 +103,7 @@ impl<'a> KeyManager<'a> {
     pub(super) fn deliver_to_reachable(
         &self,
         keys: &ClusterKeys,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(Vec<Delivered>, Vec<Missed>), Failure> {
         let topology = &self.cluster.topology;
         let outcomes =

@@ -16,7 +16,7 @@
 use super::commands::KeyManager;
 use super::delivery::{Delivered, DeliveryState};
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use crate::keys::ClusterKeys;
 use crate::keys::files::read_key;
@@ -30,7 +30,7 @@ impl KeyManager<'_> {
         &self,
         keys: &ClusterKeys,
         delivered: &[Delivered],
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         let nodes = self.active(delivered);
         if nodes.is_empty()

@@ -15,7 +15,7 @@ use super::sidecars;
 use crate::apply::kubernetes::ApplicationSecret;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::keys::{ClusterKeys, KeysError, OPERATOR};
 use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
@@ -98,7 +98,7 @@ impl KeyManager<'_> {
     pub(crate) fn renew(
         &self,
         wanted: &RenewalRequest,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Renewal, Failure> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
@@ -167,7 +167,7 @@ impl KeyManager<'_> {
     }
 
     /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
-    pub(crate) fn deliver_to_sidecars(&self, on_step: Say<'_>) -> Result<(), Failure> {
+    pub(crate) fn deliver_to_sidecars(&self, on_step: StepCallback<'_>) -> Result<(), Failure> {
         if !sidecars::are_deployed(self.cluster) && self.cluster.topology.sidecars.is_empty() {
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl KeyManager<'_> {
         &self,
         keys: &ClusterKeys,
         secrets: &[ApplicationSecret],
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Vec<Missed>, Failure> {
         let mut missed = Vec::new();
         for secret in secrets {
@@ -206,7 +206,11 @@ impl KeyManager<'_> {
     /// Renews all certificates of one kind, whether or not they are due. `role` selects the kind:
     /// the nodes' host certificates, the nodes' peer certificates, or the valid certificates of the
     /// people in the keys directory. Revoked certificates are not renewed.
-    pub(crate) fn renew_all(&self, role: CaRole, on_step: Say<'_>) -> Result<Renewed, Failure> {
+    pub(crate) fn renew_all(
+        &self,
+        role: CaRole,
+        on_step: StepCallback<'_>,
+    ) -> Result<Renewed, Failure> {
         let (mut issuer, _) = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
         issuer.merge()?;

@@ -3,7 +3,7 @@
 use super::commands::KeyManager;
 use super::delivery::Delivered;
 use super::rotate::{Goal, Rotated};
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::plan::step::{CaAction, Step};
 use crate::wire::error::Failure;
 
@@ -14,7 +14,7 @@ impl KeyManager<'_> {
         &self,
         goal: Goal,
         take_over: bool,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(Option<Rotated>, Vec<Delivered>), Failure> {
         let (mut issuer, report) = self.issuer()?;
         issuer.merge()?;

@@ -4,7 +4,7 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing, defer_key_error};
 use super::delivery::Delivered;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::keys::issued::{RevocationCause, Revoked, Target};
 use crate::keys::people::new_key_note;
 use crate::keys::{Issuer, KeysError, OPERATOR};
@@ -52,7 +52,7 @@ impl KeyManager<'_> {
         target: &Target,
         cause: impl Into<RevocationCause<'a>>,
         take_over: bool,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         self.revoke_by(&mut self.open_issuer()?, target, cause, Some(take_over), on_step)
     }
@@ -65,7 +65,7 @@ impl KeyManager<'_> {
         target: &Target,
         cause: impl Into<RevocationCause<'a>>,
         take_over: Option<bool>,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let report = self.catch_up(issuer)?;
         let now = self.time_of_nodes();

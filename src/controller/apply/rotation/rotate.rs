@@ -27,7 +27,7 @@ use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::guard::sort_for_rolling;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::facts::observe::client::{QUERY_TIMEOUT, leader};
 use crate::facts::trust::{CatchUp, Stuck};
 use crate::keys::ClusterKeys;
@@ -192,7 +192,7 @@ impl KeyManager<'_> {
         &self,
         role: CaRole,
         goal: Goal,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
         let mut issuer = self.open_issuer()?;
         let report = self.try_to_catch_up(&mut issuer)?;
@@ -235,7 +235,7 @@ impl KeyManager<'_> {
         mut issuer: Issuer,
         role: CaRole,
         merged: Bundle,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
         issuer.prepare(Signing::Bundle)?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
@@ -252,7 +252,7 @@ impl KeyManager<'_> {
     }
 
     /// Returns to the old CA, unless a node may have dropped it already.
-    pub(crate) fn roll_back(&self, on_step: Say<'_>) -> Result<Rotated, Failure> {
+    pub(crate) fn roll_back(&self, on_step: StepCallback<'_>) -> Result<Rotated, Failure> {
         let (mut issuer, report) = self.issuer()?;
         report.must_own_rotation()?;
         let under_way = issuer.keys().rotating()?;
@@ -280,7 +280,7 @@ impl KeyManager<'_> {
         issuer: &mut Issuer,
         role: CaRole,
         goal: Goal,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
         let (mut people, mut delivered) = (Vec::new(), Vec::new());
         let mut certified = Certified::default();

@@ -22,7 +22,7 @@ use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState};
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
-use crate::facts::cluster::Say;
+use crate::facts::cluster::StepCallback;
 use crate::host::NodePaths;
 use crate::keys::ca_stages::Phase;
 use crate::keys::files::{parse_public, read_key, write_text};
@@ -59,7 +59,11 @@ impl ClusterKeys {
 impl KeyManager<'_> {
     /// Generates a new key on the node's host and revokes the old key, or continues an unfinished
     /// rotation. If a step fails, [`KeyManager::resume`] continues from there.
-    pub(crate) fn rotate_node(&self, name: &str, on_step: Say<'_>) -> Result<Replaced, Failure> {
+    pub(crate) fn rotate_node(
+        &self,
+        name: &str,
+        on_step: StepCallback<'_>,
+    ) -> Result<Replaced, Failure> {
         let node = self.cluster.known_node(name)?;
         let (mut issuer, report) = self.issuer()?;
         report.must_own_rotation()?;
@@ -86,7 +90,7 @@ impl KeyManager<'_> {
     pub(super) fn resume_node_rotations(
         &self,
         issuer: &mut Issuer,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Vec<Replaced>, Failure> {
         let mut replaced = Vec::new();
         for node in self.nodes_not_left_out() {
@@ -109,7 +113,7 @@ impl KeyManager<'_> {
         &self,
         issuer: &mut Issuer,
         node: &NodeSpec,
-        on_step: Say<'_>,
+        on_step: StepCallback<'_>,
     ) -> Result<Replaced, Failure> {
         let (name, paths, host) = (&node.name, NodePaths::of(node), &self.cluster.host);
         let record = issuer.keys().node_path(name, REPLACED);
@@ -162,7 +166,7 @@ mod tests {
 
     /// Runs `work` and simulates killing the controller at step number `step`. Returns false if the
     /// work finished first.
-    fn killed_at(step: usize, work: impl FnOnce(Say<'_>)) -> bool {
+    fn killed_at(step: usize, work: impl FnOnce(StepCallback<'_>)) -> bool {
         let mut steps = 0;
         let mut on_step = |_: &str| {
             steps += 1;

@@ -12,7 +12,7 @@
 //! delivering it. See [`current_permissions`].
 
 use super::sidecar_discovery::discover;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecar_files::{
     RENEW_BEFORE, certificate_in, checksum, is_revoked, needs_renewal,
 };
@@ -70,7 +70,7 @@ fn certified(
 pub(crate) fn renew(
     cluster: &Cluster,
     issuer: &Issuer,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<RenewedSidecars, Failure> {
     let (keys, mut result) = (issuer.keys(), RenewedSidecars::default());
     warn_about_revoked(cluster, keys, on_step)?;
@@ -117,7 +117,7 @@ pub(crate) fn renew(
 fn warn_about_revoked(
     cluster: &Cluster,
     keys: &ClusterKeys,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<(), Failure> {
     // Read errors are ignored here, because `renew` collects them when it calls `certified`.
     for sidecar in Sidecar::installed(cluster).unwrap_or_default() {
@@ -280,7 +280,7 @@ pub(crate) fn deliver(
     cluster: &Cluster,
     issuer: &Issuer,
     left_out: &[String],
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<Failures, Failure> {
     let (keys, mut missed, mut outdated) = (issuer.keys(), Vec::new(), Vec::new());
     for (sidecar, _) in certified(cluster, keys, &mut missed) {
@@ -333,7 +333,7 @@ fn files_to_deliver(
     issuer: &Issuer,
     sidecar: &Sidecar,
     installed: &Files,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<Files, Failure> {
     let keys = issuer.keys();
     let mut files = sidecar.key_files(keys)?;

@@ -118,7 +118,7 @@ impl Host for TestHosts {
                 host.files.insert(name, bytes);
                 Answer::Done
             }),
-            Call::Reload(paths) => self.at(&paths, |host| Answer::Told(reload(host))),
+            Call::Reload(paths) => self.at(&paths, |host| Answer::Signalled(reload(host))),
             Call::Status(paths) => {
                 self.at(&paths, |host| Answer::Line(serde_json::to_string(&status(host)).unwrap()))
             }

@@ -6,7 +6,7 @@ use super::progress::{ProgressReporter, StepEnd};
 use super::reply::Reply;
 use crate::apply::deploy::resume::how_to_go_on;
 use crate::cli::{exit, output};
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::journal;
 use crate::facts::journal::Journal;
 use crate::facts::placement::homes::restore_keys_owner;
@@ -23,7 +23,7 @@ pub(crate) fn journaled<T>(
     verb: &str,
     args: &[String],
     reporter: &mut ProgressReporter,
-    work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
+    work: impl FnOnce(StepCallback<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let unable = |error: std::io::Error| {
         let message =
@@ -86,7 +86,7 @@ pub(crate) fn with_progress<T>(
     run: Option<&str>,
     resume_hint: String,
     mut on_step: impl FnMut(&str),
-    work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
+    work: impl FnOnce(StepCallback<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut guard = RunGuard::begin(resume_hint);
     let mut progress = reporter.begin(run, cluster.node_names());

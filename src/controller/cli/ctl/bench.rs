@@ -9,7 +9,7 @@ use super::progress::reporter;
 use super::reply::Reply;
 use crate::advice::rounded;
 use crate::cli::{exit, output};
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::files::quantity;
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::tools::bench::{self, BenchOptions, PREFIX, clean_up};
@@ -126,7 +126,7 @@ pub(super) fn bench(
         "bench --clean"
     );
     if args.clean {
-        let clean = |on_step: Say<'_>| clean_up(cluster, names, on_step);
+        let clean = |on_step: StepCallback<'_>| clean_up(cluster, names, on_step);
         let deleted = with_progress(cluster, &mut reporter, None, again, |_step| {}, clean)?;
         let text = format!("deleted {deleted} keys under {PREFIX}\n");
         return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
@@ -134,8 +134,9 @@ pub(super) fn bench(
     if !given.yes {
         confirm_load(cluster, &options)?;
     }
-    let bench =
-        |on_step: Say<'_>| bench::run(cluster, names, &options, interrupt::stop_requested, on_step);
+    let bench = |on_step: StepCallback<'_>| {
+        bench::run(cluster, names, &options, interrupt::stop_requested, on_step)
+    };
     let report = with_progress(cluster, &mut reporter, None, again, |_step| {}, bench)?;
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),

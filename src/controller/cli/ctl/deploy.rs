@@ -12,7 +12,7 @@ use crate::apply::deploy::raise::{raise_version, version};
 use crate::apply::deploy::upgrade::ProgramChange;
 use crate::cli::{exit, output};
 use crate::desired::Desired;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::found::Facts;
 use crate::files::environment;
 use crate::host::reach::connect_error::NO_CLIENT;
@@ -65,7 +65,8 @@ pub(super) fn plan_with_repair(
     let Some(step) = plan.repair(&facts) else { return Ok((plan, facts, false)) };
     let repair = Plan { steps: vec![step], notes: vec![REPAIR.into()], ..Plan::default() };
     show_and_confirm(cluster, &repair, given, "")?;
-    let work = |progress: Say<'_>| apply(cluster, "repair", &repair, &facts, None, progress);
+    let work =
+        |progress: StepCallback<'_>| apply(cluster, "repair", &repair, &facts, None, progress);
     match journaled(cluster, "repair", &[], &mut reporter(given.format), work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
         // Ignore any other failure of the repair, and plan again. The new plan retries the repair,
@@ -149,10 +150,16 @@ pub(super) fn raise(
     // An interrupted command is resumed from its journal, so record the exact target version there.
     // If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
-    journaled(cluster, operation.verb(), &operation.args(), &mut progress, |progress: Say<'_>| {
-        progress(&format!("raise the cluster version to {version}"))?;
-        raise_version(cluster, version)
-    })?;
+    journaled(
+        cluster,
+        operation.verb(),
+        &operation.args(),
+        &mut progress,
+        |progress: StepCallback<'_>| {
+            progress(&format!("raise the cluster version to {version}"))?;
+            raise_version(cluster, version)
+        },
+    )?;
     let text = format!("the cluster is at version {version}; rollback is no longer possible\n");
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "cluster_version": version}) })
 }
@@ -191,7 +198,8 @@ pub(super) fn execute_plan(
 ) -> Result<Reply, Failure> {
     let mut progress = reporter(given.format);
     let verb = operation.verb();
-    let apply = |progress: Say<'_>| apply(cluster, verb, plan, facts, given.revision, progress);
+    let apply =
+        |progress: StepCallback<'_>| apply(cluster, verb, plan, facts, given.revision, progress);
     // The journal records operations so that an interrupted one can be resumed. An empty plan needs
     // no journal entry, with one exception: after an interrupted deployment, the new entry marks
     // that deployment as finished.

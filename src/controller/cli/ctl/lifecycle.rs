@@ -13,7 +13,7 @@ use crate::apply::nodes::stop::{StoppedNode, stop};
 use crate::apply::nodes::{self, NodeManager, stop};
 use crate::apply::rotation::sidecars;
 use crate::cli::{exit, output};
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecars::{Sidecar, warn_about_unknown};
 use crate::host::Halt;
 use crate::tools::status::{self, is_known};
@@ -132,7 +132,7 @@ pub(crate) fn restart(
     names: &[String],
     format: Format,
 ) -> Result<Reply, Failure> {
-    let restart = |on_step: Say<'_>| nodes::rolling_restart(cluster, names, on_step);
+    let restart = |on_step: StepCallback<'_>| nodes::rolling_restart(cluster, names, on_step);
     let operation = Operation::Restart(names.to_vec());
     let (verb, args) = (operation.verb(), operation.args());
     let done = journaled(cluster, verb, &args, &mut reporter(format), restart)?;
@@ -184,7 +184,8 @@ pub(super) fn start_with_sidecars(
         done = serde_json::from_value(reply.json[field].take()).unwrap_or_default();
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
-    let work = |on_step: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, on_step);
+    let work =
+        |on_step: StepCallback<'_>| sidecar_control::start(cluster, &sidecars, restarts, on_step);
     done.extend(journaled(cluster, verb, &args, &mut reporter(format), work)?);
     Ok(started_reply(field, &done))
 }
@@ -203,7 +204,8 @@ pub(super) fn destroy(
     let keys = cluster.current_keys(&cluster.named_nodes(&[])?).ok();
     let revoked = keys.and_then(|keys| keys.revoked_user_keys().ok()).unwrap_or_default();
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
-    let destroy = |on_step: Say<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
+    let destroy =
+        |on_step: StepCallback<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
     let left = with_progress(cluster, &mut reporter(format), None, again, |_step| {}, destroy)?;
     let mut text = if was_known {
         format!("cluster {name} is gone\n")

@@ -12,7 +12,7 @@ use crate::apply::recover::{
     self, Recovered, RecoveredSlots, Survivor, SurvivorReport, inspect_survivors,
 };
 use crate::cli::exit;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::host::unit;
 use crate::wire::error::Failure;
 use crate::wire::show::report::table;
@@ -82,7 +82,7 @@ pub(super) fn execute(
 ) -> Result<Reply, Failure> {
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
     let (verb, args) = (operation.verb(), operation.args());
-    let work = |on_step: Say<'_>| recover::recover(cluster, from, lost, revision, on_step);
+    let work = |on_step: StepCallback<'_>| recover::recover(cluster, from, lost, revision, on_step);
     let recovered = journaled(cluster, verb, &args, &mut reporter(format), work)?;
     Ok(report(cluster, lost, &recovered))
 }

@@ -6,7 +6,7 @@ use super::progress::reporter;
 use super::reply::Reply;
 use crate::apply::deploy::apply;
 use crate::cli::exit;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::gather::of_nodes;
 use crate::plan::planner::plan_nodes;
 use crate::plan::step::{Action, Step};
@@ -41,7 +41,8 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let started = plan.steps.iter().filter(|step| step.action == Action::Start);
     let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();
     if !started.is_empty() || !plan.blockers.is_empty() {
-        let work = |on_step: Say<'_>| apply(cluster, "start", &plan, &facts, None, on_step);
+        let work =
+            |on_step: StepCallback<'_>| apply(cluster, "start", &plan, &facts, None, on_step);
         journaled(cluster, "start", names, &mut reporter(format), work)?;
     }
     Ok(started_reply("started", &started))

@@ -23,7 +23,7 @@ use crate::cli::ctl::progress::reporter;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output::warn;
 use crate::desired::Desired;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::keys::issued::{Issued, IssuedState};
 use crate::keys::people::new_key_note;
 use crate::keys::{ConfigFiles, OPERATOR};
@@ -278,7 +278,7 @@ impl KeysCommand<'_> {
     pub(super) fn run<T>(
         self,
         operation: &KeyOperation,
-        work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
+        work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let args = operation.args(match operation {
             // These show no plan, and report how they catch up among their steps.

@@ -12,7 +12,7 @@
 use crate::cli::ctl::interrupt;
 use crate::cli::progress_view;
 use crate::files::environment;
-use crate::host::reach::child::{Tethered, deaf};
+use crate::host::reach::child::{ChildGuard, ignoring_sigint};
 use crate::keys::signers::{Passphrase, Unasked};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -108,11 +108,11 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
     let failed = |what: &dyn std::fmt::Display| {
         Unasked::Nobody(format!("SSH_ASKPASS ({}) {what}", program.display()))
     };
-    let mut command = deaf(program);
+    let mut command = ignoring_sigint(program);
     command.arg(OsStr::new(message.trim_end())).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(|error| failed(&format!("cannot be run: {error}")))?;
     let output = child.stdout.take();
-    let mut child = Tethered::new(child);
+    let mut child = ChildGuard::new(child);
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
     let typed = read_line(&mut output, |_| Key::Other, || Ok(()));
     if let Ok(TypedLine::Typed(_)) = typed {

@@ -9,7 +9,7 @@ use super::host_records::recorded_paths;
 use crate::desired::Connection;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
-use crate::facts::state::{Handout, KnownMember};
+use crate::facts::state::{GenesisDelivery, KnownMember};
 use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
@@ -124,7 +124,7 @@ pub(crate) fn recorded_members(cluster: &Cluster) -> Vec<KnownMember> {
     let mut members = state.known().members;
     members.retain(|member| {
         let founder = state.node(&member.name).filter(|founder| founder.id == member.id);
-        founder.is_none_or(|founder| founder.genesis == Handout::Given)
+        founder.is_none_or(|founder| founder.genesis == GenesisDelivery::Given)
     });
     members
 }

@@ -58,7 +58,7 @@ impl Host for LocalHost {
                 Answer::Pid(lifecycle::start(&paths).inspect(|_| install::keep_reserve(&paths))?)
             }
             Call::Halt(paths, how) => Answer::Halted(lifecycle::halt(&paths, how)?),
-            Call::Reload(paths) => Answer::Told(lifecycle::reload(&paths)?),
+            Call::Reload(paths) => Answer::Signalled(lifecycle::reload(&paths)?),
             Call::Remove(paths) => {
                 self.release(&paths);
                 Answer::Left(lifecycle::remove(&paths)?)

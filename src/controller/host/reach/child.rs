@@ -49,7 +49,7 @@ fn running() -> MutexGuard<'static, BTreeSet<u32>> {
 }
 
 /// Returns a command that runs `program` with SIGINT ignored.
-pub fn deaf(program: impl AsRef<OsStr>) -> Command {
+pub fn ignoring_sigint(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", IGNORE_SIGINT]).arg(program);
     command
@@ -90,13 +90,13 @@ pub(super) fn log_in_at_terminal(
 }
 
 /// A child process that is killed when this value is dropped or `end_all` is called.
-pub struct Tethered(Child);
+pub struct ChildGuard(Child);
 
-impl Tethered {
+impl ChildGuard {
     /// Registers a child process. Call this immediately after spawning the child.
-    pub fn new(child: Child) -> Tethered {
+    pub fn new(child: Child) -> ChildGuard {
         running().insert(child.id());
-        Tethered(child)
+        ChildGuard(child)
     }
 
     /// Kills the child if it is still running.
@@ -129,7 +129,7 @@ impl Tethered {
     }
 }
 
-impl Drop for Tethered {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         self.kill();
         self.wait();
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn a_child_ignores_sigint_and_keeps_its_arguments() {
         // The child sends SIGINT to itself, and prints its argument only if it survives.
-        let mut command = deaf("sh");
+        let mut command = ignoring_sigint("sh");
         command.args(["-c", r#"kill -INT $$; printf "%s" "$1""#, "sh", "a b; $c"]);
         let output = command.output().unwrap();
         assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"a b; $c"[..]));
@@ -161,19 +161,19 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_reported() {
-        let output = deaf("no-such-program").output().unwrap();
+        let output = ignoring_sigint("no-such-program").output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(stderr.contains(NOT_FOUND) && stderr.contains("no-such-program"), "{stderr}");
     }
 
     #[test]
     fn a_child_ends_when_it_is_dropped() {
-        let mut child = deaf("cat");
+        let mut child = ignoring_sigint("cat");
         let mut child = child.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (_input, mut output) = (child.stdin.take(), child.stdout.take().unwrap());
-        let tethered = Tethered::new(child);
-        assert!(running().contains(&tethered.id()));
-        drop(tethered);
+        let guard = ChildGuard::new(child);
+        assert!(running().contains(&guard.id()));
+        drop(guard);
         assert_eq!(output.read(&mut [0]).unwrap(), 0, "the output pipe is closed");
     }
 }

@@ -5,7 +5,7 @@
 //! mandatory options come first on the command line. All other options come from the operator's own
 //! configuration.
 
-use super::child::{Tethered, deaf};
+use super::child::{ChildGuard, ignoring_sigint};
 use crate::files::environment;
 use crate::transport::client::config_text::escape_tokens;
 use crate::transport::client::unused_login::LoginAttempt;
@@ -168,7 +168,7 @@ impl Login {
     /// Tries to forward a connection to `port`. Returns the error output of `ssh`, or `None` on a
     /// timeout.
     fn try_forwarding(&self, port: u16) -> Option<String> {
-        let mut ssh = deaf(SSH);
+        let mut ssh = ignoring_sigint(SSH);
         ssh.args(["-W", &format!("127.0.0.1:{port}"), "-S", "none", "-o", "LogLevel=INFO"]);
         ssh.args(self.words()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // This process may outlive `paxos-ctl`, so keep it from prompting on the terminal.
@@ -178,7 +178,7 @@ impl Login {
         let (stderr, (sender, errors)) = (child.stderr.take(), mpsc::sync_channel(1));
         std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
         let errors = errors.recv_timeout(FORWARDING_TEST_TIMEOUT);
-        let (output, child) = (child.stdout.take(), Tethered::new(child));
+        let (output, child) = (child.stdout.take(), ChildGuard::new(child));
         if let (Err(_), Some(output)) = (&errors, output) {
             login.finish_unused(child.id(), output.into(), child);
         }
@@ -212,7 +212,7 @@ impl Login {
     }
 
     fn query_proxy(&self) -> Result<bool, String> {
-        let effective_config = deaf(SSH).arg("-G").args(self.words()).output();
+        let effective_config = ignoring_sigint(SSH).arg("-G").args(self.words()).output();
         let output = effective_config.map_err(|error| format!("cannot run {SSH}: {error}"))?;
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());

@@ -303,7 +303,7 @@ impl RemoteHost {
             }
             Call::LogTail(..) => return Ok(Answer::Lines(Vec::new())),
             Call::Halt(..) => Answer::Halted(Halted::WasNotRunning),
-            Call::Reload(_) => Answer::Told(None),
+            Call::Reload(_) => Answer::Signalled(None),
             Call::Remove(_) => Answer::Left(Vec::new()),
             _ => {
                 let reason = "nothing is installed on the host";

@@ -2,7 +2,7 @@
 //! on a host or in a pod.
 
 use super::child;
-use super::child::Tethered;
+use super::child::ChildGuard;
 use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL, SshExit};
 use super::login::{Login, SSH};
 use super::pipe::{StderrCollector, TimedReader};
@@ -36,7 +36,7 @@ pub(crate) struct RemoteProcess {
     input: Option<ChildStdin>,
     /// The local process. It is killed on drop, because it might never exit by itself if the host
     /// is unreachable.
-    pub(super) child: Tethered,
+    pub(super) child: ChildGuard,
     pub(crate) output: TimedReader,
     stderr_tail: StderrCollector,
     /// Whether an SSH host has responded yet. Until it has, any error output comes from `ssh`
@@ -58,7 +58,7 @@ impl RemoteProcess {
         limit: Duration,
     ) -> Result<(RemoteProcess, Instant), ConnectError> {
         let ssh = || {
-            let mut ssh = child::deaf(SSH);
+            let mut ssh = child::ignoring_sigint(SSH);
             ssh.arg("-T").args(login.words_of_master()).arg(command);
             ssh
         };
@@ -78,7 +78,7 @@ impl RemoteProcess {
 
     /// Runs `kubectl` with the arguments `args`. `pod` is used for error messages.
     pub(super) fn at_pod(pod: &Pod, args: &[String]) -> Result<RemoteProcess, ConnectError> {
-        let mut kubectl = child::deaf(KUBECTL);
+        let mut kubectl = child::ignoring_sigint(KUBECTL);
         kubectl.args(args);
         RemoteProcess::of(
             Destination::Pod(pod.clone()),
@@ -97,7 +97,7 @@ impl RemoteProcess {
         let mut child = child
             .map_err(|error| ConnectError::new(format!("cannot run {program}: {error}"), hint))?;
         let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let child = Tethered::new(child);
+        let child = ChildGuard::new(child);
         let (input @ Some(_), Some(output), Some(errors)) = pipes else {
             return Err(ConnectError::new(
                 format!("cannot open pipes to {program}"),

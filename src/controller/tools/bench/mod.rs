@@ -15,7 +15,7 @@ pub mod report;
 use crate::advice::rounded;
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::observe::client::Contact;
 use crate::wire::client_request::{At, Attach, Condition, Detail, Request, Response, Scan};
 use crate::wire::error::{Code, Failure};
@@ -136,7 +136,7 @@ pub(crate) fn run(
     names: &[String],
     options: &BenchOptions,
     is_stopped: fn() -> bool,
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<BenchReport, Failure> {
     let prefix = format!("{PREFIX}{:08x}/", rand::random::<u32>());
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
@@ -177,7 +177,7 @@ pub(crate) fn run(
 pub(crate) fn clean_up(
     cluster: &Cluster,
     names: &[String],
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<u64, Failure> {
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
     on_step(&format!("delete all keys under {PREFIX}"))?;

@@ -13,7 +13,7 @@ use super::machine::{grade_host, grade_unexamined};
 use super::occupied::{KnownCluster, grade_cluster, grade_port, no_address};
 use super::report::{Grade, HostReport, Report, Row};
 use crate::desired::NodeSpec;
-use crate::facts::cluster::{Cluster, Say};
+use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::placement::homes::elsewhere;
 use crate::host::NodePaths;
 use crate::host::agent::test_listener::LISTEN_TIMEOUT;
@@ -42,7 +42,7 @@ type TriedFrom<'a> = Vec<(&'a str, DialResults)>;
 
 /// Checks every host and returns the report. Host problems appear in the report; this fails if the
 /// controller's own files cannot be read.
-pub(crate) fn check(cluster: &Cluster, on_step: Say<'_>) -> Result<Report, Failure> {
+pub(crate) fn check(cluster: &Cluster, on_step: StepCallback<'_>) -> Result<Report, Failure> {
     let keys = cluster.open_keys()?;
     let state = cluster.state()?;
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
@@ -71,7 +71,7 @@ fn try_logins<'a>(
     cluster: &Cluster,
     subjects: &[&ExaminedHost<'a>],
     ca_keys: &[String],
-    on_step: Say<'_>,
+    on_step: StepCallback<'_>,
 ) -> Result<(Vec<HostError>, TriedFrom<'a>), Failure> {
     let callers = subjects.iter().filter_map(|subject| subject.examined.probed.caller.clone().ok());
     let callers: Vec<String> = callers.collect();

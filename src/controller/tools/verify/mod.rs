@@ -117,7 +117,7 @@ pub struct Stream {
 
 /// The results of a command and of the requests that ran during it.
 #[derive(Debug, Clone, Default)]
-pub struct Meanwhile {
+pub struct ResultsUnderLoad {
     /// The result of the command.
     pub asked: NodeCommand,
     /// The command's start and end times, measured from the same instant as the times in
@@ -139,7 +139,7 @@ pub trait Nodes {
     fn ask(&self, requests: &[Ask], limit: Duration) -> Vec<NodeCommand>;
 
     /// Runs one command while `streams` send requests before, during and after it.
-    fn ask_meanwhile(&self, ask: &Ask, streams: &[Stream], limit: Duration) -> Meanwhile;
+    fn ask_meanwhile(&self, ask: &Ask, streams: &[Stream], limit: Duration) -> ResultsUnderLoad;
 
     /// Returns whether the user has interrupted the run.
     fn interrupted(&self) -> bool {

@@ -8,7 +8,7 @@
 use super::transfer::Timed;
 use super::turn::Turn;
 use super::verdict::{NodeCommand, Verdict};
-use super::{Ask, Interrupted, Meanwhile, Nodes, Pace, Stream, verify};
+use super::{Ask, Interrupted, Nodes, Pace, ResultsUnderLoad, Stream, verify};
 use crate::advice::rounded;
 use crate::client::endpoint::{
     ChannelEvent, CommandStream, NodeEndpoint, StreamInput, StreamOutput,
@@ -150,7 +150,12 @@ impl Nodes for SshNodes {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    fn ask_meanwhile(&self, request: &Ask, streams: &[Stream], limit: Duration) -> Meanwhile {
+    fn ask_meanwhile(
+        &self,
+        request: &Ask,
+        streams: &[Stream],
+        limit: Duration,
+    ) -> ResultsUnderLoad {
         let begun = Instant::now();
         let (stage, stages) = watch::channel(CommandStage::Flow);
         let (began, mut beginnings) = mpsc::channel(streams.len().max(1));
@@ -198,14 +203,14 @@ impl Nodes for SshNodes {
         };
         let (flows, (result, span)) =
             self.node_client.run(async { futures::future::join(flows, command).await });
-        let mut meanwhile = Meanwhile { asked: result, span, ..Meanwhile::default() };
+        let mut results = ResultsUnderLoad { asked: result, span, ..ResultsUnderLoad::default() };
         for (node, requests) in flows {
             match requests {
-                Ok(requests) => _ = meanwhile.requests.insert(node, requests),
-                Err(why) => _ = meanwhile.unreached.insert(node, why),
+                Ok(requests) => _ = results.requests.insert(node, requests),
+                Err(why) => _ = results.unreached.insert(node, why),
             }
         }
-        meanwhile
+        results
     }
 }
 

@@ -177,10 +177,10 @@ fn check_requests(findings: &mut Findings, node: &str, requests: &[Timed], trans
         findings.wrong(format!("{node}: {} more such requests", failed.len() - FAILED_SHOWN));
     }
     if failed.is_empty() && !requests.is_empty() {
-        let meanwhile: Vec<&Timed> =
+        let overlapping: Vec<&Timed> =
             requests.iter().filter(|request| transfer.overlaps(request)).collect();
-        let (all, count) = (requests.len(), meanwhile.len());
-        let longest = meanwhile.iter().filter_map(|request| request.waited()).max();
+        let (all, count) = (requests.len(), overlapping.len());
+        let longest = overlapping.iter().filter_map(|request| request.waited()).max();
         let waited = longest.map_or(String::new(), |longest| {
             format!("; the longest of these waited {}", ms(longest))
         });

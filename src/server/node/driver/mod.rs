@@ -49,7 +49,7 @@ use crate::node::snapshots::NodeSnapshots;
 pub use crate::node::start::parts::Parts;
 use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::StartState;
-pub use crate::node::state::applied::{Judge, StoreView};
+pub use crate::node::state::applied::{BundleValidator, StoreView};
 use crate::node::state::events::{Event, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;

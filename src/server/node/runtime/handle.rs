@@ -273,20 +273,20 @@ impl NodeHandle {
         &self,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<Sight, RequestError> {
+    ) -> Result<ReadView, RequestError> {
         if self.reads.has_store() {
             if linearizable {
                 self.read_barrier(deadline).await?;
             }
             // The node may have discarded its store meanwhile.
             if let Some(view) = self.view(deadline).await? {
-                return Ok(Sight::Here(Arc::new(view.without_history())));
+                return Ok(ReadView::Here(Arc::new(view.without_history())));
             }
         }
         // No read barrier is needed here. The first query carries `linearizable` and the deadline
         // to the remote node, which enforces both.
         let token = self.reads.token();
-        Ok(Sight::Elsewhere(Borrowed {
+        Ok(ReadView::Elsewhere(Borrowed {
             node: self.clone(),
             token,
             linearizable,
@@ -483,7 +483,7 @@ fn with_permits<T, F: FnOnce(Result<T, RequestError>)>(
 }
 
 /// A consistent view of the store, either local or remote.
-pub enum Sight {
+pub enum ReadView {
     /// An immutable view of this node's store.
     Here(Arc<StoreView>),
     /// A view of another node's store, fetched page by page. All pages come from the same revision.

@@ -2,7 +2,7 @@
 
 use crate::config::TimeoutBounds;
 use crate::disk::snapshots::{Loaded, Snapshots};
-use crate::node::state::applied::Judge;
+use crate::node::state::applied::BundleValidator;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::record::Recovered;
 use crate::telemetry::metrics::ConsensusMetrics;
@@ -29,7 +29,7 @@ pub struct Parts<L, P, W> {
     /// The driver's metrics.
     pub metrics: ConsensusMetrics,
     /// Validates the trust bundles (signed lists of trusted CAs) that appear in the log.
-    pub judge: Judge,
+    pub judge: BundleValidator,
     /// Writes and receives snapshots.
     pub snapshots: Box<dyn Snapshots>,
     /// The snapshot loaded at startup, if any. It is the newest snapshot for which the log holds

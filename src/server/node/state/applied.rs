@@ -72,11 +72,11 @@ const PREFETCHED_MAX: usize = 32;
 const PREFETCHED_FROM_BYTES: u64 = 8 << 20;
 
 /// Validates each trust bundle in log order, given its claimed epoch and its signed text.
-pub type Judge = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
+pub type BundleValidator = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
 
 /// The inputs from which `Applied` is built at startup.
 pub(crate) struct StartState {
-    pub(crate) validator: Judge,
+    pub(crate) validator: BundleValidator,
     /// The newest snapshot, if there is one.
     pub(crate) loaded: Option<Loaded>,
     /// The minimum number of entry bytes between two snapshots.
@@ -103,7 +103,7 @@ pub(crate) struct Applied {
     order: TermTracker,
     /// The known cluster version. A node without a store can detect only versions 4 and later.
     cluster_version: u16,
-    validator: Judge,
+    validator: BundleValidator,
     views: Arc<ArcSwapOption<StoreView>>,
     /// True after `adopt`, until the node's published status shows that the node has a store. In
     /// the meantime, `withdraw` must keep the view published, or readers would conclude that the
@@ -595,7 +595,7 @@ mod tests {
     fn bundles_are_validated_in_order_with_or_without_a_store() {
         for with_store in [true, false] {
             let (sender, validated) = std::sync::mpsc::sync_channel(8);
-            let validator: Judge = Box::new(move |epoch, signed: &[u8]| {
+            let validator: BundleValidator = Box::new(move |epoch, signed: &[u8]| {
                 sender.try_send((epoch, signed.to_vec())).unwrap();
                 None
             });

@@ -5,7 +5,7 @@ use super::event::RequestError;
 use crate::api::node;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::trace::Traced;
-use crate::node::runtime::handle::{Borrowed, NodeHandle, Sight, SnapshotStream, ViewOrigin};
+use crate::node::runtime::handle::{Borrowed, NodeHandle, ReadView, SnapshotStream, ViewOrigin};
 use crate::node::state::applied::StoreView;
 use crate::node::state::events;
 use crate::paxos::ballot::NodeId;
@@ -23,7 +23,7 @@ impl NodeHandle {
         &self,
         linearizable: bool,
         deadline: Instant,
-    ) -> Result<Sight, RequestError> {
+    ) -> Result<ReadView, RequestError> {
         Ok(self.store_view(linearizable, deadline).await?)
     }
 
@@ -96,7 +96,7 @@ pub trait Reads: Send + Sync + 'static {
     }
 }
 
-impl Reads for Sight {
+impl Reads for ReadView {
     async fn get(&self, key: &Bytes) -> Result<Option<Record>, RequestError> {
         Ok(node::Reads::get(self, key).await?)
     }

@@ -414,8 +414,12 @@ impl Cluster {
             self.check_health().await;
             self.learn_members(&mut listed).await;
             let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_INTERVAL);
-            if is_due && self.state().trouble.is_none() && self.learn_cluster().await {
-                last = Some(Instant::now());
+            if is_due && self.state().trouble.is_none() {
+                self.fetch_id_and_version().await;
+                // Limit the rate of queries only while they have to be repeated.
+                if !self.login.load().has_history.load(Ordering::Relaxed) {
+                    last = Some(Instant::now());
+                }
             }
             self.login.load_full().learn_name(self.state().trouble.is_none()).await;
             is_forced = tokio::time::timeout(POLL_INTERVAL, self.reload.notified()).await.is_ok();
@@ -437,12 +441,12 @@ impl Cluster {
     }
 
     /// Queries the cluster's id and version. The sidecar needs version 4 or later to request a
-    /// minimum revision for non-linearizable reads. Returns true if that version has not been seen
-    /// yet, so that the query must be repeated later.
-    async fn learn_cluster(&self) -> bool {
+    /// minimum revision for non-linearizable reads. Once a node has reported such a version, this
+    /// method sets `Login::has_history`, and sends no more queries with those credentials.
+    async fn fetch_id_and_version(&self) {
         let login = self.login.load_full();
         if login.has_history.load(Ordering::Relaxed) {
-            return false;
+            return;
         }
         if let Ok(reply) = query_node(&login.client, Verb::Status, QUERY_TIMEOUT).await
             && let Some(id) = reply.json["cluster_id"].as_str()
@@ -455,7 +459,6 @@ impl Cluster {
             self.floor().is_supported.store(is_new, Ordering::Relaxed);
             login.has_history.store(is_new, Ordering::Relaxed);
         }
-        !login.has_history.load(Ordering::Relaxed)
     }
 
     /// Switches to new credentials if the files have changed. Returns the retry state if the new
@@ -528,7 +531,7 @@ impl Cluster {
         let (is_connected, trouble) = (verdict.is_from_node(), verdict.trouble());
         // Fetch the cluster's id before reporting readiness, because the etcd API may need it.
         if trouble.is_none() && self.floor().cluster.get().is_none() {
-            Box::pin(self.learn_cluster()).await;
+            Box::pin(self.fetch_id_and_version()).await;
         }
         self.metrics.connected.set(is_connected.into());
         self.lock().has_connected |= is_connected;

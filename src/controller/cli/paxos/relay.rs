@@ -112,21 +112,22 @@ async fn send_request(
         let mut printer =
             Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
         let (line, limit) = (request.to_line(), left.max(ACCEPT_TIMEOUT_MIN));
-        let needs_quorum = search.wants_quorum && !endpoint.forces_command();
-        let stream = match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer)
-            .await
-        {
-            Ok(stream) => stream,
-            Err(why) => {
-                search.has_skipped |= matches!(why, SkipReason::NoQuorum);
-                let error = match why {
-                    SkipReason::Closed(error) => error,
-                    SkipReason::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
-                };
-                search.errors.record(endpoint, error, &request.verb)?;
-                continue;
-            }
-        };
+        let needs_quorum = search.state.wants_quorum() && !endpoint.forces_command();
+        let stream =
+            match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer).await {
+                Ok(stream) => stream,
+                Err(why) => {
+                    let error = match why {
+                        SkipReason::Closed(error) => error,
+                        SkipReason::NoQuorum => {
+                            search.state = RetryState::SkippedNode;
+                            AskError::Unreachable("it has no quorum".to_owned())
+                        }
+                    };
+                    search.errors.record(endpoint, error, &request.verb)?;
+                    continue;
+                }
+            };
         let given = value.clone().map(Input::Value).or_else(|| input.take());
         // Open-ended commands, such as a batch or `logs --follow`, have no overall timeout. SSH
         // detects a dead node, and the user can press Ctrl-C.
@@ -145,13 +146,12 @@ async fn send_request(
                 if was_shown || !request.verb.is_retryable() {
                     return Err(lost(&reason, request.verb.is_write()));
                 }
-                search.errors.reset_round();
                 search.errors.may_be_applied |= request.verb.is_write();
-                search.errors.reasons.push(reason);
+                search.errors.current.reasons.push(reason);
             }
         }
     }
-    if search.is_interrupted {
+    if search.state == RetryState::Interrupted {
         return search.errors.interrupted();
     }
     search.errors.into_result(endpoints, search.started.elapsed())
@@ -167,6 +167,26 @@ fn closed_stdout_result(verb: &Verb) -> Result<u8, Failure> {
     Ok(exit::DONE)
 }
 
+/// Which nodes a [`Search`] may still send the command to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RetryState {
+    /// Only a node that has a quorum. No node has been skipped in this round.
+    SeekingQuorum,
+    /// Only a node that has a quorum. This round has skipped a node because it had none.
+    SkippedNode,
+    /// Any reachable node, whether or not it has a quorum.
+    AnyNode,
+    /// No node, because the user has pressed Ctrl-C.
+    Interrupted,
+}
+
+impl RetryState {
+    /// Returns whether to skip nodes that have no quorum.
+    fn wants_quorum(self) -> bool {
+        matches!(self, RetryState::SeekingQuorum | RetryState::SkippedNode)
+    }
+}
+
 /// Tries the endpoints in rounds until the request times out. Each round tries every endpoint once.
 struct Search<'a> {
     endpoints: &'a [NodeEndpoint],
@@ -174,11 +194,7 @@ struct Search<'a> {
     waiting: Vec<&'a NodeEndpoint>,
     started: Instant,
     timeout: Duration,
-    /// Whether to skip nodes that have no quorum.
-    wants_quorum: bool,
-    /// Whether this round has skipped a node that had no quorum.
-    has_skipped: bool,
-    is_interrupted: bool,
+    state: RetryState,
     backoff: Backoff,
     errors: AttemptErrors,
 }
@@ -186,14 +202,13 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(endpoints: &'a [NodeEndpoint], request: &ParsedCommand) -> Search<'a> {
         let prefers_quorum = request.verb.needs_quorum() || request.verb.is_batch();
+        let wants_quorum = prefers_quorum && endpoints.len() > 1;
         Search {
             endpoints,
             waiting: endpoints.iter().collect(),
             started: Instant::now(),
             timeout: request.timeout,
-            wants_quorum: prefers_quorum && endpoints.len() > 1,
-            has_skipped: false,
-            is_interrupted: false,
+            state: if wants_quorum { RetryState::SeekingQuorum } else { RetryState::AnyNode },
             backoff: Backoff::default(),
             errors: AttemptErrors::default(),
         }
@@ -210,7 +225,7 @@ impl<'a> Search<'a> {
             }
             let dials = self.waiting.iter().map(|it| it.open(left));
             let Some(First { opened, closed }) = unless_interrupted(first(dials)).await else {
-                self.is_interrupted = true;
+                self.state = RetryState::Interrupted;
                 return Ok(None);
             };
             let mut tried: Vec<usize> = closed.iter().map(|(index, _)| *index).collect();
@@ -232,26 +247,34 @@ impl<'a> Search<'a> {
     /// Backs off and starts the next round. Returns false if the search should give up.
     async fn next_round(&mut self, verb: &Verb) -> bool {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
-        (self.errors.is_over, self.waiting) = (true, self.endpoints.iter().collect());
-        let has_skipped = std::mem::take(&mut self.has_skipped);
-        // After half the timeout, stop skipping nodes that have no quorum. Such a node can hold the
-        // request until a leader is elected, or return an error that explains the outage.
-        //
-        // For `paxos batch`, stop skipping them after the first round. The batch may consist of
-        // local reads, which need no quorum.
-        if has_skipped && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
-            self.wants_quorum = false;
-            return true;
+        self.errors.end_round();
+        self.waiting = self.endpoints.iter().collect();
+        if self.state == RetryState::SkippedNode {
+            // After half the timeout, stop skipping nodes that have no quorum. Such a node can hold
+            // the request until a leader is elected, or return an error that explains the outage.
+            //
+            // For `paxos batch`, stop skipping them after the first round. The batch may consist of
+            // local reads, which need no quorum.
+            if verb.is_batch() || elapsed + wait >= self.timeout / 2 {
+                self.state = RetryState::AnyNode;
+                return true;
+            }
+            self.state = RetryState::SeekingQuorum;
+        } else {
+            let is_denied_by_all = self.errors.latest().denied == self.endpoints.len();
+            // Do not start a new round just before the deadline. Its connection attempts would time
+            // out, and those timeouts would replace the more useful errors collected so far.
+            let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
+            let is_refused = self.errors.refusal.is_some();
+            if !verb.accesses_data() || is_denied_by_all || is_late || is_refused {
+                return false;
+            }
         }
-        let is_hopeless = !verb.accesses_data() || self.errors.denied == self.endpoints.len();
-        // Do not start a new round just before the deadline. Its connection attempts would time
-        // out, and those timeouts would replace the more useful errors collected so far.
-        let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
-        if !has_skipped && (is_hopeless || is_late || self.errors.refusal.is_some()) {
+        if unless_interrupted(tokio::time::sleep(wait)).await.is_none() {
+            self.state = RetryState::Interrupted;
             return false;
         }
-        self.is_interrupted = unless_interrupted(tokio::time::sleep(wait)).await.is_none();
-        !self.is_interrupted
+        true
     }
 }
 
@@ -290,15 +313,22 @@ fn take_value(verb: &mut Verb) -> Option<Bytes> {
     })
 }
 
+/// The errors of one round over the endpoints.
+#[derive(Default)]
+struct RoundErrors {
+    reasons: Vec<String>,
+    /// How many endpoints denied access.
+    denied: usize,
+}
+
 /// The errors collected from the endpoints.
 #[derive(Default)]
 struct AttemptErrors {
-    reasons: Vec<String>,
-    denied: usize,
+    current: RoundErrors,
+    /// The errors of the last completed round that had any.
+    previous: RoundErrors,
+    /// Whether an attempt in any round may have applied the write.
     may_be_applied: bool,
-    /// Whether the round that produced these errors has ended. If so, they are cleared when the
-    /// next round records its first error.
-    is_over: bool,
     /// The buffered response of the last node that had no quorum.
     refusal: Option<Printer>,
 }
@@ -311,10 +341,9 @@ impl AttemptErrors {
         verb: &Verb,
     ) -> Result<(), Failure> {
         let reason = format!("{}: {error}", endpoint.name());
-        self.reset_round();
         match error {
             AskError::Unreachable(_) => {}
-            AskError::Denied(_) => self.denied += 1,
+            AskError::Denied(_) => self.current.denied += 1,
             AskError::Broken(_) if verb.is_retryable() => self.may_be_applied |= verb.is_write(),
             AskError::Broken(_) => return Err(lost(&reason, verb.is_write())),
             AskError::Unsendable(message) => {
@@ -324,23 +353,25 @@ impl AttemptErrors {
                 ));
             }
         }
-        self.reasons.push(reason);
+        self.current.reasons.push(reason);
         Ok(())
     }
 
-    /// Clears the previous round's errors if a new round has started. `may_be_applied` is kept,
-    /// because an earlier attempt may still have taken effect.
-    fn reset_round(&mut self) {
-        if std::mem::take(&mut self.is_over) {
-            self.reasons.clear();
-            self.denied = 0;
+    fn end_round(&mut self) {
+        if !self.current.reasons.is_empty() {
+            self.previous = std::mem::take(&mut self.current);
         }
+    }
+
+    /// Returns the errors of the latest round that had any.
+    fn latest(&self) -> &RoundErrors {
+        if self.current.reasons.is_empty() { &self.previous } else { &self.current }
     }
 
     /// The result after an interrupt.
     fn interrupted(self) -> Result<u8, Failure> {
         if self.may_be_applied {
-            Err(lost(&node_errors::combine(&self.reasons), true))
+            Err(lost(&node_errors::combine(&self.latest().reasons), true))
         } else {
             Ok(Code::Interrupted.exit())
         }
@@ -357,11 +388,11 @@ impl AttemptErrors {
     }
 
     fn into_failure(self, endpoints: &[NodeEndpoint], tried: Duration) -> Failure {
-        let reasons = node_errors::combine(&self.reasons);
+        let reasons = node_errors::combine(&self.latest().reasons);
         if self.may_be_applied {
             return lost(&reasons, true);
         }
-        if self.denied == endpoints.len() {
+        if self.latest().denied == endpoints.len() {
             if let Some(failure) = failure_at_bastion(&reasons) {
                 return failure;
             }

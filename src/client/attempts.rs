@@ -97,17 +97,17 @@ impl Class {
     }
 
     /// Returns the time after which an attempt is late, unless that is not before the deadline.
-    fn patience(self, left: Duration, nodes: usize) -> Option<Duration> {
+    fn late_after(self, left: Duration, nodes: usize) -> Option<Duration> {
         // A renewal is worth a new connection even if there is only one node.
         let shares = nodes.clamp(1 + usize::from(self == Class::Renewal), SHARES_MAX) as u32;
-        let patience = match self {
+        let late_after = match self {
             Class::Unrepeatable => return None,
             Class::Poll(millis) => (left / shares)
                 .min(POLL_SILENCE_MAX)
                 .max(Duration::from_millis(millis).saturating_add(GRACE)),
             _ => (left / shares).max(ATTEMPT_TIME_MIN),
         };
-        Some(patience).filter(|patience| *patience < left)
+        Some(late_after).filter(|late_after| *late_after < left)
     }
 }
 
@@ -160,15 +160,15 @@ impl<N: Opens> Task<'_, N> {
             Err(error) => return Step::NoChannel(error),
         };
         let mut left = left_until(deadline);
-        let mut patience = class.patience(left, cluster.node_count());
+        let mut late_after = class.late_after(left, cluster.node_count());
         if class == Class::Renewal {
-            let (primary, limit) = ((&client, connection.as_ref()), patience.unwrap_or(left));
+            let (primary, limit) = ((&client, connection.as_ref()), late_after.unwrap_or(left));
             client =
                 Box::pin(cluster.link.renewals(primary, generation, limit)).await.unwrap_or(client);
             let spent = left.saturating_sub(left_until(deadline));
-            (left, patience) = (left - spent, patience.map(|it| it.saturating_sub(spent)));
+            (left, late_after) = (left - spent, late_after.map(|it| it.saturating_sub(spent)));
         }
-        let attempt = match InFlight::start(client, call, left, patience).await {
+        let attempt = match InFlight::start(client, call, left, late_after).await {
             Ok(call) => Attempt { call, connection, generation },
             Err(error) => return Step::Ended { result: Err(error), generation },
         };
@@ -319,7 +319,7 @@ impl Results {
                 result = Err(RpcError::Lost("the response came from another cluster".to_owned()));
             }
             task.record(&attempt, &result);
-            if let Some(outcome) = self.judge(task, result, attempt.generation) {
+            if let Some(outcome) = self.handle_result(task, result, attempt.generation) {
                 return Some(outcome);
             }
         }
@@ -344,7 +344,9 @@ impl Results {
     fn after<N: Opens>(&mut self, task: &Task<'_, N>, step: Step) -> Option<Outcome> {
         match step {
             Step::Ended { result: Ok(response), .. } => return Some(Ok(response)),
-            Step::Ended { result, generation } => return self.judge(task, result, generation),
+            Step::Ended { result, generation } => {
+                return self.handle_result(task, result, generation);
+            }
             Step::Late(attempt) => {
                 task.cluster.fail_over(attempt.generation);
                 task.cluster.link.current().hedging.count += 1;
@@ -366,7 +368,7 @@ impl Results {
 
     /// Returns the result of an attempt if it is definite. Otherwise, records it, and fails over
     /// from the connection `generation` if another node may do better.
-    fn judge<N: Opens>(
+    fn handle_result<N: Opens>(
         &mut self,
         task: &Task<'_, N>,
         result: RpcResult,
@@ -375,7 +377,9 @@ impl Results {
         let Task { cluster, call, .. } = *task;
         let (reason, is_lost) = match result {
             Ok(response) => return Some(Ok(response)),
-            Err(RpcError::Failed(failure)) => return self.judge_failure(task, failure, generation),
+            Err(RpcError::Failed(failure)) => {
+                return self.handle_failure(task, failure, generation);
+            }
             Err(RpcError::Lost(reason)) => (reason, true),
             Err(RpcError::NotSent(reason)) => (reason, false),
         };
@@ -395,7 +399,7 @@ impl Results {
         None
     }
 
-    fn judge_failure<N: Opens>(
+    fn handle_failure<N: Opens>(
         &mut self,
         task: &Task<'_, N>,
         failure: Failure,

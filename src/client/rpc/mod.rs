@@ -192,14 +192,14 @@ impl Shared {
     fn enter(
         &self,
         timeout: Duration,
-        patience: Option<Duration>,
+        late_after: Option<Duration>,
     ) -> Result<(u64, bool), RpcError> {
         let limit = timeout.min(TIMEOUT_MAX) + GRACE;
         let (now, state) = (Instant::now(), &mut *self.lock());
         if let Some(reason) = &state.broken {
             return Err(RpcError::NotSent(reason.clone()));
         }
-        let (until, late_at) = (now + limit, patience.map(|it| now + it));
+        let (until, late_at) = (now + limit, late_after.map(|it| now + it));
         self.set_alarm(state, late_at.unwrap_or(until));
         state.next_id += 1;
         let waiting = PendingCall {
@@ -455,12 +455,13 @@ pub(crate) struct InFlight<C: Borrow<RpcClient>> {
 }
 
 impl<C: Borrow<RpcClient>> InFlight<C> {
-    /// Sends a request. With `patience`, which must be less than `timeout`, the call can be late.
+    /// Sends a request. If `late_after` is given, the call counts as late after that time, which
+    /// must be less than `timeout`.
     pub(crate) async fn start(
         owner: C,
         call: &ClientRequest,
         timeout: Duration,
-        patience: Option<Duration>,
+        late_after: Option<Duration>,
     ) -> Result<InFlight<C>, RpcError> {
         let (client, request, mut call) = (owner.borrow(), &call.request, Cow::Borrowed(call));
         if client.dialect == Dialect::First && !call.request.note().is_empty() {
@@ -469,7 +470,7 @@ impl<C: Borrow<RpcClient>> InFlight<C> {
         let mut unknown = too_new(&call.request).filter(|_| client.dialect == Dialect::First);
         let version = call.request.properties().cluster_version;
         if version > rpc::EMPTY_GREETING_VERSION
-            && !Box::pin(client.supports_version(version, patience.unwrap_or(timeout))).await?
+            && !Box::pin(client.supports_version(version, late_after.unwrap_or(timeout))).await?
         {
             unknown.get_or_insert("such requests");
         }
@@ -478,7 +479,7 @@ impl<C: Borrow<RpcClient>> InFlight<C> {
             let hint = ctl_hint!("upgrade the nodes: see {}", "upgrade --help");
             return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
         }
-        let (id, is_alone) = client.shared.enter(timeout, patience)?;
+        let (id, is_alone) = client.shared.enter(timeout, late_after)?;
         let in_flight = InFlight { client: owner, id };
         let RpcClient { shared, queue, .. } = in_flight.client();
         let Source::Request(credit) = shared.source(id, request, timeout) else {

@@ -45,8 +45,8 @@ pub(crate) fn reject_for_pods(
                     "then the credentials, which destroys the cluster permanently: {keys}{secret}"
                 )
             }
-            Err(doubt) if doubt.code == Code::BadSettings => return Err(doubt),
-            Err(doubt) => format!("keep the credentials in {keys}, because {}", doubt.message),
+            Err(error) if error.code == Code::BadSettings => return Err(error),
+            Err(error) => format!("keep the credentials in {keys}, because {}", error.message),
         };
         failure.hint = format!("{}; then their volumes: {volumes}; {keys}", failure.hint);
     }

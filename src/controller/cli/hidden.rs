@@ -1,7 +1,7 @@
 //! Internal subcommands that the binary uses to start its own helper processes. They do not appear
 //! in the help.
 
-use super::lock::{ear, gate, guard};
+use super::lock::{gate, guard, monitor};
 use super::{exit, output, sidecar, supervise, survey};
 use crate::host::agent;
 use crate::host::agent::background::{self, DAEMONISE, SUPERVISE};
@@ -29,7 +29,7 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
         TUNNEL => Some(become_tunnel(rest)),
         guard::GUARD => Some(guard::run(rest)),
         gate::GATE => Some(gate::run(rest)),
-        ear::EAR => Some(ear::run()),
+        monitor::MONITOR => Some(monitor::run()),
         _ => None,
     }
 }

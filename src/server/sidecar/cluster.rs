@@ -15,7 +15,7 @@ use super::delegate::Delegate;
 use super::floor::Floor;
 use super::keys::send_detached;
 use super::metrics::Metrics;
-use super::node_query::{Verdict, query_node};
+use super::node_query::{HealthResult, query_node};
 use crate::client::Client;
 use crate::client::command::Command;
 use crate::client::endpoint::AskError;
@@ -519,16 +519,15 @@ impl Cluster {
     async fn check_health(&self) {
         let (login, before) = (self.login.load_full(), self.state().trouble);
         self.has_response.store(false, Ordering::Relaxed);
-        let mut verdict = Verdict::of(&login.client, QUERY_TIMEOUT).await;
+        let mut health = HealthResult::of(&login.client, QUERY_TIMEOUT).await;
         if before.is_none() {
-            verdict = Box::pin(verdict.confirmed(&login.client, &login.nodes)).await;
+            health = Box::pin(health.confirmed(&login.client, &login.nodes)).await;
         }
         // The sidecar's own traffic may delay the query, and must not make the sidecar unready.
-        if before.is_none() && !verdict.is_from_node() && self.has_response.load(Ordering::Relaxed)
-        {
+        if before.is_none() && !health.is_from_node() && self.has_response.load(Ordering::Relaxed) {
             return;
         }
-        let (is_connected, trouble) = (verdict.is_from_node(), verdict.trouble());
+        let (is_connected, trouble) = (health.is_from_node(), health.trouble());
         // Fetch the cluster's id before reporting readiness, because the etcd API may need it.
         if trouble.is_none() && self.floor().cluster.get().is_none() {
             Box::pin(self.fetch_id_and_version()).await;

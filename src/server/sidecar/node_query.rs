@@ -27,46 +27,46 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 const CONFIRM_NODES_MAX: usize = 9;
 
 /// What a health query shows.
-pub(super) enum Verdict {
+pub(super) enum HealthResult {
     Serves,
     /// A node reports that it does not serve, for this reason.
     Fails(String),
     Unreachable(Failure),
 }
 
-impl Verdict {
-    pub(super) async fn of(client: &Client, timeout: Duration) -> Verdict {
+impl HealthResult {
+    pub(super) async fn of(client: &Client, timeout: Duration) -> HealthResult {
         match query_node(client, Verb::Health, timeout).await {
-            Ok(reply) if reply.json["health"] == "no_quorum" => {
-                Verdict::Fails(reply.json["why"].as_str().unwrap_or("it has no quorum").to_owned())
-            }
-            Ok(_) => Verdict::Serves,
-            Err(failure) => Verdict::Unreachable(failure),
+            Ok(reply) if reply.json["health"] == "no_quorum" => HealthResult::Fails(
+                reply.json["why"].as_str().unwrap_or("it has no quorum").to_owned(),
+            ),
+            Ok(_) => HealthResult::Serves,
+            Err(failure) => HealthResult::Unreachable(failure),
         }
     }
 
     /// Returns `Serves` if any node soon reports that it serves. `client` also knows the discovered
     /// nodes, but tries only one node at a time.
-    pub(super) async fn confirmed(mut self, client: &Client, nodes: &[Node]) -> Verdict {
-        if matches!(self, Verdict::Serves) {
+    pub(super) async fn confirmed(mut self, client: &Client, nodes: &[Node]) -> HealthResult {
+        if matches!(self, HealthResult::Serves) {
             return self;
         }
         let each = nodes.iter().take(CONFIRM_NODES_MAX).map(|node| Client::of(vec![node.clone()]));
         let query = |client: Client, delay| async move {
             tokio::time::sleep(delay).await;
-            (Verdict::of(&client, CONFIRM_TIME).await, client)
+            (HealthResult::of(&client, CONFIRM_TIME).await, client)
         };
         let mut queries: FuturesUnordered<_> =
             each.chain([client.clone()]).map(|client| query(client, Duration::ZERO)).collect();
         let deadline = tokio::time::Instant::now() + CONFIRM_TIME;
-        while let Ok(Some((verdict, client))) =
+        while let Ok(Some((health, client))) =
             tokio::time::timeout_at(deadline, queries.next()).await
         {
-            match verdict {
-                Verdict::Serves => return verdict,
+            match health {
+                HealthResult::Serves => return health,
                 // Further logins would be refused too, and a bastion may ban the address for them.
-                Verdict::Unreachable(Failure { code: Code::Denied, .. }) => continue,
-                Verdict::Fails(_) if !self.is_from_node() => self = verdict,
+                HealthResult::Unreachable(Failure { code: Code::Denied, .. }) => continue,
+                HealthResult::Fails(_) if !self.is_from_node() => self = health,
                 _ => {}
             }
             queries.push(query(client, CONFIRM_INTERVAL));
@@ -75,15 +75,15 @@ impl Verdict {
     }
 
     pub(super) fn is_from_node(&self) -> bool {
-        !matches!(self, Verdict::Unreachable(_))
+        !matches!(self, HealthResult::Unreachable(_))
     }
 
     /// Returns why the sidecar is not ready.
     pub(super) fn trouble(self) -> Option<String> {
         match self {
-            Verdict::Serves => None,
-            Verdict::Fails(why) => Some(format!("the cluster is not serving requests: {why}")),
-            Verdict::Unreachable(failure) => Some(failure.message),
+            HealthResult::Serves => None,
+            HealthResult::Fails(why) => Some(format!("the cluster is not serving requests: {why}")),
+            HealthResult::Unreachable(failure) => Some(failure.message),
         }
     }
 }

@@ -48,7 +48,7 @@ impl NodeManager<'_> {
     ///
     /// The wait covers all nodes for the sake of later steps: a node that is still reconnecting
     /// looks faulty, so the controller might refuse to restart another node.
-    pub(crate) fn serves_soon(&self) -> bool {
+    pub(crate) fn wait_for_quorum(&self) -> bool {
         let mut serves = false;
         becomes_true(CONNECT_TIMEOUT, POLL_INTERVAL, || {
             let responses = self.query_all();
@@ -99,7 +99,7 @@ impl Deployer<'_> {
             let must_restart = found.restarts_to_move() || found.needs_restart();
             moving.contains(&&node.name) && found.running.is_some() && must_restart
         });
-        if nodes.is_empty() || self.manager()?.serves_soon() {
+        if nodes.is_empty() || self.manager()?.wait_for_quorum() {
             return Ok(());
         }
         // The cluster is down until these nodes listen on their new addresses, so restart them

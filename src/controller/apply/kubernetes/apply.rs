@@ -79,10 +79,10 @@ fn as_stored(object: &Value) -> Value {
     stored
 }
 
-/// Returns kubectl's error message `said`, with the contents of the Secret `object` redacted.
+/// Returns kubectl's error message `stderr`, with the contents of the Secret `object` redacted.
 /// Errors from kubectl and from admission webhooks can quote a whole object or patch, formatted as
 /// JSON, as Go values, or in base64.
-fn reason(said: &str, object: &Value) -> String {
+fn reason(stderr: &str, object: &Value) -> String {
     let values = object["stringData"].as_object().into_iter().flat_map(|files| files.values());
     let keys = values.filter_map(Value::as_str).filter(|text| text.contains("PRIVATE KEY"));
     let forms = keys.flat_map(|key| [key.replace('\n', ""), BASE64_STANDARD.encode(key)]);
@@ -92,7 +92,7 @@ fn reason(said: &str, object: &Value) -> String {
             (LEAK_MATCH_CHARS..=run.len()).map(|end| &run[end - LEAK_MATCH_CHARS..end]);
         chunks.any(|chunk| forms.iter().any(|form| form.contains(chunk)))
     };
-    let lines = said.lines().map(|line| without_encoded(&without_objects(line), is_secret));
+    let lines = stderr.lines().map(|line| without_encoded(&without_objects(line), is_secret));
     let lines: Vec<String> = lines.filter(|line| !line.trim().is_empty()).collect();
     lines[lines.len().saturating_sub(REASON_LINES)..].join("\n")
 }

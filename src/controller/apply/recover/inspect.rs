@@ -200,7 +200,7 @@ impl<'a> Recovery<'a> {
                 needed once they are all running";
             return refuse(message, ctl_hint!("start them: {}", "start" + stopped.join(" ")));
         }
-        if !NodeManager::of(self.cluster)?.serves_soon() {
+        if !NodeManager::of(self.cluster)?.wait_for_quorum() {
             let message = "the remaining nodes form a quorum and have the data, but are not \
                 serving requests; a recovery would not help them reach each other";
             return refuse(message, ctl_hint!("see why: {}", "status"));

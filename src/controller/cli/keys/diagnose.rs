@@ -7,7 +7,7 @@ use crate::cli::exit;
 use crate::desired::Desired;
 use crate::facts::cluster::Cluster;
 use crate::files::encoding;
-use crate::transport::pki::diagnosis::{CertificateFacts, Diagnosis, Presented, diagnose as judge};
+use crate::transport::pki::diagnosis::{self, CertificateFacts, Diagnosis, Presented};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ pub(super) fn diagnose(
         let hint = "specify a private key, a .pub file or a -cert.pub file in OpenSSH format";
         Failure::new(Code::Usage, message, hint)
     })?;
-    let diagnosis = judge(&trust, &presented, from, SystemTime::now());
+    let diagnosis = diagnosis::diagnose(&trust, &presented, from, SystemTime::now());
     let exit = if diagnosis.verdict.is_ok() { exit::DONE } else { REFUSED };
     let text = to_text(&read, &diagnosis);
     Ok(Reply { exit, text, json: to_json(&read, &diagnosis) })

@@ -2,11 +2,11 @@
 //!
 //! Three helper processes take part. The *gate* waits until supervision is set up, then executes
 //! the command. The *guard* kills the group before the lock's lease expires, even if `paxos` dies.
-//! The *ear* observes the signals that the terminal sends to the group.
+//! The *signal monitor* observes the signals that the terminal sends to the group.
 
-use super::ear::Ear;
 use super::gate::GATE;
 use super::guard::{Guard, KILLED_WAIT_MAX, Orders, POLL_INTERVAL};
+use super::monitor::SignalMonitor;
 use super::terminal::{FOREGROUND_REQUEST, Terminal};
 use super::{leftovers, nesting, spawn};
 use crate::cli::output;
@@ -52,7 +52,7 @@ pub(super) struct Job {
     stop_forwarded: bool,
     has_group_gone: bool,
     terminal: Option<Terminal>,
-    ear: Option<Ear>,
+    monitor: Option<SignalMonitor>,
 }
 
 impl Job {
@@ -105,7 +105,7 @@ impl Job {
             stop_forwarded: false,
             has_group_gone: false,
             terminal: Terminal::open(),
-            ear: None,
+            monitor: None,
         };
         // On failure, the gate can safely be killed, because it has not executed the command yet.
         job.begin().await.inspect_err(|_| job.orders().kill())?;
@@ -114,7 +114,7 @@ impl Job {
 
     async fn begin(&mut self) -> io::Result<()> {
         if self.terminal.is_some() {
-            self.ear = Some(Ear::start(self.group).await?);
+            self.monitor = Some(SignalMonitor::start(self.group).await?);
         }
         self.guard.send_orders(self.orders())?;
         if !self.lease.stop_at().left().is_zero() {
@@ -141,12 +141,12 @@ impl Job {
         }
     }
 
-    /// Stops the ear, and records whether the user pressed Ctrl-C while the command had the
+    /// Stops the monitor, and records whether the user pressed Ctrl-C while the command had the
     /// terminal.
     async fn check_ctrl_c(&mut self) {
         let was_lent = self.terminal.as_ref().is_some_and(|terminal| terminal.was_lent);
-        if let Some(ear) = self.ear.take().filter(|_| was_lent)
-            && ear.saw_ctrl_c().await
+        if let Some(monitor) = self.monitor.take().filter(|_| was_lent)
+            && monitor.saw_ctrl_c().await
         {
             crate::ctrl_c::record_missed();
         }
@@ -263,9 +263,9 @@ impl Job {
     /// Terminates the remaining processes with SIGTERM and then SIGKILL. Returns whether all of
     /// them have exited.
     pub(super) async fn stop(mut self) -> bool {
-        // Stop the ear first. It is a member of the command's process group, and the code below
+        // Stop the monitor first. It is a member of the command's process group, and the code below
         // waits for that group to become empty.
-        self.ear = None;
+        self.monitor = None;
         let orders = self.orders().ending();
         if !self.is_over() {
             let _may_have_ended = self.guard.send_orders(orders);

@@ -8,7 +8,7 @@
 //!   if the main `paxos` process has died.
 //! * The [`gate`] executes the command. It first waits until the process group ID has been sent to
 //!   the guard, so that the command never runs unguarded.
-//! * The [`ear`] joins the command's process group to observe signals from the terminal.
+//! * The [`monitor`] joins the command's process group to observe signals from the terminal.
 //!
 //! The command may itself run `paxos lock`, which creates a second process group with its own
 //! guard. [`nesting`] forwards the outer lock's deadline to that inner guard.
@@ -17,11 +17,11 @@
 //! command's group or in the group of a nested lock. If a process survives SIGKILL, the lock is
 //! left to expire.
 
-pub(super) mod ear;
 pub(super) mod gate;
 pub(super) mod guard;
 mod job;
 mod leftovers;
+pub(super) mod monitor;
 mod nesting;
 mod spawn;
 mod terminal;

@@ -190,19 +190,22 @@ mod tests {
     use super::*;
     use std::io::Write;
 
-    fn soon() -> Instant {
+    fn test_deadline() -> Instant {
         Instant::now() + Duration::from_secs(10)
     }
 
     #[test]
     fn lines_and_bytes_are_told_apart_and_the_end_is_seen() {
         let mut input = TimedReader::new(&b"one\ntwo\n\x00\x01rest"[..]);
-        assert_eq!(input.read_line(soon()).unwrap(), "one");
-        assert_eq!(input.read_line(soon()).unwrap(), "two");
+        assert_eq!(input.read_line(test_deadline()).unwrap(), "one");
+        assert_eq!(input.read_line(test_deadline()).unwrap(), "two");
         let mut bytes = [9; 2];
-        input.read_exact(&mut bytes, soon()).unwrap();
+        input.read_exact(&mut bytes, test_deadline()).unwrap();
         assert_eq!(bytes, [0, 1]);
-        assert_eq!(input.read_line(soon()).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            input.read_line(test_deadline()).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
     }
 
     #[test]
@@ -210,7 +213,7 @@ mod tests {
         let text = [vec![b'x'; 3 * CHUNK_BYTES], b"\nlast".to_vec()].concat();
         let read = |bytes_max| {
             let mut input = TimedReader::new(io::Cursor::new(text.clone()));
-            Vec::from(input.read_tail(bytes_max, soon()).unwrap())
+            Vec::from(input.read_tail(bytes_max, test_deadline()).unwrap())
         };
         assert!(read(usize::MAX) == text);
         assert_eq!(read(6), b"x\nlast");
@@ -237,6 +240,9 @@ mod tests {
     #[test]
     fn a_line_without_an_end_is_refused() {
         let mut input = TimedReader::new(io::repeat(b'x'));
-        assert_eq!(input.read_line(soon()).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(
+            input.read_line(test_deadline()).unwrap_err().kind(),
+            io::ErrorKind::InvalidData
+        );
     }
 }

@@ -10,10 +10,10 @@
 
 mod parse;
 mod recorded;
+mod run_lock;
 pub(crate) mod streams;
 mod traces;
 pub mod transfer;
-mod turn;
 pub mod verdict;
 
 use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};

@@ -5,8 +5,8 @@
 //! overlap with the command. First, the command's own connection is opened in advance. Second, each
 //! stream sends a burst of extra requests just before the command is sent.
 
+use super::run_lock::RunLock;
 use super::transfer::Timed;
-use super::turn::Turn;
 use super::verdict::{NodeCommand, Verdict};
 use super::{Ask, Interrupted, Nodes, Pace, ResultsUnderLoad, Stream, verify};
 use crate::advice::rounded;
@@ -66,9 +66,9 @@ pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Ver
     let wanted = wanted_members(cluster, &client)?;
     let nodes = SshNodes::new(client, contacts);
     let run = format!("{:016x}", rand::rng().random::<u64>());
-    let turn = Turn::wait(&nodes.node_client, &cluster.contacts(), || nodes.interrupted())?;
+    let run_lock = RunLock::wait(&nodes.node_client, &cluster.contacts(), || nodes.interrupted())?;
     let verdicts = verify(&nodes, &wanted, &run, passive, Pace::default());
-    drop(turn);
+    drop(run_lock);
     verdicts.map_err(|Interrupted(prefix)| {
         let message = "interrupted before all checks were done, so there are no results";
         let hint = format!(

@@ -68,7 +68,7 @@ enum WirePurpose {
 
 impl WireQuery {
     pub(super) fn new(question: &Question, protocol: u16) -> WireQuery {
-        let Question { request, purpose, requester, visibility: insight, .. } = question;
+        let Question { request, purpose, requester, visibility, .. } = question;
         let purpose = match purpose.clone() {
             Purpose::Respond => WirePurpose::Respond,
             Purpose::Results(TxnOutcome { revision, succeeded, wrote }) => {
@@ -77,7 +77,7 @@ impl WireQuery {
             Purpose::Check { request_id } => WirePurpose::Check { request_id },
         };
         let spans = |scope: &Option<Scope>| scope.as_ref().map(|scope| scope.spans().to_vec());
-        let insight = match insight {
+        let visibility = match visibility {
             Visibility::Nothing => WireVisibility::Nothing,
             Visibility::Reader(scope) => WireVisibility::Reader(spans(scope)),
             Visibility::Admin => WireVisibility::Admin,
@@ -85,12 +85,12 @@ impl WireQuery {
         let (user, scope) = (requester.user.to_string(), spans(&requester.scope));
         let login = requester.login.as_ref().filter(|_| protocol >= TENANTS_PROTOCOL);
         let login = login.map(|login| login.as_str().to_owned());
-        WireQuery(request.clone(), purpose, user, scope, insight, login)
+        WireQuery(request.clone(), purpose, user, scope, visibility, login)
     }
 }
 
 impl From<WireQuery> for Question {
-    fn from(WireQuery(request, purpose, user, spans, insight, login): WireQuery) -> Question {
+    fn from(WireQuery(request, purpose, user, spans, visibility, login): WireQuery) -> Question {
         let purpose = match purpose {
             WirePurpose::Respond => Purpose::Respond,
             WirePurpose::Results { revision, succeeded, wrote } => {
@@ -100,12 +100,12 @@ impl From<WireQuery> for Question {
         };
         let login = login.and_then(|login| LoginName::new(login.as_bytes()));
         let requester = Requester { user: user.into(), scope: spans.map(Scope::new), login };
-        let insight = match insight {
+        let visibility = match visibility {
             WireVisibility::Nothing => Visibility::Nothing,
             WireVisibility::Reader(spans) => Visibility::Reader(spans.map(Scope::new)),
             WireVisibility::Admin => Visibility::Admin,
         };
-        Question::new(request, purpose, requester, insight)
+        Question::new(request, purpose, requester, visibility)
     }
 }
 

@@ -172,13 +172,13 @@ fn check_peer_message(message: &PeerMessage) {
 fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
     match &mut message {
         PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {
-            let Question { request, purpose, requester, visibility: insight, .. } = question;
+            let Question { request, purpose, requester, visibility, .. } = question;
             requester.login = None;
             let is_sent_as_list = protocol < QUERIES_PROTOCOL
                 || request.is_about_tenants()
                 || request.properties().cluster_version >= TENANTS_VERSION;
             if is_sent_as_list {
-                (*requester, *insight) = Default::default();
+                (*requester, *visibility) = Default::default();
                 if matches!(purpose, Purpose::Check { .. }) {
                     (*request, *purpose) = (Request::txn(Txn::default()), Purpose::Respond);
                 }

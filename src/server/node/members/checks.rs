@@ -16,7 +16,7 @@ use crate::paxos::message::DiskHealth;
 use crate::wire::error::{Code, Failure};
 
 /// Returns the reason to refuse the configuration `next`, if there is one.
-pub(super) fn objection(
+pub(super) fn reason_to_refuse(
     next: &Configuration,
     node: &Node<impl World>,
     network: &Network<impl Peers>,

@@ -36,7 +36,7 @@ use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{ChangeProgress, MemberMessage, MembersChanged};
 use crate::wire::words::member_words::refusal;
 use address_check::unreached;
-use checks::{new_voter_with_bad_disk, objection, silent};
+use checks::{new_voter_with_bad_disk, reason_to_refuse, silent};
 use contacts::{ContactList, Contacts};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -298,7 +298,7 @@ impl Members {
             let why = format!("another change came first: see configuration {}", number.0);
             return Some(ChangeProgress::Refused(overtaken(&why)));
         }
-        if let Some(failure) = objection(&next, node, network) {
+        if let Some(failure) = reason_to_refuse(&next, node, network) {
             return Some(ChangeProgress::Refused(failure));
         }
         if let Some(progress) = unreached(&next, node, network) {

@@ -569,7 +569,7 @@ mod tests {
 
     /// A fixture with several watches on one key. After each response, the fixture records the
     /// events and immediately polls that watch again.
-    struct Rig {
+    struct Fixture {
         store: Store<MemoryEngine>,
         watches: Watches,
         responses: Arc<Mutex<Vec<(u64, Events)>>>,
@@ -579,15 +579,15 @@ mod tests {
         now: Duration,
     }
 
-    impl Rig {
-        fn new(watchers: u64) -> Rig {
+    impl Fixture {
+        fn new(watchers: u64) -> Fixture {
             let store = Store::new(MemoryEngine::default()).begin_anew(4);
             let (watches, responses, tenant, now) = Default::default();
             let seen = vec![Vec::new(); watchers as usize];
-            let mut rig = Rig { store, watches, responses, seen, tenant, now };
-            rig.apply(SessionId::NONE, Operation::OpenSession { nonce: 1 });
-            (0..watchers).for_each(|watcher| rig.poll(watcher, Position::at(1)));
-            rig
+            let mut fixture = Fixture { store, watches, responses, seen, tenant, now };
+            fixture.apply(SessionId::NONE, Operation::OpenSession { nonce: 1 });
+            (0..watchers).for_each(|watcher| fixture.poll(watcher, Position::at(1)));
+            fixture
         }
 
         fn apply(&mut self, session: SessionId, operation: Operation) {
@@ -646,61 +646,70 @@ mod tests {
 
     #[test]
     fn a_few_watches_get_each_event_at_once() {
-        let mut rig = Rig::new(2);
-        assert!((0..200).all(|_| rig.step(true) == 2));
+        let mut fixture = Fixture::new(2);
+        assert!((0..200).all(|_| fixture.step(true) == 2));
     }
 
     #[test]
     fn many_busy_watches_get_all_events_in_fewer_answers() {
-        let mut rig = Rig::new(100);
-        let responses: usize = (0..200).map(|_| rig.step(true)).sum();
+        let mut fixture = Fixture::new(100);
+        let responses: usize = (0..200).map(|_| fixture.step(true)).sum();
         assert!(responses < 100 * 200 / 10, "{responses}");
-        (0..COOLDOWN_MAX.as_millis()).for_each(|_| _ = rig.step(false));
-        assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
+        (0..COOLDOWN_MAX.as_millis()).for_each(|_| _ = fixture.step(false));
+        assert!(fixture.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
     }
 
-    fn compact(rig: &mut Rig) {
-        apply_upkeep(rig, Upkeep::Compact(rig.store.revision() + 1));
+    fn compact(fixture: &mut Fixture) {
+        apply_upkeep(fixture, Upkeep::Compact(fixture.store.revision() + 1));
     }
 
-    fn apply_upkeep(rig: &mut Rig, upkeep: Upkeep) {
-        let (slot, contents) =
-            (rig.store.applied().next(), Contents { upkeep: Some(upkeep), ..Default::default() });
-        rig.store.apply_slot(slot, ClusterTime(0), &contents);
-        rig.watches.follow_slot(&rig.store);
-        rig.store.free_history();
+    fn apply_upkeep(fixture: &mut Fixture, upkeep: Upkeep) {
+        let (slot, contents) = (
+            fixture.store.applied().next(),
+            Contents { upkeep: Some(upkeep), ..Default::default() },
+        );
+        fixture.store.apply_slot(slot, ClusterTime(0), &contents);
+        fixture.watches.follow_slot(&fixture.store);
+        fixture.store.free_history();
     }
 
     #[test]
     fn events_that_are_held_back_survive_compactions() {
         for every in [1, 2, 7, 50] {
-            let mut rig = Rig::new(100);
+            let mut fixture = Fixture::new(100);
             for write in 1..=200 {
-                rig.step(true);
+                fixture.step(true);
                 if write % every == 0 {
-                    compact(&mut rig);
+                    compact(&mut fixture);
                 }
             }
-            (0..200).for_each(|_| _ = rig.step(false));
-            assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)), "{every}");
+            (0..200).for_each(|_| _ = fixture.step(false));
+            assert!(fixture.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)), "{every}");
         }
     }
 
     #[test]
     fn compacted_events_are_neither_for_new_watches_nor_for_slow_clients() {
-        let mut rig = Rig::new(2);
-        rig.apply(SessionId(1), Operation::put("k".into(), Bytes::new(), Condition::Always));
-        rig.watches.serve(Some(&rig.store), rig.now);
-        rig.apply(SessionId(1), Operation::put("k".into(), Bytes::new(), Condition::Always));
-        rig.watches.follow_slot(&rig.store);
-        compact(&mut rig);
+        let mut fixture = Fixture::new(2);
+        fixture.apply(SessionId(1), Operation::put("k".into(), Bytes::new(), Condition::Always));
+        fixture.watches.serve(Some(&fixture.store), fixture.now);
+        fixture.apply(SessionId(1), Operation::put("k".into(), Bytes::new(), Condition::Always));
+        fixture.watches.follow_slot(&fixture.store);
+        compact(&mut fixture);
         let mut is_served = |watcher, seconds| {
             let (now, (reply, result)) = (Duration::from_secs(seconds), std::sync::mpsc::channel());
             let (keys, from) = (KeyRange::key("k"), Position::at(2));
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 0 };
             let reply = Box::new(move |it| reply.send(matches!(it, Ok(Ok(_)))).unwrap());
-            rig.watches.tick(&rig.store, true, now);
-            rig.watches.poll(&poll, (&rig.tenant, 0), Duration::MAX, reply, &rig.store, now);
+            fixture.watches.tick(&fixture.store, true, now);
+            fixture.watches.poll(
+                &poll,
+                (&fixture.tenant, 0),
+                Duration::MAX,
+                reply,
+                &fixture.store,
+                now,
+            );
             result.try_recv().unwrap()
         };
         assert_eq!([is_served(0, 1), is_served(9, 1), is_served(1, 3)], [true, false, false]);
@@ -710,25 +719,32 @@ mod tests {
     fn a_watch_is_cancelled_by_changes_that_events_cannot_describe() {
         let item = Item::new("k".into(), Bytes::new(), 5, 5, 1, None);
         let import = Request::Import(Imported::new(9, true, Vec::new(), vec![item]).into());
-        let changes: [&dyn Fn(&mut Rig); 2] =
-            [&|rig| rig.apply(SessionId(1), Operation::Request(import.clone())), &|rig| {
-                apply_upkeep(rig, Upkeep::RevisionJump(9))
-            }];
+        let changes: [&dyn Fn(&mut Fixture); 2] = [
+            &|fixture| fixture.apply(SessionId(1), Operation::Request(import.clone())),
+            &|fixture| apply_upkeep(fixture, Upkeep::RevisionJump(9)),
+        ];
         for change in changes {
-            let (mut rig, (reply, result)) = (Rig::new(0), std::sync::mpsc::channel());
+            let (mut fixture, (reply, result)) = (Fixture::new(0), std::sync::mpsc::channel());
             let (keys, from) = (KeyRange::key("k"), Position::at(1));
             let poll = Poll { watcher: 0, keys, from, previous: false, wait_millis: 1000 };
             let reply = Box::new(move |it| reply.send(format!("{it:?}")).unwrap());
-            rig.watches.poll(&poll, (&rig.tenant, 0), Duration::MAX, reply, &rig.store, rig.now);
-            change(&mut rig);
-            rig.step(false);
+            fixture.watches.poll(
+                &poll,
+                (&fixture.tenant, 0),
+                Duration::MAX,
+                reply,
+                &fixture.store,
+                fixture.now,
+            );
+            change(&mut fixture);
+            fixture.step(false);
             assert_eq!(result.try_recv().unwrap(), "Ok(Err(Refused(Compacted { oldest: 10 })))");
         }
     }
 
     /// A fixture with watches on arbitrary ranges, which poll again after each turn.
     struct Crowd {
-        rig: Rig,
+        fixture: Fixture,
         ranges: Vec<KeyRange>,
         /// For each watch, the keys of the events that it has received.
         got: Vec<Vec<Bytes>>,
@@ -744,25 +760,25 @@ mod tests {
         fn new(keys: usize, ranges: impl Iterator<Item = KeyRange>) -> Crowd {
             let ranges: Vec<KeyRange> = ranges.collect();
             let got = vec![Vec::new(); ranges.len()];
-            let mut crowd = Crowd { rig: Rig::new(0), ranges, got, responses: 0 };
+            let mut crowd = Crowd { fixture: Fixture::new(0), ranges, got, responses: 0 };
             for first in (0..keys).step_by(100) {
                 let puts = (first..first + 100).map(|number| Op::put(key(number), ""));
                 crowd.write(Request::txn(Txn::of(puts.collect())));
             }
-            let from = Position::at(crowd.rig.store.revision() + 1);
+            let from = Position::at(crowd.fixture.store.revision() + 1);
             (0..crowd.ranges.len()).for_each(|watcher| crowd.poll(watcher as u64, from));
             crowd.settle();
             crowd
         }
 
         fn apply(&mut self, contents: &Contents) {
-            let Rig { store, watches, .. } = &mut self.rig;
+            let Fixture { store, watches, .. } = &mut self.fixture;
             store.apply_slot(store.applied().next(), ClusterTime(0), contents);
             watches.follow(store);
         }
 
         fn write(&mut self, request: Request) {
-            let sequence = self.rig.store.applied().next().0;
+            let sequence = self.fixture.store.applied().next().0;
             let command = Command {
                 session: SessionId(1),
                 sequence,
@@ -784,14 +800,14 @@ mod tests {
         }
 
         fn poll(&mut self, watcher: u64, from: Position) {
-            self.rig.poll_keys(watcher, self.ranges[watcher as usize].clone(), from);
+            self.fixture.poll_keys(watcher, self.ranges[watcher as usize].clone(), from);
         }
 
         /// Runs one turn, and returns the number of events sent.
         fn iterate(&mut self) -> usize {
-            self.rig.now += COOLDOWN_MAX;
-            self.rig.watches.serve(Some(&self.rig.store), self.rig.now);
-            let responses = std::mem::take(&mut *self.rig.responses.lock().unwrap());
+            self.fixture.now += COOLDOWN_MAX;
+            self.fixture.watches.serve(Some(&self.fixture.store), self.fixture.now);
+            let responses = std::mem::take(&mut *self.fixture.responses.lock().unwrap());
             for (watcher, page) in &responses {
                 self.got[*watcher as usize]
                     .extend(page.events.iter().map(|event| event.key.clone()));
@@ -808,7 +824,7 @@ mod tests {
             loop {
                 let before = self.responses;
                 most = most.max(self.iterate());
-                if self.responses == before && !self.rig.watches.has_work() {
+                if self.responses == before && !self.fixture.watches.has_work() {
                     return most;
                 }
             }
@@ -828,7 +844,7 @@ mod tests {
     fn polls_that_arrive_together_are_served_over_several_turns() {
         let mut crowd = Crowd::new(1000, (0..100).map(|_| KeyRange::prefix("k/")));
         (0..100).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
-        let responses = std::mem::take(&mut *crowd.rig.responses.lock().unwrap());
+        let responses = std::mem::take(&mut *crowd.fixture.responses.lock().unwrap());
         let events: usize = responses.iter().map(|(_, page)| page.events.len()).sum();
         assert!(events <= 10_000, "{events} events in one iteration");
     }
@@ -851,9 +867,9 @@ mod tests {
         crowd.delete_all();
         for _ in 0..10 {
             crowd.put("other");
-            let upkeep = Some(Upkeep::Compact(crowd.rig.store.revision() + 1));
+            let upkeep = Some(Upkeep::Compact(crowd.fixture.store.revision() + 1));
             crowd.apply(&Contents { upkeep, ..Contents::default() });
-            assert_eq!(crowd.rig.store.history().len(), 0);
+            assert_eq!(crowd.fixture.store.history().len(), 0);
         }
         crowd.put("quiet");
         crowd.settle();
@@ -872,7 +888,7 @@ mod tests {
 
     #[test]
     fn the_keys_of_all_watches_are_bounded_and_keep_no_larger_buffer() {
-        let (mut rig, buffer) = (Rig::new(0), Bytes::from(vec![b'k'; 1 << 20]));
+        let (mut fixture, buffer) = (Fixture::new(0), Bytes::from(vec![b'k'; 1 << 20]));
         let refused = Arc::new(Mutex::new(0));
         for watcher in 0..4200 {
             let (keys, from) = (KeyRange::Prefix(buffer.slice(..4096)), Position::at(1));
@@ -882,7 +898,14 @@ mod tests {
                 *refused.lock().unwrap() +=
                     usize::from(matches!(response, Err(RequestError::Busy(_))));
             });
-            rig.watches.poll(&poll, (&rig.tenant, 0), Duration::MAX, reply, &rig.store, rig.now);
+            fixture.watches.poll(
+                &poll,
+                (&fixture.tenant, 0),
+                Duration::MAX,
+                reply,
+                &fixture.store,
+                fixture.now,
+            );
         }
         assert_eq!((*refused.lock().unwrap(), buffer.is_unique()), (4200 - 4096, true));
     }
@@ -894,8 +917,8 @@ mod tests {
         let ranges = (0..200).map(|_| KeyRange::prefix("k/")).chain((0..1000).map(beside));
         let mut crowd = Crowd::new(2000, ranges);
         crowd.delete_all();
-        let Watches { matcher, ready, .. } = &crowd.rig.watches;
-        assert_eq!((matcher.matched(), ready.ids.len()), (crowd.rig.store.revision(), 200));
+        let Watches { matcher, ready, .. } = &crowd.fixture.watches;
+        assert_eq!((matcher.matched(), ready.ids.len()), (crowd.fixture.store.revision(), 200));
         assert!(matcher.budget.0 <= 200 * WATCH_WORK + 2000 * 4, "{}", matcher.budget.0);
     }
 
@@ -903,7 +926,7 @@ mod tests {
     fn one_change_wakes_thousands_of_watches_over_several_turns_and_none_is_missed() {
         let mut crowd = Crowd::new(0, (0..3000).map(|_| KeyRange::prefix("a")));
         crowd.put("a1");
-        assert!(crowd.rig.watches.matcher.has_work());
+        assert!(crowd.fixture.watches.matcher.has_work());
         for key in ["a2", "a3", "a4"] {
             assert!(crowd.iterate() <= 3000);
             crowd.put(key);
@@ -949,9 +972,9 @@ mod tests {
     fn a_tenant_catches_up_before_the_many_watches_of_another() {
         let mut crowd = Crowd::new(1000, std::iter::empty());
         (crowd.ranges, crowd.got) = (vec![KeyRange::prefix("k/"); 3001], vec![Vec::new(); 3001]);
-        crowd.rig.tenant = Tenant::via("sidecar", "noisy");
+        crowd.fixture.tenant = Tenant::via("sidecar", "noisy");
         (0..3000).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
-        crowd.rig.tenant = Tenant::via("sidecar", "quiet");
+        crowd.fixture.tenant = Tenant::via("sidecar", "quiet");
         crowd.poll(3000, Position::at(1));
         (0..2).for_each(|_| _ = crowd.iterate());
         assert_eq!(crowd.got[3000].len(), 1000);
@@ -961,10 +984,10 @@ mod tests {
     fn a_watch_from_a_later_revision_is_not_woken_before_it() {
         let mut crowd = Crowd::new(0, [KeyRange::prefix("a")].into_iter());
         crowd.poll(0, Position::at(3));
-        crowd.rig.responses.lock().unwrap().clear();
+        crowd.fixture.responses.lock().unwrap().clear();
         for key in ["a1", "a2"] {
             crowd.put(key);
-            assert!(!crowd.rig.watches.has_work());
+            assert!(!crowd.fixture.watches.has_work());
         }
         crowd.put("a3");
         crowd.settle();

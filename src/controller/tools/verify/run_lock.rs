@@ -24,16 +24,16 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 const ELECTION_MAX: Duration = Duration::from_secs(1);
 
 /// Holds the lock until it is dropped.
-pub(super) struct Turn<'a>(&'a NodeClient, CommandStream);
+pub(super) struct RunLock<'a>(&'a NodeClient, CommandStream);
 
-impl<'a> Turn<'a> {
+impl<'a> RunLock<'a> {
     /// Waits for the lock. Returns `None` if the cluster cannot grant one, for example without a
     /// quorum or below cluster version 4. The checks must still run in that case.
     pub(super) fn wait(
         client: &'a NodeClient,
         contacts: &[Contact],
         is_interrupted: impl Fn() -> bool,
-    ) -> Result<Option<Turn<'a>>, Failure> {
+    ) -> Result<Option<RunLock<'a>>, Failure> {
         let mut last_held = Instant::now();
         let attempt = || {
             let leader = leader(&client.query_all(contacts, QUERY_TIMEOUT));
@@ -41,7 +41,7 @@ impl<'a> Turn<'a> {
             let endpoint = contact.map(|it| client.endpoint(it));
             Ok::<_, Failure>(
                 match endpoint.map_or(Attempt::Unavailable, |it| client.run(try_lock(&it))) {
-                    Attempt::Acquired(stream) => Some(Some(Turn(client, stream))),
+                    Attempt::Acquired(stream) => Some(Some(RunLock(client, stream))),
                     _ if is_interrupted() => Some(None),
                     Attempt::Held => {
                         last_held = Instant::now();
@@ -51,8 +51,8 @@ impl<'a> Turn<'a> {
                 },
             )
         };
-        if let Some(turn) = poll_until(WAIT_MAX, super::POLL_INTERVAL, attempt)? {
-            return Ok(turn);
+        if let Some(run_lock) = poll_until(WAIT_MAX, super::POLL_INTERVAL, attempt)? {
+            return Ok(run_lock);
         }
         let message = format!("another verify is still running after {}", rounded(WAIT_MAX));
         Err(Failure::new(Code::Busy, message, "try again when it has finished"))
@@ -78,9 +78,9 @@ async fn try_lock(endpoint: &NodeEndpoint) -> Attempt {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for RunLock<'_> {
     fn drop(&mut self) {
-        let Turn(client, CommandStream { input, output }) = self;
+        let RunLock(client, CommandStream { input, output }) = self;
         let release = async {
             let _expires_anyway = input.end().await;
             while !matches!(output.next().await, ChannelEvent::Exit(_) | ChannelEvent::Closed(_)) {}

@@ -1,13 +1,13 @@
-//! The *ear* is a helper process of `paxos lock NAME -- COMMAND`. It joins the command's process
-//! group to observe the signals that the terminal sends to that group.
+//! The *signal monitor* is a helper process of `paxos lock NAME -- COMMAND`. It joins the command's
+//! process group to observe the signals that the terminal sends to that group.
 //!
 //! `paxos` cannot observe these signals itself. It only sees the command's wait status, which
 //! reveals nothing if the command catches the signal.
 //!
-//! * On SIGINT, the ear records that Ctrl-C was pressed, and reports this before it exits.
-//! * On SIGTTIN or SIGTTOU, the ear asks `paxos` to move the group to the foreground.
-//! * On SIGTSTP, the ear resumes the group, because a suspended command would hold the lock and the
-//!   terminal forever.
+//! * On SIGINT, the monitor records that Ctrl-C was pressed, and reports this before it exits.
+//! * On SIGTTIN or SIGTTOU, the monitor asks `paxos` to move the group to the foreground.
+//! * On SIGTSTP, the monitor resumes the group, because a suspended command would hold the lock and
+//!   the terminal forever.
 
 use super::spawn::{self, ACK, HELPER_TIMEOUT};
 use super::terminal::FOREGROUND_REQUEST;
@@ -20,27 +20,27 @@ use std::os::unix::process::CommandExt;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 
-/// The internal subcommand that starts the ear.
-pub(crate) const EAR: &str = "__lock-ear";
+/// The internal subcommand that starts the monitor.
+pub(crate) const MONITOR: &str = "__lock-ear";
 
-/// The handle through which `paxos` controls the ear.
-pub(super) struct Ear(UnixStream);
+/// The handle through which `paxos` controls the monitor.
+pub(super) struct SignalMonitor(UnixStream);
 
-impl Ear {
-    pub(super) async fn start(group: Pid) -> io::Result<Ear> {
-        let mut command = spawn::command(EAR)?;
+impl SignalMonitor {
+    pub(super) async fn start(group: Pid) -> io::Result<SignalMonitor> {
+        let mut command = spawn::command(MONITOR)?;
         command.process_group(group.as_raw_pid());
-        spawn::start(command).await.map(Ear)
+        spawn::start(command).await.map(SignalMonitor)
     }
 
-    /// Tells the ear to exit, and returns whether it observed Ctrl-C.
+    /// Tells the monitor to exit, and returns whether it observed Ctrl-C.
     pub(super) async fn saw_ctrl_c(mut self) -> bool {
         let query = async { self.0.shutdown().await.is_ok() && spawn::read_ack(&mut self.0).await };
         tokio::time::timeout(HELPER_TIMEOUT, query).await.unwrap_or(false)
     }
 }
 
-/// Runs the ear process and returns its exit status.
+/// Runs the monitor process and returns its exit status.
 pub(crate) fn run() -> u8 {
     u8::from(listen().is_err())
 }

@@ -1,5 +1,5 @@
-//! The sidecar's HTTP API for keys and cluster information. See `docs/use/sidecar.md` for the user
-//! documentation.
+//! The sidecar's HTTP API for keys and cluster information. See `docs/reference/http-api.md` for
+//! the user documentation.
 //!
 //! A key's value is transferred as the raw body. All other responses have the same JSON format as
 //! the `paxos` command with `-o json`.

@@ -245,6 +245,6 @@ fn parameter_of(flag: &str) -> String {
 fn missing(name: &str) -> Failure {
     Failure::usage(
         format!("the parameter {name} is missing"),
-        "docs/use/sidecar.md lists the routes",
+        "docs/reference/http-api.md lists the routes",
     )
 }

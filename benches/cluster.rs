@@ -13,25 +13,16 @@
 //! | `PAXOS_BENCH_FREEZES` | 5 | how often the leader is frozen with SIGSTOP |
 //! | `TMPDIR` | `/tmp` | must be on a real disk for meaningful results |
 
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../tests/clusters/faults.rs"]
-mod faults;
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../tests/clusters/harness.rs"]
-mod harness;
 #[allow(dead_code, reason = "other benchmarks use more of it")]
 mod measure;
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../tests/clusters/workload.rs"]
-mod workload;
 
-use faults::Pauses;
-use harness::Cluster;
 use measure::{FILLING, To, connect, fill, from_environment, measure, pids};
 use paxos_ssh::internal::controller::loops::Kind;
 use paxos_ssh::wire::words::request::Consistency;
 use std::time::{Duration, Instant};
-use workload::Workload;
+use support::Cluster;
+use support::failover::Pauses;
+use support::workload::Workload;
 
 fn main() {
     let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 5));
@@ -88,9 +79,9 @@ fn pauses(cluster: &Cluster) {
     };
     // Freeze first. After kills, all writers use one node, and freezing it would measure their
     // timeout.
-    repeat("leader stopped (SIGSTOP)", freezes, faults::freeze_leader);
-    repeat("leader killed (-9)", kills, faults::kill_leader);
-    repeat("leadership transferred", kills, faults::transfer);
+    repeat("leader stopped (SIGSTOP)", freezes, failover::freeze_leader);
+    repeat("leader killed (-9)", kills, failover::kill_leader);
+    repeat("leadership transferred", kills, failover::transfer);
     let history = work.finish();
     let (done, unknown, not_applied) = workload::count(&history);
     println!("writes meanwhile: {done} done, {unknown} unknown, {not_applied} not applied");

@@ -7,15 +7,11 @@
 //!
 //! Memory is the peak of the whole process. All hosts are on this machine.
 
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../tests/clusters/harness.rs"]
-mod harness;
 #[allow(dead_code, reason = "other benches use more of it")]
 mod measure;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
 use measure::{To, VALUE, connect, from_environment, of_process, pids, processor_time};
 use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::internal::client::Submit;
@@ -25,6 +21,7 @@ use russh::keys::PublicKey;
 use russh::keys::ssh_key::public::{Ed25519PublicKey, KeyData};
 use std::process::Stdio;
 use std::time::Duration;
+use support::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
 
 const PARTS: [(&str, u64, &str); 5] = [
     ("people", 10_000, "`plan`: people with a key and a rate"),
@@ -130,7 +127,7 @@ fn plan(inventory: &str) -> Cost {
     let mut kibibytes = 0;
     while let Some(peak) = of_process(child.id(), "status", "VmHWM:") {
         kibibytes = peak;
-        harness::pause();
+        support::pause();
     }
     let time = processor_time(&[child.id()]);
     assert_eq!(child.wait().expect("it was started").code(), Some(2), "changes are pending");

@@ -14,26 +14,14 @@
 //! that ticks can be excluded. Set `PAXOS_BENCH_PROFILES` to a folder to keep the profiles for
 //! `callgrind_annotate`.
 
-#[path = "measure/batch.rs"]
-mod batch;
-#[path = "measure/commands.rs"]
-mod commands;
-#[allow(dead_code, reason = "other benchmarks use more of it")]
-#[path = "measure/grpc.rs"]
-mod grpc;
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../tests/clusters/harness.rs"]
-mod harness;
 #[allow(dead_code, reason = "other benchmarks use more of it")]
 mod measure;
-#[path = "measure/watchers.rs"]
-mod watchers;
 
-use batch::{BatchClient, Holder};
 use futures::future::join_all;
-use grpc::{EtcdClient, Tls, as_sidecar};
-use harness::{ALL_ROLES, Cluster, Guarded, NODES, Quorums};
-use harness::{free_port, inventory, poll_until, poll_within, run};
+use measure::batch::{BatchClient, Holder};
+use measure::commands;
+use measure::grpc::{EtcdClient, Tls, as_sidecar};
+use measure::watchers;
 use measure::{KEYS, To, connect, fill};
 use paxos_ssh::internal::controller::loops::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
@@ -42,6 +30,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use support::{ALL_ROLES, Cluster, Guarded, NODES, Quorums};
+use support::{free_port, inventory, poll_until, poll_within, run};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 

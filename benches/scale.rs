@@ -10,22 +10,16 @@
 //! | `PAXOS_BENCH_KEYS` | 1000000 | the largest key count; ten million take 13 GiB of memory |
 //! | `PAXOS_BENCH_IDLE` | 10000 | the number of idle connections |
 
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../tests/clusters/harness.rs"]
-mod harness;
 #[allow(dead_code, reason = "other benches use more of it")]
 mod measure;
-#[allow(dead_code, reason = "other benches use more of it")]
-#[path = "measure/relay.rs"]
-mod relay;
 
-use harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory};
 use measure::{NodeClient, To, connect, fill_keys, from_environment, measure_keys, pids};
 use paxos_ssh::internal::controller::loops::Kind;
 use paxos_ssh::wire::words::request::Consistency;
-use relay::Relay;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::time::Duration;
+use support::relay::Relay;
+use support::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory};
 
 const CLIENTS: usize = 64;
 

@@ -10,4 +10,5 @@
 pub use paxos_ssh_client::internal as client;
 pub use paxos_ssh_controller::internal as controller;
 pub use paxos_ssh_protocol::internal::{store, transport, wire};
+pub use paxos_ssh_server::etcd;
 pub use paxos_ssh_server::internal::{api, fuzzing, node};

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! The root of each crate imports the modules of the crates that it depends on, so a path such as
-//! `crate::wire` means the same everywhere. The table in `tests/tidy.rs` says which module may
+//! `crate::wire` means the same everywhere. The table in `tests/tidy/main.rs` says which module may
 //! import which, and that test enforces it.
 //!
 //! ## `src/protocol`

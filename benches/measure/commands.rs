@@ -3,9 +3,9 @@
 //! Their loops are in the controller's crate, which is less optimised than the others. Each command
 //! runs twice, with few requests and with many. The difference excludes startup and login.
 
-use crate::harness::{Cluster, run};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
+use support::{Cluster, run};
 
 /// Runs a command with a small or a large load, and returns the number of requests that it made.
 /// The `Command` already holds the program.

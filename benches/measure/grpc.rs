@@ -5,7 +5,6 @@
 //! write and usually one read. A rejected call gets a response without a message, and the reason is
 //! in etcd's log.
 
-use crate::harness::{Cluster, run};
 use crate::measure::{VALUE, key};
 use bytes::{BufMut, Bytes, BytesMut};
 use paxos_ssh::internal::controller::loops::{Client, Kind};
@@ -14,6 +13,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use support::{Cluster, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

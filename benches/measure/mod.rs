@@ -1,7 +1,11 @@
 //! Measures one row of a benchmark table: the latency and throughput of closed-loop clients, and
 //! the CPU time of the nodes.
 
-use crate::harness::Cluster;
+pub mod batch;
+pub mod commands;
+pub mod grpc;
+pub mod watchers;
+
 use bytes::Bytes;
 use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
@@ -14,6 +18,7 @@ use paxos_ssh::wire::error::{Code, Failure};
 use paxos_ssh::wire::words::request::Consistency;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use support::Cluster;
 use tokio::task::JoinSet;
 
 /// The same allocator as in the shipped binaries.

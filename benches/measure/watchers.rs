@@ -1,11 +1,11 @@
 //! Watchers that run in lockstep, so that each page has the same number of events on any machine.
 
-use crate::harness::{Cluster, RUN_LIMIT};
 use crate::measure::VALUE;
 use paxos_ssh::client::{Client, KeyRange, Op, Txn, Watch};
 use paxos_ssh::internal::controller::loops::{self, Kind};
 use paxos_ssh::wire::error::Failure;
 use std::sync::Arc;
+use support::{Cluster, RUN_LIMIT};
 use tokio::sync::Barrier;
 use tokio::time::timeout;
 

@@ -2,7 +2,6 @@
 //! clients are spread over the nodes.
 
 use super::etcd::calls::EtcdNode;
-use crate::harness::Cluster;
 use crate::measure::{VALUE, pids, processor_time};
 use futures::stream::{ReadyChunks, StreamExt};
 use paxos_ssh::client::{Attach, Client, KeyRange, Lease, Lock, Watch};
@@ -10,6 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use support::Cluster;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

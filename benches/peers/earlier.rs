@@ -1,12 +1,12 @@
 //! Compares all benchmarks with an earlier release, using the same clients. Ratios to etcd and
 //! ZooKeeper vary between machines, so only this comparison reveals regressions.
 
-use crate::harness::{Cluster, paxos_ctl};
 use crate::measure::{FILLING, Row, To, connect, fill};
 use crate::{LINES, WORKS, compare, coordination, etcd_api, our_row};
 use paxos_ssh::wire::words::request::Consistency;
 use std::path::Path;
 use std::time::Duration;
+use support::{Cluster, paxos_ctl};
 use tokio::runtime::Runtime;
 
 const COLUMN: &str = "earlier";

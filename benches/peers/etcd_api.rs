@@ -4,8 +4,7 @@
 use super::coordination::{Coordinator, events_per_second};
 use super::etcd::calls::EtcdNode;
 use super::processes::{Peer, member};
-use crate::grpc::{EtcdClient, Tls, as_sidecar};
-use crate::harness::{Cluster, free_port, poll_until};
+use crate::measure::grpc::{EtcdClient, Tls, as_sidecar};
 use crate::measure::{FILLING, fill, measure, pids};
 use paxos_ssh::internal::controller::loops::{Client, Kind};
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,6 +13,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use support::{Cluster, free_port, poll_until};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

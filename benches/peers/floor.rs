@@ -6,7 +6,6 @@
 //! is decoded, validated, numbered or stored, and failures are not handled.
 
 use super::processes::{Member, Peer, member};
-use crate::harness::{Cluster, free_port};
 use crate::measure::VALUE;
 use paxos_ssh::internal::controller::loops::{Client, Kind};
 use paxos_ssh::wire::error::Failure;
@@ -19,6 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
+use support::{Cluster, free_port};
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;

@@ -23,11 +23,6 @@ mod earlier;
 mod etcd;
 mod etcd_api;
 mod floor;
-#[path = "../measure/grpc.rs"]
-mod grpc;
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../../tests/clusters/harness.rs"]
-mod harness;
 #[allow(dead_code, reason = "the other bench uses more of it")]
 #[path = "../measure/mod.rs"]
 mod measure;
@@ -36,8 +31,7 @@ mod processes;
 mod zookeeper;
 
 use floor::FloorClient;
-use grpc::EtcdClient;
-use harness::Cluster;
+use measure::grpc::EtcdClient;
 use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids, with_range};
 use paxos_ssh::internal::controller::loops::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
@@ -46,6 +40,7 @@ use processes::Peer;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use support::Cluster;
 use zookeeper::ZookeeperClient;
 
 #[derive(Clone, Copy)]

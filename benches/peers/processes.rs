@@ -1,12 +1,12 @@
 //! Manages the processes of the compared systems, and kills them when the benchmark finishes.
 
-use crate::harness::{Guarded, pause, poll_until};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use support::{Guarded, pause, poll_until};
 
 /// The timeout for all nodes of a system to start, generous for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);

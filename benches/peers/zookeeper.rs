@@ -7,7 +7,6 @@
 
 use super::pipeline::Pipeline;
 use super::processes::{Member, Peer, member};
-use crate::harness::{Cluster, free_port};
 use crate::measure::{VALUE, key};
 use bytes::{BufMut, BytesMut};
 use paxos_ssh::internal::controller::loops::{Client, Kind};
@@ -15,6 +14,7 @@ use paxos_ssh::wire::error::{Code, Failure};
 use std::fs;
 use std::io;
 use std::process::Command;
+use support::{Cluster, free_port};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

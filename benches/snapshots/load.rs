@@ -1,6 +1,5 @@
 //! Generates writes, either at full speed or at a fixed rate.
 
-use crate::harness::{Cluster, PATIENCE};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster as Client;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
@@ -8,6 +7,7 @@ use paxos_ssh::internal::client::Submit;
 use paxos_ssh::internal::wire::ClientRequest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use support::{Cluster, PATIENCE};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 

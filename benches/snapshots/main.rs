@@ -13,16 +13,9 @@
 //! | `PAXOS_TEST_CTL` | this build's | the `paxos-ctl` that is deployed |
 //! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
 
-#[allow(dead_code, reason = "the tests use more of it")]
-#[path = "../../tests/clusters/harness.rs"]
-mod harness;
 mod load;
-#[path = "../measure/relay.rs"]
-mod relay;
 
-use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until, poll_within};
 use load::{DATA_BYTES, Load, key};
-use relay::Relay;
 use std::cell::Cell;
 use std::fs;
 use std::io::{Read, Write};
@@ -30,6 +23,8 @@ use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use support::relay::Relay;
+use support::{Cluster, NODES, Quorums, free_port, inventory, poll_until, poll_within};
 
 /// The same allocator as in the shipped binaries.
 #[global_allocator]

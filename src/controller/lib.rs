@@ -1,7 +1,7 @@
 //! The controller (`paxos-ctl`), which deploys a cluster from an inventory and operates it.
 //!
 //! It has six layers, listed from the bottom up. A layer may import only from the layers listed
-//! before it. `tests/tidy.rs` enforces this rule.
+//! before it. `tests/tidy/main.rs` enforces this rule.
 //!
 //! 1. [`host`] performs operations on the machines that run nodes and sidecars.
 //! 2. [`desired`] parses and validates the whole inventory once. [`keys`], in the same layer,

@@ -1,13 +1,14 @@
 //! Tests `paxos-ctl bench` on a real cluster: it reports latencies, deletes its keys, and prints
 //! partial results after Ctrl-C.
 
-use crate::harness::{Cluster, Guarded, poll_until};
-use crate::{beside_others, time_limits};
+use crate::beside_others;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::Read;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
+use support::time_limits;
+use support::{Cluster, Guarded, poll_until};
 
 /// How many keys there are under the bench's prefix.
 fn keys(cluster: &Cluster) -> usize {

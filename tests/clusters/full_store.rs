@@ -2,11 +2,11 @@
 
 use crate::beside_others;
 use crate::coordination::{sh, with_edge};
-use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, poll_until};
 use serde_json::json;
 use std::fs;
 use std::io::Write;
 use std::process::Stdio;
+use support::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, poll_until};
 
 /// The smallest allowed `store_bytes_max`.
 const LIMIT: u64 = 1 << 20;

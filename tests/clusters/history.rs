@@ -1,13 +1,13 @@
 //! Black-box clients that record a history for the linearizability checker. Each client holds an
 //! `ssh NODE paxos batch` session and sends one request at a time, on a few shared keys.
 
-use super::harness::{Cluster, Guarded};
 use super::linearizable::{Event, Operation};
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{ChildStdin, ChildStdout, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use support::{Cluster, Guarded};
 
 /// Keys that are in use at one time.
 const KEYS: usize = 4;
@@ -122,7 +122,7 @@ impl<'a> Clients<'a> {
             in_vain = if is_there { 0 } else { in_vain + 1 };
             loop {
                 while Instant::now() < next && !self.stop.load(Ordering::Relaxed) {
-                    super::harness::pause();
+                    support::pause();
                 }
                 if self.stop.load(Ordering::Relaxed) {
                     return;

@@ -2,13 +2,13 @@
 //! user, or from another clone.
 
 use crate::beside_others;
-use crate::harness::{CLUSTER, Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
-use crate::skip::skip;
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
+use support::skip::skip;
+use support::{CLUSTER, Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
 
 /// `paxos-ctl WORDS…`, run by a user whose programs keep their state in `state`.
 #[track_caller]
@@ -211,7 +211,7 @@ fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     // If root starts a node by hand, the user's commands detect and report that.
     let mut node = Command::new(cluster.directory("node1").join("paxos"));
     node.arg("node").arg("--config").arg(cluster.directory("node1").join("config.yaml"));
-    let mut node = crate::harness::Guarded(node.spawn().unwrap());
+    let mut node = support::Guarded(node.spawn().unwrap());
     poll_until("it answers", || (cluster.ctl(&["status"]).exit() == 0).then_some(()));
     for words in [&["stop"][..], &["plan"], &["deploy", "--yes"], &["kill", "node1"], &["restart"]]
     {

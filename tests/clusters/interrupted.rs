@@ -5,8 +5,7 @@
 //! line hits the start or the middle of the step. `KILL_POINTS=all` tests every step. By default
 //! every sixth step is tested, with an offset that varies between runs.
 
-use crate::harness::{self, CLUSTER, Cluster, Guarded, NODES, Ran, poll_until, run};
-use crate::{beside_others, time_limits};
+use crate::beside_others;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use std::fs;
@@ -15,6 +14,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use support::time_limits;
+use support::{CLUSTER, Cluster, Guarded, NODES, Ran, poll_until, run};
 
 /// The default distance between tested steps.
 const EVERY: usize = 6;
@@ -29,9 +30,9 @@ const MARKS: [&str; 2] = [
 ];
 
 fn write_inventory(cluster: &Cluster) {
-    let ports: Vec<u16> = NODES.iter().map(|_| harness::free_port()).collect();
-    let nodes = NODES.map(|node| (node, harness::ALL_ROLES));
-    let text = harness::inventory(&nodes, &ports, harness::Quorums::Majority);
+    let ports: Vec<u16> = NODES.iter().map(|_| support::free_port()).collect();
+    let nodes = NODES.map(|node| (node, support::ALL_ROLES));
+    let text = support::inventory(&nodes, &ports, support::Quorums::Majority);
     fs::write(cluster.path("inventory.yaml"), text).unwrap();
 }
 
@@ -54,7 +55,7 @@ fn kill_at(cluster: &Cluster, keys: &Path, words: &[&str], step: usize) -> bool 
     let mut command = ctl(cluster, keys, words);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = Guarded(command.spawn().expect("the program is built"));
-    harness::poll_within(harness::RUN_LIMIT, "the controller comes to its step, or its end", || {
+    support::poll_within(support::RUN_LIMIT, "the controller comes to its step, or its end", || {
         if runs(keys) > before && lines(keys, "step") >= step {
             child.0.kill().expect("it is our child");
             let killed = child.0.wait().expect("it is our child").code().is_none();
@@ -99,7 +100,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
 
 /// `paxos-ctl -i INVENTORY --keys-dir KEYS WORDS…`.
 fn ctl(cluster: &Cluster, keys: &Path, words: &[&str]) -> Command {
-    ctl_by(harness::paxos_ctl(), cluster, keys, words)
+    ctl_by(support::paxos_ctl(), cluster, keys, words)
 }
 
 /// Like `ctl`, but uses another `paxos-ctl` binary.
@@ -236,7 +237,7 @@ fn interrupted_runs_of_the_first_release_are_resumed() {
 
 /// Patches a copy of the binary to look like a newer release with one more cluster version.
 pub fn second_version(cluster: &Cluster) -> PathBuf {
-    let mut program = fs::read(harness::paxos_ctl()).unwrap();
+    let mut program = fs::read(support::paxos_ctl()).unwrap();
     let [ours, theirs] = MARKS.map(str::as_bytes);
     assert_eq!(ours.len(), theirs.len(), "one takes the other's place");
     let mut places: Vec<usize> = memchr::memmem::find_iter(&program, ours).collect();

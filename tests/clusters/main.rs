@@ -14,13 +14,8 @@
 
 mod bench;
 mod coordination;
-#[allow(dead_code, reason = "tests/library uses more of it")]
-#[path = "../library/disk_fixture.rs"]
-mod disk_fixture;
 mod etcd;
-mod faults;
 mod full_store;
-mod harness;
 mod history;
 mod homes;
 mod hosts;
@@ -28,37 +23,26 @@ mod interrupted;
 mod keys;
 mod linearizable;
 mod membership;
-#[allow(dead_code, reason = "for the client of etcd that the tests borrow")]
-#[path = "../../src/protocol/names/mod.rs"]
-mod names;
 mod pages;
 mod pods;
 mod progress;
 mod prompts;
-#[allow(dead_code, reason = "tests/sim uses more of it")]
-#[path = "../sim/random.rs"]
-mod random;
 mod recovery;
 mod reload;
 mod sidecar;
 mod sidecar_hosts;
 mod signals;
-#[path = "../programs/skip.rs"]
-mod skip;
 mod slow_readers;
 mod steady;
-mod terminal;
 mod threads;
-#[path = "../programs/time_limits.rs"]
-mod time_limits;
 mod top;
 mod trace;
 mod two_sites;
 mod verify;
 mod wall_clock;
-mod workload;
 
 use std::sync::{Condvar, Mutex, PoisonError};
+use support::time_limits;
 
 /// The number of permits that tests share if [`time_limits`] are checked. Otherwise no test waits
 /// for another, and only `RUST_TEST_THREADS` in `.cargo/config.toml` limits how many run at once.

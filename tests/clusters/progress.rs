@@ -1,20 +1,20 @@
 //! Tests the progress output of `paxos-ctl`: plain lines, JSON events and terminal animation.
 
 use crate::beside_others;
-use crate::harness::{self, Cluster, NODES, Ran, run};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
+use support::{Cluster, NODES, Ran, run};
 
 /// The first character of every ANSI escape sequence.
 const ESCAPE: char = '\x1b';
 
 fn planned() -> Cluster {
     let cluster = Cluster::planned(NODES.to_vec());
-    let ports: Vec<u16> = NODES.iter().map(|_| harness::free_port()).collect();
-    let nodes = NODES.map(|node| (node, harness::ALL_ROLES));
-    let text = harness::inventory(&nodes, &ports, harness::Quorums::Majority);
+    let ports: Vec<u16> = NODES.iter().map(|_| support::free_port()).collect();
+    let nodes = NODES.map(|node| (node, support::ALL_ROLES));
+    let text = support::inventory(&nodes, &ports, support::Quorums::Majority);
     fs::write(cluster.path("inventory.yaml"), text).unwrap();
     cluster
 }
@@ -61,7 +61,7 @@ fn events_report_each_step_and_then_the_result() {
             .map(|event| (event["sent"].as_u64().unwrap(), event["total"].as_u64().unwrap()))
             .collect();
         assert!(bytes.is_sorted(), "{bytes:?}");
-        let size = fs::metadata(harness::paxos_ctl()).unwrap().len();
+        let size = fs::metadata(support::paxos_ctl()).unwrap().len();
         assert_eq!(bytes.last(), Some(&(size, size)), "all of it was sent");
         assert!(sent.iter().any(|event| event["step"] == "start"), "{sent:?}");
     }

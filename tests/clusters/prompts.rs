@@ -2,10 +2,10 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{Cluster, poll_until};
-use crate::terminal::AtTerminal;
 use std::fs;
 use std::path::Path;
+use support::terminal::AtTerminal;
+use support::{Cluster, poll_until};
 
 /// A proxy command that waits for a line from the terminal, and then fails. It records when it has
 /// the terminal. It sets the terminal's modes first, as a passphrase prompt does, but leaves the

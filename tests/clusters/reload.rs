@@ -1,11 +1,11 @@
 //! Tests reloading settings on a running cluster.
 
-use crate::harness::{Cluster, Ran, poll_until, run};
-use crate::workload::{self, Workload};
 use crate::{alone, beside_others};
 use rustix::process::Signal;
 use std::fs;
 use std::process::Command;
+use support::workload::{self, Workload};
+use support::{Cluster, Ran, poll_until, run};
 
 /// `paxos WORDS…` at the node's own socket.
 #[track_caller]

@@ -7,7 +7,6 @@ mod permissions;
 mod renewals;
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, free_port, poll_until, run};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -20,6 +19,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use support::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, free_port, poll_until, run};
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -156,7 +156,7 @@ impl Sidecar {
     /// Sends a request without reading the response.
     fn send(&self, target: &str, headers: &str, body: &[u8]) -> UnixStream {
         let mut stream = UnixStream::connect(self.folder.join("http.sock")).unwrap();
-        stream.set_read_timeout(Some(crate::harness::RUN_LIMIT)).unwrap();
+        stream.set_read_timeout(Some(support::RUN_LIMIT)).unwrap();
         stream.write_all(&request(target, headers, body)).unwrap();
         stream
     }

@@ -3,15 +3,13 @@
 
 use crate::beside_others;
 use crate::etcd::certificates;
-use crate::harness::{
-    ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, free_port, inventory, poll_until, run,
-};
 use serde_json::Value;
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, free_port, inventory, poll_until, run};
 
 const APP: &str = "app: {paxos_sidecar_rights: \"write:/app/\"}";
 

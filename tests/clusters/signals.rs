@@ -2,11 +2,11 @@
 
 use crate::beside_others;
 use crate::coordination::sh;
-use crate::harness::{ALL_ROLES, Cluster, Guarded, NODES, Quorums, RUN_LIMIT, poll_within};
-use crate::skip::skip;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Stdio;
+use support::skip::skip;
+use support::{ALL_ROLES, Cluster, Guarded, NODES, Quorums, RUN_LIMIT, poll_within};
 
 /// Sends SIGTERM once `step` is in the journal, and checks that the command exits without
 /// completing the step.

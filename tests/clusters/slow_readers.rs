@@ -2,10 +2,10 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, poll_until};
-use crate::skip::skip;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
+use support::skip::skip;
+use support::{ALL_ROLES, Cluster, Guarded, Quorums, poll_until};
 
 /// These values total 40 MiB. Slow readers may pin one old version of such a store, but not two.
 const VALUES: usize = 160;

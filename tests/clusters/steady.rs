@@ -1,7 +1,7 @@
 //! Clusters for tests that need a stable leader. A busy machine can stall a leader for longer than
 //! the default election timeout, which causes a legitimate election.
 
-use crate::harness::{self, Cluster, Quorums};
+use support::{Cluster, Quorums};
 
 /// Gives an inventory a longer election timeout, and keeps the default interval of heartbeats.
 pub fn inventory(text: &str) -> String {
@@ -12,14 +12,14 @@ pub fn inventory(text: &str) -> String {
 /// Creates a cluster of these nodes and roles, with the longer election timeout.
 pub fn found(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
     let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
-    let ports: Vec<u16> = nodes.iter().map(|_| harness::free_port()).collect();
-    cluster.found_by(&inventory(&harness::inventory(nodes, &ports, quorums)));
+    let ports: Vec<u16> = nodes.iter().map(|_| support::free_port()).collect();
+    cluster.found_by(&inventory(&support::inventory(nodes, &ports, quorums)));
     cluster
 }
 
 /// Creates a cluster of three nodes with all roles and the longer election timeout.
 pub fn three_nodes() -> Cluster {
-    found(&harness::NODES.map(|node| (node, harness::ALL_ROLES)), Quorums::Majority)
+    found(&support::NODES.map(|node| (node, support::ALL_ROLES)), Quorums::Majority)
 }
 
 /// Fails if a node has campaigned because its leader was silent or dead. A leader that hands over

@@ -1,11 +1,11 @@
 //! A node chooses between two threading models by the number of CPUs. These tests run both.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, run};
-use crate::workload::{self, Workload};
 use rustix::process::Signal;
 use std::fs;
 use std::time::Instant;
+use support::workload::{self, Workload};
+use support::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, run};
 
 fn serves_and_stops_with(workers: usize) {
     let _beside_others = beside_others();

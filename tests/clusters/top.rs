@@ -1,12 +1,12 @@
 //! `paxos top` on real nodes: through the stock `ssh` with a terminal, and in the local programs.
 
 use super::beside_others;
-use super::harness::{Cluster, Guarded, NODES, poll_until, run};
-use super::terminal::AtTerminal;
 use rustix::process::Signal;
 use rustix::termios::LocalModes;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
+use support::terminal::AtTerminal;
+use support::{Cluster, Guarded, NODES, poll_until, run};
 
 const LEAVES_SCREEN: &str = "\x1b[?1049l";
 

@@ -2,7 +2,7 @@
 
 use crate::beside_others;
 use crate::coordination::{sh, with_edge};
-use crate::harness::{NODES, poll_until};
+use support::{NODES, poll_until};
 
 #[test]
 fn an_admin_traces_the_latest_write_of_a_key_at_any_learner() {

@@ -1,7 +1,7 @@
 //! The example inventory for two sites, through the loss of each site.
 
 use crate::beside_others;
-use crate::harness::{CLUSTER, Cluster, free_port, poll_until};
+use support::{CLUSTER, Cluster, free_port, poll_until};
 
 const SITES: [&[&str]; 4] = [&["east1", "east2"], &["west1", "west2"], &["witness"], &["replica"]];
 

@@ -4,13 +4,13 @@
 //!
 //! `tests/library/verdicts.rs` covers the faults that cannot be induced in a real node.
 
-use crate::harness::{self, ALL_ROLES, Cluster, Quorums, Ran};
 use crate::{beside_others, steady};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use support::{ALL_ROLES, Cluster, Quorums, Ran};
 
 const CHECKS: [&str; 8] = [
     "proposer-reachable",
@@ -105,10 +105,10 @@ fn follower(cluster: &Cluster) -> &'static str {
 /// `paxos-ctl` with other keys than the operator's.
 #[track_caller]
 fn ctl_with(cluster: &Cluster, keys: &Path, words: &[&str]) -> Ran {
-    let mut command = Command::new(harness::paxos_ctl());
+    let mut command = Command::new(support::paxos_ctl());
     command.args(words).env_remove("PAXOS_INVENTORY").env_remove("PAXOS_KEYS_DIR");
     command.arg("-i").arg(cluster.path("inventory.yaml")).arg("--keys-dir").arg(keys);
-    harness::run(&mut command, b"")
+    support::run(&mut command, b"")
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -198,7 +198,7 @@ fn a_key_that_may_not_read_logs_verifies_nothing() {
     let failed = failed(&ran);
     let (check, lines) = &failed[0];
     assert_eq!(check, "proposer-reachable", "{}", ran.said());
-    for node in harness::NODES {
+    for node in support::NODES {
         let told = lines.iter().any(|line| line.contains(node) && line.contains("(denied)"));
         assert!(told, "{node}: {lines:#?}");
     }
@@ -215,7 +215,7 @@ fn verify_keeps_the_leader_if_no_other_could_be_elected() {
     let cluster = steady::found(&FIVE.map(|node| (node, ALL_ROLES)), quorums);
     let leader = cluster.leader();
     FIVE.into_iter().filter(|node| *node != leader).take(3).for_each(|node| cluster.kill(node));
-    harness::poll_until("the leader misses them", || {
+    support::poll_until("the leader misses them", || {
         let status = cluster.status(leader)?;
         (status["quorum"]["reachable"] == 2).then_some(())
     });
@@ -237,7 +237,7 @@ fn any_mix_of_roles_passes() {
     let one = [("node1", ALL_ROLES)];
     let witness = [("node1", ALL_ROLES), ("node2", ALL_ROLES), ("node3", "acceptor")];
     let alone = [("p1", "proposer"), ("a1", "acceptor"), ("l1", "learner")];
-    let three = harness::NODES.map(|node| (node, ALL_ROLES));
+    let three = support::NODES.map(|node| (node, ALL_ROLES));
     for nodes in [&one[..], &witness, &alone, &three] {
         let cluster = found(nodes);
         demand_green(&cluster);
@@ -247,7 +247,7 @@ fn any_mix_of_roles_passes() {
 #[test]
 fn concurrent_runs_take_turns() {
     let _others = beside_others();
-    let cluster = found(&harness::NODES.map(|node| (node, ALL_ROLES)));
+    let cluster = found(&support::NODES.map(|node| (node, ALL_ROLES)));
     std::thread::scope(|scope| {
         let verify = || assert_eq!(failed(&cluster.ctl(&["verify", "-o", "json"])), []);
         (0..3).for_each(|_| _ = scope.spawn(verify));

@@ -1,7 +1,6 @@
 //! Tests a node's client API: the output, exit codes and errors of every command, batches, and the
 //! RPC subsystem. The backend is a fake node, so every response is predictable.
 
-use crate::backend::{Fake, Mood};
 use bytes::{Bytes, BytesMut};
 use paxos_ssh::internal::wire::{ClientRequest, decode_response, encode_request};
 use paxos_ssh::node::observe::recorder::{Detail, Peers, Recorded};
@@ -20,6 +19,7 @@ use paxos_ssh::wire::words::request::Consistency;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
+use support::fake_node::{Fake, Mood};
 use tokio::task::JoinHandle;
 
 /// The exit code and output of a command.

@@ -2,7 +2,6 @@
 //! unreachable nodes. Most importantly, a write without a request ID must never be resent if it may
 //! have been applied.
 
-use crate::backend::{Fake, Mood};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::{Cluster, Open, Opens};
 use paxos_ssh::client::rpc::{Receives, RpcClient, Sends};
@@ -20,6 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
+use support::fake_node::{Fake, Mood};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

@@ -1,12 +1,12 @@
 //! Tests that the Rust client sends a late request to the next node without abandoning it.
 
-use crate::backend::{Fake, Mood};
 use crate::client::{Node, put};
 use paxos_ssh::client::cluster::Cluster;
 use paxos_ssh::internal::client::Submit;
 use paxos_ssh::store::request::Response;
 use paxos_ssh::wire::error::Code;
 use std::time::Duration;
+use support::fake_node::{Fake, Mood};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
 

@@ -4,7 +4,6 @@
 
 mod rules;
 
-use crate::skip::skip;
 use paxos_ssh::config::{DEFINITIONS, Environment, Loaded};
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
@@ -13,6 +12,7 @@ use paxos_ssh::transport::pki::certify::PersonGrant;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use support::skip::skip;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

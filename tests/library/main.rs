@@ -2,7 +2,6 @@
 //! start processes are in `tests/programs/`.
 
 mod api;
-mod backend;
 mod client;
 mod cluster_version_3;
 mod cluster_version_4;
@@ -10,10 +9,10 @@ mod cluster_version_5;
 mod cluster_version_6;
 mod cluster_version_7;
 mod consensus;
-mod disk_fixture;
 mod docs;
 mod fakes;
 mod first_release;
+mod fixtures;
 mod fuzz_inputs;
 mod golden;
 mod gossip;
@@ -31,8 +30,9 @@ mod released_types;
 mod released_v0_4;
 mod released_v0_5;
 mod settings;
-#[path = "../programs/skip.rs"]
-mod skip;
 mod storage;
 mod stored_node;
 mod verdicts;
+
+// The tests of earlier releases are never edited, and import these fixtures under these names.
+use support::{disk as disk_fixture, skip};

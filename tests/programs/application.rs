@@ -1,11 +1,11 @@
 //! Builds the manual's Rust program as a user does: in a package of its own, outside this
 //! workspace.
 
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 const MANUAL: &str = include_str!("../../docs/use/programs.md");
 

@@ -1,7 +1,5 @@
 //! Tests CA keys that are protected by a passphrase or held in an `ssh-agent`.
 
-use crate::harness::{Guarded, poll_until, run};
-use crate::terminal::AtTerminal;
 use paxos_ssh::controller::keys::ClusterKeys;
 use paxos_ssh::transport::pki::bundle::CaRole;
 use paxos_ssh::transport::pki::certify::{load_key_file, print};
@@ -13,6 +11,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use support::terminal::AtTerminal;
+use support::{Guarded, poll_until, run};
 
 const PASSPHRASE: &str = "correct horse";
 

@@ -1,7 +1,6 @@
 //! Runs the `paxos` command against a fake node on a Unix socket, to test arguments, streams, exit
 //! codes, broken pipes and signals. `tests/library/api.rs` tests the responses of nodes.
 
-use crate::backend::{Fake, Mood};
 use crate::program::{code, feed, paxos, text};
 use paxos_ssh::api::local::{self, LocalSocket};
 use paxos_ssh::telemetry::watchdog::Watchdog;
@@ -12,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use support::fake_node::{Fake, Mood};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -1,12 +1,12 @@
 //! Tests what `paxos-ctl` reports about hosts that have no node yet, both as a command and through
 //! the library.
 
-use crate::harness::{free_port, poll_until};
 use paxos_ssh::internal::controller::{Grade, Row, Sources, Topology, check_locally};
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use support::{free_port, poll_until};
 
 #[test]
 fn the_plan_is_shown_before_confirmation_and_marked_as_a_plan() {

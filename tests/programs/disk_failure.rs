@@ -1,7 +1,5 @@
 //! Tests that the process exits immediately, without retrying, when a disk write or sync fails.
 
-use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
-use crate::skip::skip;
 use paxos_ssh::disk::files::{Handle, Kernel};
 use paxos_ssh::disk::log::open_with;
 use paxos_ssh::disk::{Log, LogEvent};
@@ -15,6 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
+use support::disk::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use support::skip::skip;
 
 const SIGABRT: i32 = 6;
 

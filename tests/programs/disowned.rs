@@ -1,7 +1,6 @@
 //! Tests that a change of trusted keys immediately closes the connections that lost their trust,
 //! and no others. Also tests certificates that expire during or after a login.
 
-use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::internal::transport::Revocation;
@@ -12,6 +11,7 @@ use paxos_ssh::transport::pki::bundle::CaRole;
 use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::settings::Settings;
 use std::time::{Duration, Instant, SystemTime};
+use support::time_limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 

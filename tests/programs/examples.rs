@@ -3,8 +3,6 @@
 //! The Rust examples are compiled in as modules, and [`rust`] runs one by starting this test binary
 //! again. This keeps them in step with the library without running cargo inside a test.
 
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, free_port, poll_until, run};
-use crate::skip::skip;
 use paxos_ssh::client::Error;
 use paxos_ssh::client::blocking::Client;
 use rustix::process::Signal;
@@ -12,6 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+use support::skip::skip;
+use support::{ALL_ROLES, Cluster, Quorums, Ran, free_port, poll_until, run};
 
 #[path = "../../examples/counter.rs"]
 mod counter;

@@ -1,6 +1,5 @@
 //! Tests gossip connections: they are opened on demand, carry responses back, and are rate limited.
 
-use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::{Bytes, BytesMut};
 use paxos_ssh::paxos::ballot::NodeId;
@@ -10,6 +9,7 @@ use paxos_ssh::transport::peers::gossip::GOSSIP_SUBSYSTEM;
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::wire::frame::{FrameKind, Hello, PROTOCOL_VERSIONS, encode_hello, put_frame};
 use std::time::{Duration, Instant};
+use support::time_limits;
 
 #[tokio::test]
 async fn both_ends_of_an_exchange_use_one_connection() {

@@ -1,9 +1,7 @@
 //! A node and its host: the log file, the memory that it sees, and the file system of its log.
 
-use crate::harness::{Guarded, poll_until};
 use crate::notify::first_of_three;
 use crate::program::{paxos, text};
-use crate::skip::skip;
 use rustix::fs::{IFlags, ioctl_getflags};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
@@ -11,6 +9,8 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use support::skip::skip;
+use support::{Guarded, poll_until};
 use tempfile::TempDir;
 
 const PAXOS: &str = env!("CARGO_BIN_EXE_paxos");

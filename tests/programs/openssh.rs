@@ -220,7 +220,7 @@ async fn the_host_alias_any_picks_a_node_that_answers() {
     let port = stock.node.address.port();
     // Node `a` accepts connections but never responds, like a frozen process. Node `b` is down.
     let stopped = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = crate::harness::free_port();
+    let gone = support::free_port();
     let stopped_port = stopped.local_addr().unwrap().port();
     let targets = [target("a", stopped_port), target("b", gone), target("c", port)];
     let config = issuer.write_ssh_config(&targets).unwrap();

@@ -1,7 +1,6 @@
 //! Tests scheduled certificate renewal: its output for scripts, availability during a renewal, and
 //! the Kubernetes job.
 
-use crate::harness::{CLUSTER, Cluster, NODES, Ran, paxos_ctl, poll_until, run};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::pki::certify::{self, PublicKey, Validity, certificate_line};
 use paxos_ssh::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
@@ -12,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
+use support::{CLUSTER, Cluster, NODES, Ran, paxos_ctl, poll_until, run};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -2,7 +2,6 @@
 //! values of every kind. The SSH server is real, but the node behind it is fake. The standard `ssh`
 //! client is tested in `tests/programs/transport.rs` and in the cluster tests.
 
-use crate::backend::{Fake, Mood};
 use crate::openssh::agent_with;
 use crate::program::{code, feed, paxos, text};
 use arc_swap::ArcSwap;
@@ -36,6 +35,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use support::fake_node::{Fake, Mood};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -182,7 +182,7 @@ fn run(config: &Path, words: &[&str], stdin: &[u8]) -> Output {
 
 /// A port without a listener.
 fn dead_port() -> u16 {
-    crate::harness::free_port()
+    support::free_port()
 }
 
 #[test]
@@ -384,7 +384,7 @@ fn an_unused_login_finishes_after_the_command_has_exited() {
         assert_eq!(code(&output), exit, "{output:?}");
         std::fs::write(folder.path().join("go"), "").unwrap();
         let finished = || folder.path().join("finished").exists().then_some(());
-        crate::harness::poll_until("the login finishes", finished);
+        support::poll_until("the login finishes", finished);
     }
 }
 

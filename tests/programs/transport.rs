@@ -3,8 +3,6 @@
 //! Tests wait for conditions with a timeout instead of sleeping. Each flood lasts a few seconds, or
 //! `PAXOS_FLOOD_SECONDS` if that is set.
 
-use crate::skip::skip;
-use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -18,6 +16,8 @@ use paxos_ssh::wire::frame::{self, FrameKind, Hello};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use support::skip::skip;
+use support::time_limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 fn flood_time() -> Duration {

@@ -1,8 +1,6 @@
 //! Test nodes that consist only of the transport layer. Each has its own Tokio runtime, so that it
 //! can be killed like a process.
 
-use crate::skip::skip;
-use crate::time_limits;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use paxos_ssh::internal::transport::{Bundle, Revocation};
@@ -37,6 +35,8 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use support::skip::skip;
+use support::time_limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;

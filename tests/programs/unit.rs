@@ -3,13 +3,13 @@
 //!
 //! systemd need not be running. The tests are skipped unless `systemd-analyze` supports `--root`.
 
-use crate::skip::skip;
 use paxos_ssh::controller::host::unit;
 use paxos_ssh::internal::controller::schedule::units;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use support::skip::skip;
 
 /// The highest acceptable exposure score, in tenths. systemd rates 2.5 as "OK", and a service
 /// without any hardening scores 9.6.

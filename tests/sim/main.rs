@@ -15,7 +15,6 @@ mod finished;
 mod harness;
 #[cfg(feature = "planted")]
 mod planted;
-mod random;
 mod runner;
 mod scenarios;
 #[cfg(feature = "planted")]

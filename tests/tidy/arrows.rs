@@ -184,7 +184,7 @@ pub fn map(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, file) in first_files {
         if !TABLE.iter().any(|(row, _)| *row == name) {
-            let what = format!("{name} has no row in the import table of tests/tidy.rs");
+            let what = format!("{name} has no row in the import table of tests/tidy/main.rs");
             violations.push(Violation::new(file, 1, what));
         }
         if !map.contains(&format!("`{name}`")) {

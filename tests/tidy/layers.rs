@@ -13,7 +13,8 @@ pub fn controller(files: &[Source]) -> Vec<Violation> {
     for file in files.iter().filter(|file| file.is_rust() && file.folder() == Some("controller")) {
         let Some(own) = file.module().get(1).cloned() else { continue };
         let Some(own_layer) = layer(&own) else {
-            let what = format!("{own} is in no layer of the controller; add it in tests/tidy.rs");
+            let what =
+                format!("{own} is in no layer of the controller; add it in tests/tidy/main.rs");
             violations.push(Violation::new(file, 1, what));
             continue;
         };

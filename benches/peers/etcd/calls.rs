@@ -1,11 +1,11 @@
 //! etcd's watches, locks and leases. Field numbers are those of its `rpc.proto` and `v3lock.proto`.
 
 use crate::coordination::{Coordinator, LEASE_TTL};
-use crate::grpc::{
+use crate::measure::VALUE;
+use crate::measure::grpc::{
     DATA, END, END_HEADERS, EtcdClient, HEADERS, PREFIX_BYTES, headers, put_field, put_frame,
     with_prefix,
 };
-use crate::measure::VALUE;
 use std::sync::LazyLock;
 use tokio::time::{Instant, sleep_until};
 

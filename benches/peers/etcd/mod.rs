@@ -4,14 +4,14 @@ pub mod calls;
 
 use super::pipeline::Pipeline;
 use super::processes::{Member, Peer, member};
-use crate::grpc::{
+use crate::measure::grpc::{
     DATA, END, END_HEADERS, EtcdClient, HEADERS, Tls, put_field, put_frame, with_prefix,
 };
-use crate::harness::{Cluster, free_port};
 use crate::measure::{VALUE, key};
 use std::io;
 use std::path::Path;
 use std::process::Command;
+use support::{Cluster, free_port};
 use tokio::io::AsyncBufReadExt;
 
 /// The largest store that etcd's manual recommends. Long runs would exceed the default quota.

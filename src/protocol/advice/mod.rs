@@ -12,7 +12,7 @@
 //! * Code that runs in the user's own process calls `ctl_hint!` or `paxos_hint!`, which add the
 //!   flags at once. Such a hint does not pass through `decode`, so it may contain keys and paths.
 //!
-//! `tests/tidy.rs` checks that every command in a hint is written in one of these two ways.
+//! `tests/tidy/main.rs` checks that every command in a hint is written in one of these two ways.
 
 pub mod duration;
 

@@ -1,7 +1,7 @@
 //! Reads environment variables. An empty variable counts as unset, because scripts and manifests
 //! often pass on a variable that has no value, as in `PAXOS_TO=$NODES`.
 //!
-//! `tests/tidy.rs` checks that the product reads its environment only through this module.
+//! `tests/tidy/main.rs` checks that the product reads its environment only through this module.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

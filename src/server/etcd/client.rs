@@ -2,6 +2,7 @@
 //! timeouts.
 
 use super::frames::{Format, Message, Splitter};
+use super::methods::Method;
 use super::status::{INTERNAL, INVALID_ARGUMENT, OK, Status, UNAVAILABLE};
 use super::tls::{self, Pem};
 use bytes::Bytes;
@@ -61,7 +62,7 @@ pub struct Client {
 }
 
 /// The stream of response messages of one call.
-pub(crate) struct ResponseStream {
+pub struct ResponseStream {
     body: Incoming,
     splitter: Splitter,
 }
@@ -177,7 +178,7 @@ impl Client {
     }
 
     /// Starts a streaming call that sends the encoded messages in `requests`.
-    pub(crate) async fn open(
+    pub async fn open(
         &self,
         path: &str,
         requests: impl Stream<Item = Vec<u8>> + Send + 'static,
@@ -206,6 +207,15 @@ impl Client {
     }
 
     /// Makes a unary call.
+    pub async fn call<A: Message>(
+        &self,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        self.call_at(method.grpc_path(), request).await
+    }
+
+    /// Makes a unary call to a gRPC path, which need not belong to a method that we serve.
     pub async fn call_at<A: Message>(
         &self,
         path: &str,
@@ -220,7 +230,7 @@ impl Client {
 
 impl ResponseStream {
     /// Returns the next message, or `None` when the call has completed successfully. Cancel safe.
-    pub(crate) async fn next<A: Message>(&mut self) -> Result<Option<A>, Status> {
+    pub async fn next<A: Message>(&mut self) -> Result<Option<A>, Status> {
         loop {
             if let Some(raw) = self.splitter.next()? {
                 return raw.decode().map(Some);

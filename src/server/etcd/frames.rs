@@ -16,13 +16,13 @@ impl<M: prost::Message + Json + 'static> Message for M {}
 
 /// How the messages of a call are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
+pub enum Format {
     Grpc,
     Json,
 }
 
 impl Format {
-    pub(crate) fn encode(self, message: &impl Message) -> Vec<u8> {
+    pub fn encode(self, message: &impl Message) -> Vec<u8> {
         let length = prost::Message::encoded_len(message);
         let mut out = Vec::with_capacity(PREFIX_BYTES + length);
         match self {

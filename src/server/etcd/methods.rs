@@ -13,7 +13,7 @@ macro_rules! methods {
             }
 
             /// Returns the method's JSON gateway paths, relative to `/v3/`.
-            pub(crate) fn json_paths(self) -> &'static [&'static str] {
+            pub fn json_paths(self) -> &'static [&'static str] {
                 match self { $(Method::$method => &[$($json),*]),* }
             }
         }

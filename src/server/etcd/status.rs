@@ -10,13 +10,13 @@ pub(crate) const OK: u8 = 0;
 pub(crate) const UNKNOWN: u8 = 2;
 pub const INVALID_ARGUMENT: u8 = 3;
 pub(crate) const DEADLINE_EXCEEDED: u8 = 4;
-pub(crate) const NOT_FOUND: u8 = 5;
+pub const NOT_FOUND: u8 = 5;
 pub const PERMISSION_DENIED: u8 = 7;
-pub(crate) const RESOURCE_EXHAUSTED: u8 = 8;
+pub const RESOURCE_EXHAUSTED: u8 = 8;
 pub(crate) const FAILED_PRECONDITION: u8 = 9;
 pub(crate) const OUT_OF_RANGE: u8 = 11;
-pub(crate) const UNIMPLEMENTED: u8 = 12;
-pub(crate) const INTERNAL: u8 = 13;
+pub const UNIMPLEMENTED: u8 = 12;
+pub const INTERNAL: u8 = 13;
 pub const UNAVAILABLE: u8 = 14;
 pub const UNAUTHENTICATED: u8 = 16;
 
@@ -78,7 +78,7 @@ impl Status {
     /// etcd's Go client reopens a stream that ends with the code `INTERNAL` or `UNAVAILABLE`,
     /// unless the message is that of `NO_LEADER`. On that message, the client closes all its
     /// watches. This status therefore has the same code as `NO_LEADER`, but a different message.
-    pub(crate) const NOT_SERVED: Status =
+    pub const NOT_SERVED: Status =
         Status::fixed(UNAVAILABLE, "paxos: the cluster is not serving requests");
 
     pub(crate) const fn fixed(code: u8, message: &'static str) -> Status {
@@ -90,7 +90,7 @@ impl Status {
     }
 
     /// Returns the corresponding HTTP status for the JSON gateway.
-    pub(crate) fn http(&self) -> StatusCode {
+    pub fn http(&self) -> StatusCode {
         match self.code {
             OK => StatusCode::OK,
             INVALID_ARGUMENT | FAILED_PRECONDITION | OUT_OF_RANGE => StatusCode::BAD_REQUEST,

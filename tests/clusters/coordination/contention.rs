@@ -1,12 +1,12 @@
 //! Eight clients compete for one lock while nodes fail. `PAXOS_LOCK_SECONDS` sets the duration.
 
 use super::{Running, sh, shell};
-use crate::harness::{Cluster, RUN_LIMIT, pause, poll_until, poll_within, run};
-use crate::random::Random;
 use crate::{beside_others, times_from_environment};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use support::random::Random;
+use support::{Cluster, RUN_LIMIT, pause, poll_until, poll_within, run};
 
 const CONTENDERS: usize = 8;
 

@@ -3,10 +3,10 @@
 
 use super::shell;
 use crate::beside_others;
-use crate::harness::{Cluster, run};
-use crate::skip::skip;
-use crate::terminal::AtTerminal;
 use std::process::Command;
+use support::skip::skip;
+use support::terminal::AtTerminal;
+use support::{Cluster, run};
 
 /// A script and its expected output (on descriptor 3) under each tool. In the script, `$LOCK` and
 /// `$OTHER` each wait for a different lock, and `$TRY` exits with 9 if the lock of `$LOCK` is held.

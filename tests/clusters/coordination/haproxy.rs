@@ -3,12 +3,12 @@
 use super::recipes::blocks;
 use super::{Running, one_node, sh, until_count};
 use crate::beside_others;
-use crate::harness::{Cluster, PATIENCE, free_port, poll_until};
-use crate::skip::skip;
 use rustix::process::Signal;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use support::skip::skip;
+use support::{Cluster, PATIENCE, free_port, poll_until};
 
 /// The number of requests that are sent each time the test polls a condition.
 const BURST: usize = 10;

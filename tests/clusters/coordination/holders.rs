@@ -2,7 +2,7 @@
 
 use super::{Running, one_node, sh, until_count, with_edge};
 use crate::beside_others;
-use crate::harness::run;
+use support::run;
 
 #[test]
 fn the_holder_is_named_to_those_who_may_read_its_keys() {

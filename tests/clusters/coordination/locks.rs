@@ -2,8 +2,8 @@
 
 use super::{Running, is_running, one_node, sh, until_count};
 use crate::beside_others;
-use crate::harness::{Cluster, poll_until};
 use rustix::process::Signal;
+use support::{Cluster, poll_until};
 
 /// Prints the pid of a child that ignores SIGTERM, and waits for it.
 const STUBBORN: &str = r#"sh -c 'trap "" TERM; sleep 600 & echo $!; wait'"#;

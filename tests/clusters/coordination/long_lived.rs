@@ -7,14 +7,14 @@
 
 use super::{Running, sh, shell};
 use crate::beside_others;
-use crate::harness::{
-    ALL_ROLES, Cluster, Quorums, RUN_LIMIT, free_port, inventory, poll_until, poll_within,
-};
 use paxos_ssh::client::{Client, Error, KeyRange, LockOptions, WatchOptions};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;
 use std::time::Duration;
+use support::{
+    ALL_ROLES, Cluster, Quorums, RUN_LIMIT, free_port, inventory, poll_until, poll_within,
+};
 use tokio::runtime::Runtime;
 
 const NODE: &str = "node1";
@@ -283,7 +283,7 @@ impl Table {
     /// Destroys the cluster, and runs `paxos-ctl` to create one that the clients cannot reach yet.
     fn replace(&self, inventory_at: fn(u16) -> String, arguments: &[&str]) {
         self.signal_python(Signal::STOP);
-        self.cluster.ctl(&["destroy", "--confirm", crate::harness::CLUSTER]).expect(0);
+        self.cluster.ctl(&["destroy", "--confirm", support::CLUSTER]).expect(0);
         self.cluster.edit_inventory(|_| inventory_at(self.hidden_port));
         self.cluster.ctl(arguments).expect(0);
     }

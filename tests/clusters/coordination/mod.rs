@@ -16,12 +16,12 @@ mod undo;
 mod words;
 mod wrappers;
 
-use crate::harness::{ALL_ROLES, Cluster, Guarded, PATIENCE, Quorums, Ran, poll_until, run};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use support::{ALL_ROLES, Cluster, Guarded, PATIENCE, Quorums, Ran, poll_until, run};
 
 /// For tests of clients that need no replication.
 fn one_node() -> Cluster {

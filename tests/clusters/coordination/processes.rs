@@ -3,10 +3,10 @@
 
 use super::{Running, is_running, one_node, sh, shell, until_count};
 use crate::beside_others;
-use crate::harness::{Cluster, paxos_ctl};
-use crate::skip::skip;
-use crate::terminal::AtTerminal;
 use rustix::process::Signal;
+use support::skip::skip;
+use support::terminal::AtTerminal;
+use support::{Cluster, paxos_ctl};
 
 /// Prints its pid, and ignores SIGTERM.
 const STUBBORN: &str = r#"sh -c 'trap "" TERM; echo $$; exec sleep 600'"#;

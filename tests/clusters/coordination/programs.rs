@@ -2,13 +2,13 @@
 
 use super::{Running, shell, until_count};
 use crate::beside_others;
-use crate::harness::{Cluster, paxos_ctl};
-use crate::skip::skip;
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, WatchOptions};
 use rustix::process::Signal;
 use std::process::Command;
 use std::time::Duration;
+use support::skip::skip;
+use support::{Cluster, paxos_ctl};
 
 #[test]
 fn the_rust_client_watches_and_writes_once_while_its_node_dies() {

@@ -2,7 +2,6 @@
 
 use super::{one_node, with_edge};
 use crate::beside_others;
-use crate::harness::{Cluster, PATIENCE};
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use paxos_ssh::client::KeyRange;
@@ -23,6 +22,7 @@ use rustix::process::Signal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
+use support::{Cluster, PATIENCE};
 
 /// The kinds of the requests and responses that watches use.
 const POLL: usize = 5;

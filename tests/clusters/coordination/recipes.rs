@@ -2,10 +2,10 @@
 
 use super::{Running, sh, shell, until_count};
 use crate::beside_others;
-use crate::harness::{Cluster, poll_until};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
+use support::{Cluster, poll_until};
 
 pub(super) const PAGE: &str = include_str!("../../../docs/use/coordination.md");
 

@@ -3,7 +3,7 @@
 
 use super::{sh, with_edge};
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
+use support::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
 
 #[test]
 fn a_free_lock_needs_no_transaction_and_a_put_no_question_about_health() {

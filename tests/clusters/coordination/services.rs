@@ -3,14 +3,14 @@
 
 use super::{Running, sh};
 use crate::beside_others;
-use crate::harness::poll_until;
-use crate::harness::{ALL_ROLES, Cluster, Quorums};
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Op, Txn};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
 use std::fs;
+use support::poll_until;
+use support::{ALL_ROLES, Cluster, Quorums};
 
 fn one_node() -> (Cluster, Client) {
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
@@ -111,7 +111,7 @@ fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
     };
     for round in 0..crate::times_from_environment("PAXOS_TEST_ROUNDS", 12) {
         write(round);
-        (0..random.random_range(0..8)).for_each(|_| crate::harness::pause());
+        (0..random.random_range(0..8)).for_each(|_| support::pause());
         let lost = match round % 4 {
             0 => &cluster.nodes[..],
             1 => &cluster.nodes[random.random_range(0..3)..][..1],

@@ -2,13 +2,13 @@
 
 use super::{Running, one_node, sh, shell, with_edge};
 use crate::beside_others;
-use crate::harness::{Cluster, poll_until, run};
-use crate::random::Random;
-use crate::terminal::AtTerminal;
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Attach, HistoryOptions, KeyRange, Op, Txn};
 use rustix::process::Signal;
 use serde_json::json;
+use support::random::Random;
+use support::terminal::AtTerminal;
+use support::{Cluster, poll_until, run};
 
 /// Writes `count` keys under `prefix`, each with a value of length `bytes`.
 fn fill(cluster: &Cluster, prefix: &str, count: usize, bytes: usize) {

@@ -3,8 +3,8 @@
 
 use super::{Running, one_node, sh, until_count, with_edge};
 use crate::beside_others;
-use crate::harness::{Cluster, Ran, run};
 use serde_json::json;
+use support::{Cluster, Ran, run};
 
 #[track_caller]
 fn refused(ran: Ran, exit: i32, code: &str) {

@@ -6,8 +6,6 @@
 use super::recipes::PAGE;
 use super::{Running, is_running, one_node, sh, shell};
 use crate::beside_others;
-use crate::harness::{Cluster, pause, poll_until};
-use crate::skip::skip;
 use paxos_ssh::client::blocking::Client;
 use rustix::process::{Pid, Signal, getpgid, kill_process};
 use std::collections::BTreeSet;
@@ -16,6 +14,8 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
+use support::skip::skip;
+use support::{Cluster, pause, poll_until};
 
 const REFERENCE: &str = include_str!("../../../docs/reference/cli.md");
 

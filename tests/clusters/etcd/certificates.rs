@@ -4,7 +4,7 @@ use super::api::client::{Client, TlsFiles};
 use super::api::status::Status;
 use super::{Server, soon};
 use crate::coordination::shell;
-use crate::harness::{Cluster, run};
+use support::{Cluster, run};
 
 /// Shell functions. `sign NAME CA [FLAGS]` creates NAME.pem and NAME.key. Without flags, OpenSSL
 /// 3.1 and older create an X.509 version 1 certificate. `revoke` wraps `openssl ca`.

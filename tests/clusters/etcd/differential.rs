@@ -13,12 +13,12 @@ use super::api::methods::Method;
 use super::generate::{Generator, LEASES};
 use super::users::log_in;
 use super::{Gateway, Server, Stream, ask_for_progress, block_on, create};
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use crate::{beside_others, times_from_environment};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 /// Requests between two comparisons of the watches' events.
 const ROUND: usize = 150;

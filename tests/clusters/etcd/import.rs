@@ -11,7 +11,7 @@ use super::services::one_node;
 use super::{Server, Stream, all_changes, all_keys, block_on, put, range};
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::run;
+use support::run;
 
 const CERTIFICATES: &str = "
     new='req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2'

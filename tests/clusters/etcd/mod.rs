@@ -1,8 +1,5 @@
 //! Tests the sidecar's etcd API against real nodes, and compares it with a real etcd.
 
-#[allow(dead_code, reason = "the sidecar uses more of it")]
-#[path = "../../../src/server/etcd/mod.rs"]
-mod api;
 pub mod certificates;
 mod differential;
 mod generate;
@@ -22,22 +19,22 @@ mod tls;
 mod users;
 mod watches;
 
-use crate::harness::{Cluster, Guarded, PATIENCE, free_port, poll_until};
 use api::client::{Client, ResponseStream, TlsFiles};
 use api::frames::{Format, Message};
 use api::messages::{
     PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreate, WatchRequest, WatchResponse,
 };
 use api::methods::Method;
-use api::status::Status;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use paxos_ssh::internal::etcd as api;
 use serde_json::Value;
 use std::process::{Command, Stdio};
+use support::{Cluster, Guarded, PATIENCE, free_port, poll_until};
 
 /// A process that serves etcd's API on a port.
 struct Server {
@@ -72,7 +69,7 @@ impl Server {
     fn etcd(cluster: &Cluster, scheme: &str, flags: &[&str]) -> Option<Server> {
         let version = Command::new("etcd").arg("--version").output();
         if !version.is_ok_and(|it| it.stdout.starts_with(b"etcd Version: 3.5.")) {
-            crate::skip::skip("it needs etcd 3.5: PATH=$(scripts/fetch-etcd):$PATH");
+            support::skip::skip("it needs etcd 3.5: PATH=$(scripts/fetch-etcd):$PATH");
             return None;
         }
         let [address, peers] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
@@ -95,12 +92,6 @@ impl Server {
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
         Gateway { sender, header: None }
-    }
-}
-
-impl Client {
-    async fn call<A: Message>(&self, method: Method, request: &impl Message) -> Result<A, Status> {
-        self.call_at(method.grpc_path(), request).await
     }
 }
 

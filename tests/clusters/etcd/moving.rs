@@ -11,7 +11,7 @@ use super::services::one_node;
 use super::{Server, Stream, all_changes, all_keys, block_on, put, range, until};
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{Cluster, Ran, poll_until, run};
+use support::{Cluster, OccupiedPort, Ran, poll_until, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -101,11 +101,11 @@ fn a_waiting_sidecar_takes_the_port_and_serves_only_after_a_complete_import() {
         // A trial import no longer counts as an import once its keys are deleted.
         it.import("").expect(0);
         it.sh("paxos delete --prefix app/ && paxos delete first/k").expect(0);
-        let taken = std::net::TcpListener::bind(("127.0.0.1", super::free_port())).unwrap();
+        let taken = OccupiedPort::bind();
         let socket = it.cluster.path("own.sock");
         let own = format!("--etcd-socket={}", socket.display());
         let flags = ["--etcd-await-import", "--etcd-auth=none", &own];
-        let any = Server::sidecar_at(&it.cluster, taken.local_addr().unwrap().to_string(), &flags);
+        let any = Server::sidecar_at(&it.cluster, taken.address(), &flags);
         poll_until("it runs", || socket.exists().then_some(()));
         let second = it.waiting("--etcd-await-import=app/");
         drop(taken);
@@ -275,8 +275,8 @@ fn the_import_of_an_earlier_migration_is_not_served_even_after_a_restart() {
     block_on(async {
         let it = Move::new().await;
         it.import("first/").expect(0);
-        let etcd = std::net::TcpListener::bind(("127.0.0.1", super::free_port())).unwrap();
-        let address = etcd.local_addr().unwrap().to_string();
+        let etcd = OccupiedPort::bind();
+        let address = etcd.address();
         let socket = format!("--etcd-socket={}", it.cluster.path("own.sock").display());
         let flags = ["--etcd-await-import", "--etcd-auth=none", &socket];
         let start = || Server::sidecar_at(&it.cluster, address.clone(), &flags);

@@ -7,9 +7,9 @@ use super::services::one_node;
 use super::users::log_in;
 use super::{Server, all_keys, block_on, certificates, put};
 use crate::beside_others;
-use crate::harness::{free_port, poll_until, run};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use support::{free_port, poll_until, run};
 
 #[test]
 fn a_plain_port_serves_only_its_networks_and_names_the_address_that_was_reached() {

@@ -12,8 +12,8 @@ use super::api::status::{Status, UNIMPLEMENTED};
 use super::{Server, Stream, all_changes, all_keys, block_on, create, put, range, soon};
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use serde_json::json;
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 pub fn one_node() -> Cluster {
     Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)

@@ -10,11 +10,11 @@ use super::services::one_node;
 use super::users::log_in;
 use super::{Server, all_changes, block_on, create};
 use crate::beside_others;
-use crate::harness::Cluster;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
+use support::Cluster;
 use tokio::time::{sleep, timeout};
 
 /// How long streams are observed. This is longer than a sidecar retries a request.

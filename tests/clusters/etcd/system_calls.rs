@@ -5,12 +5,12 @@ use super::certificates;
 use super::services::one_node;
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{free_port, poll_until, run};
-use crate::skip::skip;
 use paxos_ssh::controller::host::unit;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
+use support::skip::skip;
+use support::{free_port, poll_until, run};
 
 /// Runs a node and a sidecar under strace, uses their features, and stops them.
 const WORKLOAD: &str = r#"

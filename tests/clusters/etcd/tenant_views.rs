@@ -8,8 +8,8 @@ use super::users::log_in;
 use super::{Server, block_on, put};
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
 use serde_json::json;
+use support::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
 
 /// A user name that starts with a right-to-left override, which reverses text in a terminal.
 const ODD: &str = "\u{202e}odd";

@@ -9,11 +9,11 @@ use super::certificates::{self, connect, flags, openssl};
 use super::services::one_node;
 use super::{Server, Stream, all_keys, block_on, put, soon, until};
 use crate::beside_others;
-use crate::harness::{Cluster, PATIENCE, free_port, poll_until, run};
 use rustix::process::Signal;
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::process::Command;
+use support::{Cluster, PATIENCE, free_port, poll_until, run};
 
 async fn gets_in(cluster: &Cluster, at: &Server, name: &str) -> bool {
     let asking = async {

@@ -12,8 +12,8 @@ use super::certificates::{self, connect};
 use super::services::one_node;
 use super::{Server, Stream, all_changes, all_keys, block_on, create, put, soon, until};
 use crate::beside_others;
-use crate::harness::Cluster;
 use std::os::unix::fs::PermissionsExt;
+use support::Cluster;
 
 const USERS: &str = "\u{feff}# Saved on Windows.\r
 alice: {rights: \"write:app/a/\", password_file: alice.password}\r

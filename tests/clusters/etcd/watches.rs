@@ -8,7 +8,7 @@ use super::{
     Server, Stream, all_changes, all_keys, ask_for_progress, block_on, create, put, range,
 };
 use crate::beside_others;
-use crate::harness::{Cluster, poll_until};
+use support::{Cluster, poll_until};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 

@@ -2,11 +2,11 @@
 //! `ssh` fails every other login, and runs the commands of the others on this machine.
 
 use crate::beside_others;
-use crate::harness::{CLUSTER, Cluster, Ran, free_port, run};
 use crate::interrupted::second_version;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use support::{CLUSTER, Cluster, Ran, free_port, run};
 
 /// Logs the arguments of dropped logins. The messages are those of OpenSSH 9.2 with `ProxyJump`.
 const SSH: &str = r#"#!/bin/sh

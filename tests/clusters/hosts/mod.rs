@@ -18,10 +18,10 @@ mod record;
 mod ways;
 
 use self::clients::Clients;
-use crate::skip::skip;
 use crate::{beside_others, linearizable};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use support::skip::skip;
 
 /// The path of the systemd binary.
 const SYSTEMD: &str = "/lib/systemd/systemd";

@@ -2,11 +2,11 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
-use crate::random::Random;
-use crate::terminal::AtTerminal;
 use std::collections::BTreeMap;
 use std::fs;
+use support::random::Random;
+use support::terminal::AtTerminal;
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 /// One node, and the keys `key0` to `key2`.
 fn founded() -> Cluster {
@@ -102,7 +102,7 @@ fn a_removal_is_delivered_although_another_entry_is_at_fault() {
 #[test]
 fn a_late_confirmation_does_not_undo_the_deployment_of_a_colleague() {
     let _share = beside_others();
-    let (cluster, port) = (founded(), crate::harness::free_port());
+    let (cluster, port) = (founded(), support::free_port());
     let [old, new] = ["old-password", "new-password"].map(|name| cluster.path(name));
     fs::write(&old, "old").unwrap();
     fs::write(&new, "new").unwrap();
@@ -176,7 +176,7 @@ fn write_random_rights(cluster: &Cluster, random: &mut Random) -> BTreeMap<Strin
         hosts = format!(
             "app: {{paxos_sidecar_rights: {rights}, paxos_sidecar_etcd_port: {}, \
              paxos_sidecar_users: {{{users}}}}}",
-            crate::harness::free_port()
+            support::free_port()
         );
     }
     cluster.edit_inventory(|text| {

@@ -2,8 +2,8 @@
 
 use crate::beside_others;
 use crate::coordination::{Running, shell};
-use crate::harness::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, run};
 use std::fs;
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, run};
 
 /// The permissions under test, each with the principal that has it.
 const RIGHTS: [(&str, &str); 5] = [

@@ -2,8 +2,8 @@
 //! that nothing is deleted or abandoned based only on such a copy.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, free_port, inventory};
 use std::fs;
+use support::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, free_port, inventory};
 
 fn without(text: String, node: &str) -> String {
     text.lines().filter(|line| !line.contains(node)).map(|line| format!("{line}\n")).collect()

@@ -2,8 +2,8 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, run};
 use std::fs;
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, run};
 
 fn one_node() -> Cluster {
     Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)

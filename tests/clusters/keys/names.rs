@@ -2,7 +2,7 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 #[test]
 fn a_person_named_local_is_not_the_owner_of_the_node() {

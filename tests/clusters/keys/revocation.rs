@@ -1,8 +1,7 @@
 //! Revokes and renews keys with `paxos-ctl` on a running cluster, and checks the effect with the
 //! standard `ssh` client. Neither operation may restart a node.
 
-use crate::harness::{CLUSTER, Cluster, Guarded, NODES, paxos_ctl, poll_until, run};
-use crate::{beside_others, time_limits};
+use crate::beside_others;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::pki::certify::{
     self, Certificate, PersonGrant, PublicKey, Validity, certificate_line,
@@ -15,6 +14,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
+use support::time_limits;
+use support::{CLUSTER, Cluster, Guarded, NODES, paxos_ctl, poll_until, run};
 
 /// How soon a revoked client must be disconnected after a node activates the new trust bundle.
 const CUT_MAX: Duration = Duration::from_secs(1);

@@ -2,7 +2,6 @@
 //! certificates are still accepted.
 
 use crate::beside_others;
-use crate::harness::{Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
 use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::transport::pki::certify::{self, load_private_key};
 use rustix::process::Signal;
@@ -11,6 +10,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use support::{Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
 
 fn rotate(cluster: &Cluster, role: &str, more: &[&str]) -> Ran {
     let words = [&["rotate", "--authority", role, "-o", "json"], more].concat();

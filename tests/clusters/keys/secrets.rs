@@ -2,10 +2,10 @@
 //! or a user passes one as an argument.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 /// A fake `kubectl` that fails after echoing the Secret verbatim, in base64, and in fragments.
 const KUBECTL: &str = "#!/bin/sh
@@ -29,7 +29,7 @@ fn a_private_key_is_in_no_error_and_no_journal() {
     fs::write(&kubectl, KUBECTL).unwrap();
     fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).unwrap();
 
-    let mut renew = Command::new(crate::harness::paxos_ctl());
+    let mut renew = Command::new(support::paxos_ctl());
     let path = format!("{}:{}", cluster.path("").display(), std::env::var("PATH").unwrap());
     renew.env("PATH", path).env("KEY", &key_file).env("XDG_STATE_HOME", cluster.path("state"));
     renew.args(["keys", "renew", "--secret", "app=shop/paxos-client", "--keys-dir"]);

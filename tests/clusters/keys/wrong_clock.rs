@@ -1,9 +1,9 @@
 //! A controller whose clock is wrong signs nothing, and locks no client out.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, paxos_ctl, poll_until, run};
 use std::fs;
 use std::process::Command;
+use support::{ALL_ROLES, Cluster, Quorums, Ran, paxos_ctl, poll_until, run};
 
 /// Shifts the calendar clock of a process by `DAYS`.
 const SHIFT: &str = "#include <stdlib.h>

@@ -1,8 +1,8 @@
 //! Tests members whose address differs from the one in the log, by mistake or because they moved.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, poll_until};
 use std::fs;
+use support::{ALL_ROLES, Cluster, NODES, Quorums, free_port, poll_until};
 
 const BEFORE: &str = "127.0.0.1";
 const AFTER: &str = "127.0.0.2";

@@ -1,11 +1,11 @@
 //! Tests that the autopilot promotes a learner to replace a killed acceptor while clients write.
 
-use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory, poll_until};
-use crate::time_limits;
-use crate::workload::{self, Workload};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
+use support::time_limits;
+use support::workload::{self, Workload};
+use support::{ALL_ROLES, Cluster, Quorums, free_port, inventory, poll_until};
 
 /// How long an acceptor may be silent before it is considered dead.
 const DEAD_AFTER: Duration = Duration::from_secs(2);

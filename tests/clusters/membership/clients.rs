@@ -2,10 +2,10 @@
 
 use crate::beside_others;
 use crate::coordination::{Running, shell};
-use crate::harness::{
+use paxos_ssh::client::blocking::Client;
+use support::{
     ALL_ROLES, Cluster, Quorums, RUN_LIMIT, free_port, inventory, poll_until, poll_within, run,
 };
-use paxos_ssh::client::blocking::Client;
 
 #[test]
 fn the_program_passes_over_a_node_without_a_quorum() {

@@ -2,8 +2,8 @@
 //! (`dials_out`). `scripts/nemesis --nat` tests such nodes behind a real NAT.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl};
 use std::fs;
+use support::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl};
 
 fn mark_all(cluster: &Cluster, value: &str) {
     let marked = format!("vars:\n    paxos_dials_out: {value}\n");

@@ -1,10 +1,10 @@
 //! Nodes that reach their peers but get no responses: clones, and nodes that cannot be dialled.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, poll_until, run};
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use support::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, poll_until, run};
 
 /// A node that the test starts itself. Dropping it kills the process.
 struct Process(Child);

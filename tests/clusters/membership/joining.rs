@@ -1,16 +1,17 @@
 //! Inventories that change: nodes join, leave and are replaced by `paxos-ctl deploy`, while clients
 //! write.
 
-use crate::harness::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until, run,
-};
-use crate::workload::{Workload, lies, stored};
-use crate::{alone, beside_others, steady, time_limits};
+use crate::{alone, beside_others, steady};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use support::time_limits;
+use support::workload::{Workload, lies, stored};
+use support::{
+    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until, run,
+};
 
 /// The longest write pause that a membership change may cause if no node fails.
 pub const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,10 +1,11 @@
 //! Tests membership changes on a running cluster while clients write.
 
-use crate::harness::{ALL_ROLES, Quorums, poll_until};
-use crate::workload::{Workload, lies, stored};
-use crate::{steady, time_limits};
+use crate::steady;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
+use support::time_limits;
+use support::workload::{Workload, lies, stored};
+use support::{ALL_ROLES, Quorums, poll_until};
 
 /// The longest write pause that a membership change may cause if no node fails.
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 //! file.
 
 use crate::beside_others;
-use crate::harness::{Cluster, NODES, free_port, poll_until};
 use std::fs;
 use std::net::TcpListener;
+use support::{Cluster, NODES, free_port, poll_until};
 
 #[test]
 fn a_node_stops_writing_to_a_log_file_that_was_replaced() {

@@ -1,7 +1,7 @@
 //! Tests that removal is permanent: a removed node serves no clients, and its ID is never reused.
 
 use crate::beside_others;
-use crate::harness::{Cluster, free_port, poll_until};
+use support::{Cluster, free_port, poll_until};
 
 #[test]
 fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_again() {

@@ -3,14 +3,14 @@
 //! `PAXOS_TEST_TIME_LIMITS=1 cargo test --release --test clusters replaced:: -- --ignored`
 
 use crate::alone;
-use crate::harness::{Cluster, free_port};
 use crate::history::{Clients, Pace};
 use crate::linearizable::{Event, unexplained};
 use crate::membership::joining::{PAUSE_MAX, has_acceptors, write_inventory};
-use crate::workload::{Workload, Write, check, count};
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
+use support::workload::{Workload, Write, check, count};
+use support::{Cluster, free_port};
 
 const NAMES: [&str; 14] = [
     "node1", "node2", "node3", "node4", "node5", "node6", "node7", "node8", "node9", "node10",
@@ -92,5 +92,5 @@ fn five_nodes_are_replaced_shrunk_to_three_grown_to_seven_and_lose_a_disk() {
     check(&cluster, &writes);
     assert!(events.iter().all(|event| event.ended.is_some()), "an outcome is unknown");
     assert_eq!(unexplained(&events), Vec::<&str>::new());
-    crate::time_limits::check("the longest pause of the writers", pause, PAUSE_MAX);
+    support::time_limits::check("the longest pause of the writers", pause, PAUSE_MAX);
 }

@@ -8,10 +8,10 @@ mod shell;
 mod transcript;
 
 use crate::beside_others;
-use crate::skip::skip;
 use shell::Shell;
 use std::path::Path;
 use std::time::Duration;
+use support::skip::skip;
 
 /// The pause before each typed command. It is longer than any lease or sleep on the pages.
 const TYPING_TIME: Duration = Duration::from_secs(4);

@@ -1,6 +1,5 @@
 //! A reader's shell, in a temporary directory that looks like a built clone of the repository.
 
-use crate::harness::{Cluster, Guarded, RUN_LIMIT, free_port, paxos_ctl, poll_within};
 use crate::steady;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
@@ -9,6 +8,7 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use support::{Cluster, Guarded, RUN_LIMIT, free_port, paxos_ctl, poll_within};
 
 pub struct Shell {
     bash: Guarded,

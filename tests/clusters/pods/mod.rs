@@ -6,8 +6,6 @@
 //! commands in the container.
 
 use crate::beside_others;
-use crate::harness::{CLUSTER, Cluster, Guarded, Ran, free_port, paxos_ctl, poll_until, run};
-use crate::skip::skip;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -15,6 +13,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use support::skip::skip;
+use support::{CLUSTER, Cluster, Guarded, Ran, free_port, paxos_ctl, poll_until, run};
 
 const PODS: [&str; 3] = ["paxos-0", "paxos-1", "paxos-2"];
 

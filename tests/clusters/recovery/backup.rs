@@ -1,14 +1,14 @@
 //! A cluster of real processes is backed up under load, destroyed, and restored as another one.
 
 use crate::beside_others;
-use crate::harness::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, Ran, free_port, inventory, poll_until, run,
-};
-use crate::workload::Workload;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use support::workload::Workload;
+use support::{
+    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, Ran, free_port, inventory, poll_until, run,
+};
 
 /// The keys below a prefix, with their revisions.
 fn keys(cluster: &Cluster, node: &str, prefix: &str) -> Value {

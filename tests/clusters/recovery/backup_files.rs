@@ -2,9 +2,9 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use support::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
 
 fn one_node() -> Cluster {
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);

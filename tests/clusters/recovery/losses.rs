@@ -2,9 +2,7 @@
 //! work as they are typed, and no revision is given out twice.
 
 use crate::beside_others;
-use crate::harness::{
-    ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, inventory, paxos_ctl, poll_until,
-};
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, inventory, paxos_ctl, poll_until};
 
 fn put(cluster: &Cluster, node: &str, value: &str) -> u64 {
     let put = cluster.ask(node, &format!("put /k {value} -o json --timeout 20s")).expect(0);

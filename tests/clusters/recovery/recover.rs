@@ -1,9 +1,9 @@
 //! Tests `paxos-ctl recover`, which rebuilds a cluster from the survivors after it lost its quorum.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, CLUSTER, Cluster, Quorums, poll_until, run};
 use std::fs;
 use std::process::Command;
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, poll_until, run};
 
 /// Kills nodes and moves their data directories away. [`comes_back`] reverses this.
 fn destroy(cluster: &Cluster, nodes: &[&str]) {

@@ -1,11 +1,11 @@
 //! Tests that repair commands still work during the fault that they repair, such as a full disk.
 
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, run};
-use crate::skip::skip;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use support::skip::skip;
+use support::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, run};
 
 /// A small file system for node1, until this is dropped.
 struct Disk<'a>(PathBuf, &'a Cluster);

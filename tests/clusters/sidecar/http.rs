@@ -2,10 +2,10 @@
 
 use super::{Response, Sidecar, one_node, request};
 use crate::beside_others;
-use crate::harness::{Cluster, PATIENCE, free_port, poll_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
+use support::{Cluster, PATIENCE, free_port, poll_until};
 
 const TOKEN: &str = "authorization: Bearer token\r\n";
 

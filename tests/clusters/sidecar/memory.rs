@@ -2,10 +2,10 @@
 //! send or leave unread.
 
 use super::{Response, Sidecar, one_node};
-use crate::harness::{Guarded, poll_until};
 use crate::{alone, beside_others};
 use std::io::Read;
 use std::process::{Command, Stdio};
+use support::{Guarded, poll_until};
 
 const MIB: usize = 1 << 20;
 

@@ -3,10 +3,10 @@
 
 use super::{Sidecar, one_node, swap_secret};
 use crate::beside_others;
-use crate::harness::{free_port, poll_until, run};
 use rustix::process::Signal;
 use std::fs;
 use std::process::Command;
+use support::{free_port, poll_until, run};
 
 const PAGE: &str = include_str!("../../../docs/use/sidecar.md");
 const EXAMPLE: &str = include_str!("../../../k8s/examples/application.yaml");
@@ -22,7 +22,7 @@ impl Sidecar {
 fn the_examples_work_with_the_right_that_the_page_issues() {
     let _others = beside_others();
     if Command::new("curl").arg("--version").output().is_err() {
-        return crate::skip::skip("it needs curl");
+        return support::skip::skip("it needs curl");
     }
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &[]);

@@ -2,9 +2,9 @@
 
 use super::{Sidecar, one_node, swap_secret, wait_for_writes, write_during};
 use crate::beside_others;
-use crate::harness::{Guarded, poll_until};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
+use support::{Guarded, poll_until};
 
 #[test]
 fn open_connections_survive_a_renewal_and_lose_permissions_that_are_removed() {

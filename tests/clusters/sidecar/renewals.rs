@@ -3,12 +3,12 @@
 
 use super::{Response, Sidecar, one_node};
 use crate::beside_others;
-use crate::harness::{Guarded, PATIENCE, poll_until};
 use paxos_ssh::wire::local::{PieceKind, piece_header};
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use support::{Guarded, PATIENCE, poll_until};
 
 fn grant(sidecar: &Sidecar) -> String {
     let granted = sidecar.ask("POST /v1/lease?ttl=1h").expect(200).json();

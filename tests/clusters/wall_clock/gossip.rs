@@ -2,8 +2,6 @@
 
 use super::health::{ANSWER_MAX, Probed};
 use crate::alone;
-use crate::faults::Pauses;
-use crate::harness::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, pause, poll_until};
 use bytes::{Bytes, BytesMut};
 use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
@@ -21,6 +19,8 @@ use paxos_ssh::wire::peer::gossip::encode_gossip;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
+use support::failover::Pauses;
+use support::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, pause, poll_until};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

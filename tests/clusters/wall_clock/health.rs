@@ -2,13 +2,7 @@
 //! in `docs/run/monitoring.md`.
 
 use super::three_nodes::flood::Flood;
-use crate::disk_fixture::{Faults, faulty};
-use crate::faults::Pauses;
-use crate::harness::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, NODES, PATIENCE, Quorums, pause, poll_until, run,
-};
-use crate::skip::skip;
-use crate::{beside_one, beside_others, steady, time_limits};
+use crate::{beside_one, beside_others, steady};
 use paxos_ssh::cli::daemon;
 use paxos_ssh::config::Settings;
 use paxos_ssh::disk::files::Handle;
@@ -22,6 +16,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use support::disk::{Faults, faulty};
+use support::failover::Pauses;
+use support::skip::skip;
+use support::time_limits;
+use support::{
+    ALL_ROLES, CLUSTER, Cluster, Guarded, NODES, PATIENCE, Quorums, pause, poll_until, run,
+};
 
 /// How much slower than the baseline a node may respond, in any state. The baseline is a listener
 /// in the test process, which suffers the same CPU contention.

@@ -1,7 +1,6 @@
 //! Tests stall detection in a complete node without a network. The status must report a stall even
 //! when the node's main thread is the one that hangs, and must then report the recovery.
 
-use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use crate::fakes::FakePeers;
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
@@ -34,6 +33,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use support::disk::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 
 /// A stall threshold shorter than in production, to keep the tests fast.
 const LIMIT: Duration = Duration::from_millis(100);

@@ -1,7 +1,6 @@
 //! Tests the log in a real directory against crashes, flipped bits, a full disk, failed syncs and a
 //! second process.
 
-use crate::disk_fixture::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use bytes::Bytes;
 use paxos_ssh::disk::files::{Handle, Kernel, Storage};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, is_in_use, open_with};
@@ -20,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
+use support::disk::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use tempfile::TempDir;
 
 /// Sizes from the file format, duplicated here so that a format change fails the tests.

@@ -1,7 +1,6 @@
 //! Tests log truncation in a real directory: which segments are deleted, which may reappear after a
 //! crash, and which are required. `tests/properties/log.rs` tests a crash at each step.
 
-use crate::disk_fixture::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use crate::storage::disk::{
     Opened, accepted, ballot, directory, entry, learned, replayed, segments, try_open,
 };
@@ -26,6 +25,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use support::disk::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 
 /// The offset of the format version in a segment's header.
 const VERSION_AT: usize = 8;

@@ -1,7 +1,6 @@
 //! Tests how a node initialises its log from a backup, including crashes, damaged backups and wrong
 //! backups.
 
-use crate::disk_fixture::{PATIENCE, SMALL, beat_of, genesis, owner};
 use crate::storage::disk::directory;
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -29,6 +28,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
+use support::disk::{PATIENCE, SMALL, beat_of, genesis, owner};
 
 const ME: NodeId = NodeId(1);
 

@@ -1,6 +1,5 @@
 //! Tests snapshots in a real directory: writing, corruption, transfers and full disks.
 
-use crate::disk_fixture::{Faults, PATIENCE, beat_of, faulty, genesis};
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::files::{Handle, Kernel, Storage};
@@ -24,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
+use support::disk::{Faults, PATIENCE, beat_of, faulty, genesis};
 
 const CLUSTER: ClusterId = ClusterId(5);
 

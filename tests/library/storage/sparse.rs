@@ -3,7 +3,6 @@
 //!
 //! `sparse_log/` is a log that version 0.3.0 wrote. It must never be regenerated.
 
-use crate::disk_fixture::{Faults, PATIENCE, beat_of, faulty, genesis, owner};
 use bytes::Bytes;
 use paxos_ssh::disk::files::Handle;
 use paxos_ssh::disk::log::writer::{Step, Writer};
@@ -18,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::{fs, io};
+use support::disk::{Faults, PATIENCE, beat_of, faulty, genesis, owner};
 use tempfile::TempDir;
 
 const TINY: u64 = 8 << 10;

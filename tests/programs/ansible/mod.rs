@@ -5,7 +5,6 @@
 
 mod made;
 
-use crate::skip::skip;
 use made::Made;
 use paxos_ssh::files::yaml::{Form, Value};
 use paxos_ssh::internal::controller::files::gather;
@@ -15,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use support::skip::skip;
 
 /// Few enough for every test run: a case takes 60 ms, and Ansible takes a second to start.
 const CASES_DEFAULT: u64 = 40;

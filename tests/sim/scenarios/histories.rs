@@ -2,7 +2,6 @@
 //! sequence of faults. All faults are then healed, and the cluster must serve requests again within
 //! a deadline.
 
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::scenarios::health::judge;
 use crate::stats::{Stats, distribution, percentile};
@@ -10,6 +9,7 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
 use std::time::Instant;
+use support::random::Random;
 
 /// The number of seeds that `.ci/run` uses.
 const SEEDS: u64 = 1_000;

@@ -15,13 +15,13 @@
 //! To be able to undo writes, the disk keeps a copy of all overwritten data until the next sync.
 
 use crate::checks::violated;
-use crate::random::Random;
 use paxos_ssh::disk::files::{Handle, Storage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
+use support::random::Random;
 
 /// The unit that is normally written atomically. Some simulated power cuts tear a sector too.
 const SECTOR_BYTES: usize = 512;

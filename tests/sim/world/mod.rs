@@ -31,7 +31,6 @@ mod threads;
 
 use crate::checks::conduct::{Conduct, Input, Observed};
 use crate::checks::{Checks, Machine, violated};
-use crate::random::Random;
 use crate::scenarios::storage::damaged_memory::Memory;
 use crate::stats::Stats;
 use crate::tape::Tape;
@@ -65,6 +64,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use support::random::Random;
 
 /// How long faults are injected, in simulated time.
 const FAULT_PHASE: Duration = Duration::from_secs(8);

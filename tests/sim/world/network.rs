@@ -23,7 +23,6 @@
 //!   Each node reaches only its nearest neighbours, just enough of them to give the hub a quorum.
 //!   The two ends cannot reach each other, and must not depose each other forever.
 
-use crate::random::Random;
 use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::lanes::BulkLane;
@@ -32,6 +31,7 @@ use paxos_ssh::paxos::message::Statement::Fetched;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::transport::settings::{Settings, WINDOW_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
+use support::random::Random;
 
 /// A direction of a connection: from, to.
 pub type Link = (NodeId, NodeId);

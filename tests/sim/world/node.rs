@@ -29,11 +29,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::random::Random;
 use crate::scenarios::members::addresses::is_right;
 use crate::world::disk::SimDisk;
 use crate::world::shape::{Shape, Speed};
 use crate::world::tap::{Appended, Tap, Waited};
+use support::random::Random;
 
 pub type SimDriver = Driver<Tap<DiskLog>, SimPeers, SimClock>;
 pub type Outbox = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;

@@ -6,12 +6,12 @@
 //! Each `_PER_MILLE` constant is a probability per simulation, in parts per thousand.
 
 use crate::checks::versions::BUDGETS;
-use crate::random::Random;
 use crate::world::aftermath::Aftermath;
 use crate::world::episodes::Episode;
 use crate::world::faults::Kind;
 use crate::world::shape::{COORDINATION, Changes, Mix, Shape};
 use paxos_ssh::paxos::ballot::NodeId;
+use support::random::Random;
 
 /// From cluster version 4: the probabilities of a client that replays watches, of a full outage,
 /// and of a deposed leader that returns.

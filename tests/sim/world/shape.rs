@@ -5,13 +5,13 @@
 //! little of every fault, each seed omits some kinds entirely and has more of the others. Faults
 //! that would mask each other then occur separately in many seeds, and together in some.
 
-use crate::random::Random;
 use crate::world::aftermath::Aftermath;
 use crate::world::episodes::Episode;
 use crate::world::faults::Kind;
 use paxos_ssh::node::snapshots::schedule::SNAPSHOT_AFTER;
 use paxos_ssh::wire::build::{CLUSTER_VERSIONS, SNAPSHOTS_VERSION};
 use std::collections::BTreeMap;
+use support::random::Random;
 
 /// The roles of a node. A node without roles only serves clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -68,7 +68,7 @@ async fn trusts_name(source: &Source<'_>) -> bool {
     let mut client = source.client().await;
     client.token = None;
     let read = RangeRequest { key: "/".into(), count_only: true, ..RangeRequest::default() };
-    let response = timeout(PROBE_TIMEOUT, client.call_at::<Done>(Method::Range.grpc_path(), &read));
+    let response = timeout(PROBE_TIMEOUT, client.call::<Done>(Method::Range, &read));
     response.await.is_ok_and(|it| it.err().is_none_or(|status| status == Status::DENIED))
 }
 

@@ -38,7 +38,7 @@ async fn probe(source: &Source<'_>, url: &str, id: Option<u64>) -> Option<Socket
     let mut client = Client::connect(url, &used).await.ok()?;
     // Never send a token that was obtained over TLS on an unencrypted connection.
     client.token = source.client().await.token.filter(|_| used == given);
-    let list = client.call_at(Method::MemberList.grpc_path(), &Empty {}).await.ok()?;
+    let list = client.call(Method::MemberList, &Empty {}).await.ok()?;
     client.peer.filter(|_| cluster_id(&list) == id)
 }
 

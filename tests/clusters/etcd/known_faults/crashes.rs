@@ -10,11 +10,11 @@ use crate::etcd::api::methods::Method;
 use crate::etcd::api::status::{Status, UNAVAILABLE};
 use crate::etcd::services::one_node;
 use crate::etcd::{Server, Stream, all_keys, block_on};
-use crate::harness::{Cluster, NODES, poll_until};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use support::{Cluster, NODES, poll_until};
 use tokio::task::JoinSet;
 
 const WRITERS: usize = 12;

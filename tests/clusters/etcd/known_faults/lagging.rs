@@ -13,8 +13,8 @@ use crate::etcd::api::methods::Method;
 use crate::etcd::api::status::Status;
 use crate::etcd::users::log_in;
 use crate::etcd::{Stream, all_changes, all_keys, ask_for_progress, create};
-use crate::harness::NODES;
 use rustix::process::Signal;
+use support::NODES;
 use tokio::task::JoinHandle;
 
 /// The node that is isolated.

@@ -9,11 +9,11 @@ use crate::etcd::api::client::Client;
 use crate::etcd::api::messages::{Done, TxnRequest};
 use crate::etcd::api::methods::Method;
 use crate::etcd::{Server, block_on};
-use crate::harness::{Cluster, NODES, free_port, poll_until};
 use crate::wall_clock::soak::proxy::{Network, Ports};
 use crate::wall_clock::soak::rig::inventory;
 use crate::wall_clock::soak::stream::Shape;
 use std::fs;
+use support::{Cluster, NODES, free_port, poll_until};
 
 /// A snapshot is due after 64 MiB of entries.
 const SNAPSHOT_AFTER_MIB: usize = 64;

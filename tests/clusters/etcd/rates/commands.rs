@@ -5,9 +5,9 @@ use super::{company_config, with_company};
 use crate::beside_others;
 use crate::coordination::{sh, shell};
 use crate::etcd::{Server, block_on, put};
-use crate::harness::{ALL_ROLES, Cluster, Guarded, poll_until};
 use serde_json::{Value, json};
 use std::sync::Mutex;
+use support::{ALL_ROLES, Cluster, Guarded, poll_until};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Route {

@@ -4,8 +4,8 @@ mod commands;
 mod names;
 
 use crate::coordination::sh;
-use crate::harness::{Cluster, Quorums, free_port, inventory};
 use std::fs;
+use support::{Cluster, Quorums, free_port, inventory};
 
 /// Creates the key pair `file`, and returns its public key.
 fn new_key(cluster: &Cluster, file: &str) -> String {

@@ -7,9 +7,9 @@ use crate::etcd::api::messages::{Done, PutRequest};
 use crate::etcd::api::methods::Method;
 use crate::etcd::users::log_in;
 use crate::etcd::{Server, block_on};
-use crate::harness::{ALL_ROLES, Cluster, free_port, poll_until};
 use serde_json::{Value, json};
 use std::fs;
+use support::{ALL_ROLES, Cluster, free_port, poll_until};
 
 /// The users of each sidecar, and how a table shows their names.
 const USERS: [(&str, &str); 3] =

@@ -9,9 +9,9 @@ use super::super::api::methods::Method;
 use super::super::{Stream, put, soon};
 use super::loads::Rig;
 use crate::coordination::shell;
-use crate::harness::run;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
+use support::run;
 
 /// A script that sends requests as plain `ssh` commands, over the binary protocol, through
 /// `paxos batch`, and through both sockets of a sidecar.

@@ -6,11 +6,11 @@ use super::super::api::messages::{WatchCreate, WatchResponse};
 use super::super::api::methods::Method;
 use super::super::users::log_in;
 use super::super::{Server, create};
-use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, free_port, inventory, poll_until};
 use futures::stream;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Read, Write};
 use std::process::{Command, Stdio};
+use support::{ALL_ROLES, Cluster, Guarded, Quorums, free_port, inventory, poll_until};
 
 /// A cluster in which only `node1` stores data. Both users have an SSH certificate, and an account
 /// on a shared sidecar.

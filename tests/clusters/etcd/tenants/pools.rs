@@ -8,10 +8,10 @@ use super::super::{block_on, put};
 use super::bystander;
 use super::loads::Load::{self, Calls, Commands, Flood, Unread, Watches};
 use super::loads::Rig;
-use crate::harness::poll_within;
 use crate::{alone, beside_others};
 use rustix::process::Signal;
 use std::time::Duration;
+use support::poll_within;
 
 /// How long a load may take to fill its pool on a slow machine.
 const FILL_MAX: Duration = Duration::from_secs(120);

@@ -2,13 +2,13 @@
 
 use super::PROPOSERS;
 use super::losses::waiting;
-use crate::faults::Pauses;
-use crate::harness::{ALL_ROLES, Cluster, PATIENCE, Quorums, poll_until};
 use crate::history::Clients;
 use crate::times_from_environment;
-use crate::workload::{self, Workload};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
+use support::failover::Pauses;
+use support::workload::{self, Workload};
+use support::{ALL_ROLES, Cluster, PATIENCE, Quorums, poll_until};
 
 /// Every kind of node there is.
 const MIXED: [(&str, &str); 8] = [
@@ -141,7 +141,7 @@ fn wait_until_back(cluster: &Cluster, node: &str) {
             why.clone_into(&mut reported);
         }
         let lacks_cpu = status["health"] == "degraded" && why.contains("short of CPU time");
-        let is_excused = lacks_cpu && !crate::time_limits::are_checked();
+        let is_excused = lacks_cpu && !support::time_limits::are_checked();
         (status["health"] == "healthy" || is_excused).then_some(())
     });
 }

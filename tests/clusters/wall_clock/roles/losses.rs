@@ -1,9 +1,9 @@
 //! Kills nodes of each role, and checks which requests still succeed and which wait.
 
 use super::{ACCEPTORS, LEARNERS, ON_THE_WAY, PROPOSERS};
-use crate::harness::{Cluster, PATIENCE, Ran, poll_until};
-use crate::time_limits;
 use std::time::Duration;
+use support::time_limits;
+use support::{Cluster, PATIENCE, Ran, poll_until};
 
 /// The error that no client may ever get.
 const NEVER: &str = "not the leader";

@@ -11,9 +11,9 @@ mod kills;
 mod losses;
 mod serving;
 
-use crate::harness::{ALL_ROLES, Cluster, Quorums};
 use crate::{beside_one, beside_others, history, linearizable, steady, times_from_environment};
 use std::time::Duration;
+use support::{ALL_ROLES, Cluster, Quorums};
 
 /// An allowance for the round trip on a busy machine, added to a request's timeout.
 const ON_THE_WAY: Duration = Duration::from_secs(4);

@@ -1,8 +1,8 @@
 //! What a node of each role reports about itself, and how it serves clients.
 
 use super::{APART, LEARNERS};
-use crate::harness::Cluster;
 use std::fmt::Write;
+use support::Cluster;
 
 /// Enough keys to need several pages at every layer.
 const LISTED: usize = 2_000;

@@ -4,8 +4,6 @@
 //! Each is held in memory until [`Disks`] is dropped. Like a real disk, it keeps its data when a
 //! node is killed and restarted.
 
-use crate::harness::{Cluster, pause, poll_until};
-use crate::workload;
 use bytes::Bytes;
 use paxos_ssh::internal::client::Submit;
 use paxos_ssh::internal::wire::ClientRequest;
@@ -15,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use support::workload;
+use support::{Cluster, pause, poll_until};
 use tokio::runtime::Runtime;
 
 /// How many nodes get their own file system. The remaining nodes use the machine's, with its real

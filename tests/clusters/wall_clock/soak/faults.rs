@@ -5,8 +5,8 @@
 //! returns. A seed determines the faults, but not which node is the leader at the time.
 
 use super::disks;
-use crate::random::Random;
 use std::time::Duration;
+use support::random::Random;
 
 /// The shortest and the longest time that a fault lasts, in milliseconds.
 const SHORTEST: u64 = 300;

@@ -31,12 +31,12 @@ use self::report::Noted;
 use self::rig::{NODES, Rig};
 use self::stage::{Stage, last_until};
 use self::stream::Shape;
-use crate::faults::Pauses;
 use crate::history::{Clients, Pace, Record};
-use crate::random::Random;
-use crate::workload::{self, Workload, Write};
 use crate::{alone, linearizable};
 use std::time::{Duration, Instant, SystemTime};
+use support::failover::Pauses;
+use support::random::Random;
+use support::workload::{self, Workload, Write};
 
 /// How soon a new write must be acknowledged after all faults are healed. This exceeds the sum of
 /// the longest election timeout (5 s), a failing connection attempt (5 s) and its backoff (2 s).

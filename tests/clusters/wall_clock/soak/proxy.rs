@@ -6,13 +6,13 @@
 
 use super::dialler;
 use super::stream::{Shape, carry};
-use crate::harness::Cluster;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use support::Cluster;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -208,10 +208,10 @@ async fn serve(wires: Arc<Wires>, node: usize, own: u16, dialled: TcpStream, fro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::free_port;
     use std::io::{ErrorKind, Read, Write};
     use std::net::{TcpListener, TcpStream};
     use std::time::Instant;
+    use support::free_port;
 
     /// A client at one end of a connection through a network, and a node at the other.
     struct Line {
@@ -278,19 +278,19 @@ mod tests {
     fn a_reset_reaches_both_ends_and_a_closed_port_refuses() {
         let Line { network, ports, mut client, mut node } = line();
         // The proxy registers the connection shortly after the node accepts it.
-        crate::harness::poll_until("it is reset", || (network.reset(0) == 1).then_some(()));
+        support::poll_until("it is reset", || (network.reset(0) == 1).then_some(()));
         for stream in [&mut client, &mut node] {
             let gone = stream.read(&mut [0; 8]).expect_err("it is reset");
             assert_eq!(gone.kind(), ErrorKind::ConnectionReset);
         }
         network.refuse(0, true);
         // A connection that was still in the backlog when the port closed is reset.
-        crate::harness::poll_until("it is refused", || {
+        support::poll_until("it is refused", || {
             let error = TcpStream::connect(("127.0.0.1", ports.known)).err()?;
             (error.kind() == ErrorKind::ConnectionRefused).then_some(())
         });
         network.refuse(0, false);
-        crate::harness::poll_until("it is taken again", || {
+        support::poll_until("it is taken again", || {
             TcpStream::connect(("127.0.0.1", ports.known)).ok()
         });
     }

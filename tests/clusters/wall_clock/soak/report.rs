@@ -2,9 +2,9 @@
 
 use super::faults::Kind;
 use crate::linearizable::Event;
-use crate::workload::{Told, Write};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use support::workload::{Told, Write};
 
 /// An injected fault, with its start time and the time when all faults of its round were healed.
 #[derive(Debug, Clone)]

@@ -5,8 +5,8 @@
 
 use super::disks::Disks;
 use super::proxy::{Network, Ports};
-use crate::harness::{CLUSTER, Cluster, free_port};
 use std::fmt::Write;
+use support::{CLUSTER, Cluster, free_port};
 
 /// Five nodes with all roles, so two may fail.
 pub const NODES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];

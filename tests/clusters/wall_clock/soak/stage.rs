@@ -7,9 +7,9 @@ use super::disks::{self, Disks};
 use super::faults::{Fault, Kind, Turn, met, victims};
 use super::proxy::Network;
 use super::stream::Shape;
-use crate::harness::{Cluster, pause, poll_until};
 use rustix::process::Signal;
 use std::time::Instant;
+use support::{Cluster, pause, poll_until};
 
 /// Sleeps until `end`.
 pub fn last_until(end: Instant) {

@@ -8,12 +8,12 @@
 //!
 //! A broken checker could pass everything, so each check is repeated with an injected error.
 
-use crate::harness::{Cluster, poll_until};
 use crate::history::Clients;
 use crate::linearizable::{self, Event, Operation};
-use crate::workload::{self, Stored, Told, Write};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
+use support::workload::{self, Stored, Told, Write};
+use support::{Cluster, poll_until};
 
 /// The final data of one node.
 pub struct Held {

@@ -1,7 +1,5 @@
 //! Tests what a node allows and rejects for the standard OpenSSH client.
 
-use crate::harness::{Cluster, Guarded, NODES, free_port, poll_until, run};
-use crate::terminal::AtTerminal;
 use paxos_ssh::store::command::REQUEST_ID_BYTES_MAX;
 use rustix::process::Signal;
 use std::fs;
@@ -10,6 +8,8 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use support::terminal::AtTerminal;
+use support::{Cluster, Guarded, NODES, free_port, poll_until, run};
 
 /// The maximum size of a value.
 const VALUE_BYTES_MAX: usize = 3 << 19;

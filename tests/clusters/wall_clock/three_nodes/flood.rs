@@ -1,7 +1,6 @@
 //! Overloads a node with many connections, each of which keeps the maximum number of calls in
 //! flight.
 
-use crate::harness::Cluster;
 use bytes::Bytes;
 use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
@@ -14,6 +13,7 @@ use paxos_ssh::wire::words::request::Consistency;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use support::Cluster;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

@@ -8,14 +8,15 @@ pub(super) mod flood;
 mod numbers;
 mod protocol;
 
-use crate::faults::{self, Pauses};
-use crate::harness::{Cluster, Guarded, NODES, Ran, poll_until};
-use crate::workload::{self, Workload};
-use crate::{alone, beside_one, beside_others, steady, time_limits, times_from_environment};
+use crate::{alone, beside_one, beside_others, steady, times_from_environment};
 use rustix::process::Signal;
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use support::failover::{self, Pauses};
+use support::time_limits;
+use support::workload::{self, Workload};
+use support::{Cluster, Guarded, NODES, Ran, poll_until};
 
 /// An allowance for the round trip on a busy machine, added to a request's timeout.
 const ON_THE_WAY: Duration = Duration::from_secs(4);
@@ -52,10 +53,10 @@ fn a_leader_may_die_hang_or_resign() {
         (0..times).for_each(|_| pauses.add(fault(&cluster, &work)));
         println!("{}", pauses.line(what));
     };
-    repeat("leader killed", times, &mut kills, faults::kill_leader);
-    repeat("leader frozen", 1, &mut freezes, faults::freeze_leader);
-    repeat("leader stopped", 1, &mut stops, faults::stop_leader);
-    repeat("leadership transferred", 3, &mut transfers, faults::transfer);
+    repeat("leader killed", times, &mut kills, failover::kill_leader);
+    repeat("leader frozen", 1, &mut freezes, failover::freeze_leader);
+    repeat("leader stopped", 1, &mut stops, failover::stop_leader);
+    repeat("leadership transferred", 3, &mut transfers, failover::transfer);
     poll_until("a hundred writes per kill have succeeded", || {
         (workload::count(&work.ended()).0 > 100 * times as usize).then_some(())
     });

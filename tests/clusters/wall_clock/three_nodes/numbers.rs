@@ -1,7 +1,7 @@
 //! Tests that the metrics match what happened in the cluster.
 
-use crate::harness::{Cluster, NODES, poll_until};
 use std::collections::BTreeMap;
+use support::{Cluster, NODES, poll_until};
 
 /// Series that may be zero on every node of a healthy cluster, and what would make them nonzero.
 const MAY_REST: &[(&str, &str)] = &[

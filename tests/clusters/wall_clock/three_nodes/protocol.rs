@@ -1,11 +1,11 @@
 //! Tests the operator's views of the peer protocol: events, slot traces and merged logs.
 
-use crate::harness::{Cluster, Guarded, NODES, poll_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+use support::{Cluster, Guarded, NODES, poll_until};
 
 /// Writes through the leader. Returns the leader's name and the slot of that write or a later one.
 fn write(cluster: &Cluster) -> (&'static str, u64) {

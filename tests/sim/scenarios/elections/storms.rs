@@ -7,7 +7,6 @@
 //! five seconds. The test measures how long nothing is chosen despite a steady load, and how often
 //! a leader is elected.
 
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::tape::Tape;
 use paxos_ssh::paxos::ballot::{ClusterId, Incarnation, NodeId, ProposerId, VoterGeneration};
@@ -19,6 +18,7 @@ use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::paxos::replica::{Replica, Start};
 use paxos_ssh::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
+use support::random::Random;
 
 /// The length of one clock tick of the Paxos core.
 const TICK_MICROS: u64 = 10_000;

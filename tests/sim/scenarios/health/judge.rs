@@ -7,7 +7,6 @@
 use super::catalogue::{Fault, end_faults};
 use super::clients::{Clients, TTL};
 use crate::checks::violated;
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::stats::Stats;
 use crate::tape::Tape;
@@ -20,6 +19,7 @@ use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::message::DiskHealth;
 use paxos_ssh::store::outcome::Outcome;
 use std::time::Duration;
+use support::random::Random;
 
 /// 1 Gbit/s.
 const BYTES_PER_SECOND: u64 = 125_000_000;

@@ -12,7 +12,6 @@
 //! * No revision that a client has seen is reused.
 
 use crate::checks::violated;
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
@@ -37,6 +36,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use support::random::Random;
 
 /// Seeds for each case.
 const SEEDS: u64 = 20;

@@ -2,7 +2,6 @@
 //! elections and outages affect the lifetime of a lease.
 
 use crate::checks::Machine;
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::scenarios::histories::history;
 use crate::stats::Stats;
@@ -14,6 +13,7 @@ use paxos_ssh::client::LeaseId;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::request::Request;
 use std::time::Duration;
+use support::random::Random;
 
 const SEEDS: u64 = 10;
 const TTL: Duration = Duration::from_secs(20);

@@ -4,13 +4,13 @@
 //! applied. The expiry must be invisible to clients, and each request must still take effect only
 //! once. Clock drift also makes nodes misjudge the age of their sessions.
 
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::shape::Shape;
 use crate::world::{Action, World};
 use paxos_ssh::store::sessions::SESSION_TTL;
 use std::time::Duration;
+use support::random::Random;
 
 /// The number of seeds is small, because each simulates more than ten idle minutes.
 const SEEDS: u64 = 8;

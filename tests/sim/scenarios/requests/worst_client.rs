@@ -7,7 +7,6 @@
 
 use crate::checks::versions::BUDGETS;
 use crate::checks::{Machine, violated};
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::stats::Stats;
 use crate::tape::Tape;
@@ -23,6 +22,7 @@ use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::cost::LARGE_WORK;
 use paxos_ssh::store::request::{Request, Response};
 use std::time::Duration;
+use support::random::Random;
 
 const SEEDS: u64 = 4;
 

@@ -3,7 +3,6 @@
 
 use super::{MEASURED_AFTER, set_distances, spread};
 use crate::checks::{Machine, violated};
-use crate::random::Random;
 use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
@@ -12,6 +11,7 @@ use crate::world::shape::{NEWEST, Shape};
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::Slot;
 use std::time::Duration;
+use support::random::Random;
 
 const ROUND_TRIP_MILLIS: u64 = 100;
 

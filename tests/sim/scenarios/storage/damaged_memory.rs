@@ -164,8 +164,8 @@ impl World {
 }
 
 pub fn damaged_memory_never_outvotes_a_sound_store(runner: &Runner) {
-    use crate::random::Random;
     use crate::world::shape::Shape;
+    use support::random::Random;
     const SEEDS: u64 = 100;
     let began = std::time::Instant::now();
     let total = runner.add_up(SEEDS, |seed, tape| {

@@ -13,7 +13,6 @@ pub mod worst;
 use crate::checks::coordination::leases::Sent;
 use crate::checks::coordination::{Coordination, ROOT};
 use crate::checks::{Machine, violated};
-use crate::random::Random;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
 use paxos_ssh::client::KeyRange;
@@ -27,6 +26,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use support::random::Random;
 
 /// The range of intervals at which an actor is polled.
 const LOOK_MICROS: (u64, u64) = (1_000, 12_000);

@@ -1,9 +1,9 @@
 //! The IP network below the simulated TCP connections: latency, bandwidth and packet loss.
 
-use crate::random::Random;
 use crate::world::network::Link;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::collections::BTreeMap;
+use support::random::Random;
 
 /// The payload of a full IP packet.
 pub const SEGMENT_BYTES: u64 = 1_448;

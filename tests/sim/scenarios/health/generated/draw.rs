@@ -3,10 +3,10 @@
 use super::oracle::requires_service;
 use super::plan::{CLIENT_HOST, END, LEADER, ROUND_TRIP_MAX, STEP};
 use super::plan::{Clients, Cluster, Direction, Fault, Kind, Load, Plan, Target};
-use crate::random::Random;
 use crate::world::shape::NEWEST;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::VALUE_BYTES_MAX;
+use support::random::Random;
 
 pub const LOAD_BYTES_MAX: u64 = 50_000_000;
 

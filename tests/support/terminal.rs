@@ -1,6 +1,6 @@
 //! Runs a command, such as `ssh`, on a pseudo-terminal.
 
-use super::harness::{Guarded, poll_until};
+use crate::{Guarded, poll_until};
 use rustix::fs::{Mode, OFlags};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};

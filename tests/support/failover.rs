@@ -1,7 +1,7 @@
 //! Injects leader failures while clients write, and measures how long writes pause.
 
-use super::harness::{Cluster, NODES, poll_until};
-use super::workload::Workload;
+use crate::workload::Workload;
+use crate::{Cluster, NODES, poll_until};
 use rustix::process::Signal;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 pub struct Pauses(Vec<Duration>);
 
 impl Pauses {
+    /// Records a pause.
     pub fn add(&mut self, pause: Duration) {
         let at = self.0.partition_point(|other| *other <= pause);
         self.0.insert(at, pause);
@@ -26,6 +27,7 @@ impl Pauses {
         self.0.get(self.0.len() * percent / 100).copied().unwrap_or_default()
     }
 
+    /// Returns the longest pause, or zero if there are none.
     pub fn longest(&self) -> Duration {
         self.0.last().copied().unwrap_or_default()
     }

@@ -4,9 +4,9 @@
 //! each process reserves blocks of ports, by binding the first port of a block for UDP. The kernel
 //! releases that reservation when the process exits.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 use tokio::net::TcpSocket;
 
 /// The ports to allocate. They are below the kernel's ephemeral port range.
@@ -20,15 +20,15 @@ const HTTP_OFFSET: u16 = 1000;
 const BLOCK_PORTS: u16 = 50;
 
 /// The ports of one process.
-struct Reserved {
+#[derive(Default)]
+pub struct PortAllocator {
     blocks: Vec<UdpSocket>,
     unused: Range<u16>,
 }
 
-impl Reserved {
-    const NONE: Reserved = Reserved { blocks: Vec::new(), unused: 0..0 };
-
-    fn take(&mut self) -> u16 {
+impl PortAllocator {
+    /// Returns an unused port, and reserves another block if necessary.
+    pub fn take(&mut self) -> u16 {
         loop {
             match self.unused.find(|port| is_free(*port) && is_free(port + HTTP_OFFSET)) {
                 Some(port) => return port,
@@ -58,15 +58,29 @@ fn is_free(port: u16) -> bool {
 
 /// Returns an unused port that no other test will get while this process runs.
 pub fn free_port() -> u16 {
-    static RESERVED: Mutex<Reserved> = Mutex::new(Reserved::NONE);
-    RESERVED.lock().expect("the ports have not run out").take()
+    static ALLOCATOR: LazyLock<Mutex<PortAllocator>> = LazyLock::new(Mutex::default);
+    ALLOCATOR.lock().expect("the ports have not run out").take()
 }
 
-#[test]
-fn two_processes_share_no_port_for_ssh_or_http() {
-    let (mut processes, mut taken) = ([Reserved::NONE; 2], std::collections::BTreeSet::new());
-    for nth in 0..=usize::from(HTTP_OFFSET) {
-        let port = processes[nth % 2].take();
-        assert!(taken.insert(port) && taken.insert(port + HTTP_OFFSET), "{port} is used twice");
+/// A port that listens but accepts no connection. It stands in for another program.
+pub struct OccupiedPort(pub TcpListener);
+
+impl OccupiedPort {
+    /// Listens on a free port of the loopback interface.
+    pub fn bind() -> OccupiedPort {
+        OccupiedPort(TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("it is free"))
+    }
+
+    /// Returns the address as `HOST:PORT`.
+    pub fn address(&self) -> String {
+        self.0.local_addr().expect("the socket is bound").to_string()
+    }
+}
+
+impl Drop for OccupiedPort {
+    /// Closing the socket is not enough. A child process that another thread is starting has a copy
+    /// of it until its `exec`, and that copy would accept connections and then reset them.
+    fn drop(&mut self) {
+        let _unsupported = rustix::net::shutdown(&self.0, rustix::net::Shutdown::Both);
     }
 }

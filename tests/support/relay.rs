@@ -62,6 +62,7 @@ impl Relay {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Closes all current connections.
     pub fn cut(&self) {
         for connection in self.connections.lock().expect("no thread panics").drain(..) {
             let _closed = connection.shutdown(Shutdown::Both);

@@ -6,7 +6,7 @@
 //! fixed interval without waiting for responses, so a pause is measured to within that interval,
 //! and writes during the pause are counted.
 
-use super::harness::{Cluster, PATIENCE};
+use crate::{Cluster, PATIENCE};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster as Client;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
@@ -54,9 +54,13 @@ pub enum Told {
 /// One write.
 #[derive(Debug, Clone)]
 pub struct Write {
+    /// The key, which no other write uses.
     pub key: String,
+    /// When the client sent the write.
     pub begun: Instant,
+    /// When the client received the outcome.
     pub ended: Instant,
+    /// The outcome that the client received.
     pub told: Told,
 }
 
@@ -143,7 +147,7 @@ impl Workload {
                 return at - since;
             }
             assert!(Instant::now() < deadline, "no write was acknowledged for {PATIENCE:?}");
-            crate::harness::pause();
+            crate::pause();
         }
     }
 
@@ -219,16 +223,20 @@ async fn write(
     Write { key, begun, ended: Instant::now(), told }
 }
 
-fn value_of(key: &str) -> Bytes {
+/// Returns the value that writers put in this key.
+pub fn value_of(key: &str) -> Bytes {
     Bytes::from(format!("the value of {key}"))
 }
 
 /// What the store holds for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
+    /// The value.
     pub value: Option<Bytes>,
-    revision: u64,
-    version: u64,
+    /// The revision of the last write.
+    pub revision: u64,
+    /// How many writes were applied.
+    pub version: u64,
 }
 
 /// Reads all of the workload's keys from a node, once the node has caught up.
@@ -309,37 +317,4 @@ pub fn count(history: &[Write]) -> (usize, usize, usize) {
     let of = |wanted: fn(&Told) -> bool| history.iter().filter(|w| wanted(&w.told)).count();
     let done = of(|told| matches!(told, Told::Done(_)));
     (done, of(|told| *told == Told::Unknown), of(|told| *told == Told::NotApplied))
-}
-
-#[test]
-fn each_kind_of_lie_is_found() {
-    let now = Instant::now();
-    let write = |key: &str, told| Write { key: key.into(), begun: now, ended: now, told };
-    let entry = |key: &str, revision, version| {
-        let stored = Stored { value: Some(value_of(key)), revision, version };
-        (key.to_owned(), stored)
-    };
-    let history = [
-        write("a", Told::Done(7)),
-        write("b", Told::Unknown),
-        write("c", Told::Unknown),
-        write("d", Told::NotApplied),
-    ];
-    let truth = BTreeMap::from([entry("a", 7, 1), entry("c", 8, 1)]);
-    assert_eq!(lies(&history, &truth), Vec::<String>::new());
-    let with = |key, revision, version| {
-        let mut changed = truth.clone();
-        changed.extend([entry(key, revision, version)]);
-        lies(&history, &changed).len()
-    };
-    assert_eq!(with("a", 7, 2), 1, "applied twice");
-    assert_eq!(with("a", 9, 1), 1, "another revision than was told");
-    assert_eq!(with("d", 9, 1), 1, "applied, and told that it was not");
-    assert_eq!(with("e", 9, 1), 1, "never written");
-    let mut lost = truth.clone();
-    lost.remove("a");
-    assert_eq!(lies(&history, &lost).len(), 1, "acknowledged, and lost");
-    let mut changed = truth.clone();
-    changed.extend([("a".to_owned(), Stored { value: None, revision: 7, version: 1 })]);
-    assert_eq!(lies(&history, &changed).len(), 1, "another value");
 }

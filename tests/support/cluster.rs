@@ -5,213 +5,24 @@
 //! directory is killed by PID, and the directory is removed. The user's files are not touched:
 //! keys, state and SSH settings are all in that directory, and environment variables that point
 //! elsewhere are removed.
-//!
-//! Tests wait by polling for an observable condition with a deadline (see `poll_until`), and not by
-//! sleeping for a fixed time.
 
-// Other test binaries include this file by path, and would otherwise look for `ports` next to it.
-#[path = "harness/ports.rs"]
-mod ports;
-
-pub use ports::free_port;
+use crate::inventory::{ALL_ROLES, Quorums, inventory};
+use crate::ports::free_port;
+use crate::process::{Guarded, Ran, paxos_ctl, run};
+use crate::wait::{PATIENCE, pause, poll_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs;
-use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::time::Instant;
 
 /// The nodes of the cluster that [`Cluster::found`] makes, each with all roles.
 pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
 /// The name of every cluster here.
 pub const CLUSTER: &str = "probe";
-
-/// The shortest interval between two polls.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
-
-/// The pause after a poll, as a multiple of the poll's duration (up to `PAUSE_MAX`). Without it,
-/// polls that start `ssh` would keep a CPU busy.
-const PAUSE_PER_LOOK: u32 = 2;
-const PAUSE_MAX: Duration = Duration::from_millis(100);
-
-/// The default timeout. It is longer than any successful operation takes on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-
-/// The timeout for a whole command. `paxos-ctl` allows a minute for each node that it restarts, and
-/// it copies and hashes binaries while other tests compete for the CPUs.
-pub const RUN_LIMIT: Duration = Duration::from_secs(180);
-
-/// Sleeps for the shortest polling interval.
-pub fn pause() {
-    pause_after(Duration::ZERO);
-}
-
-#[expect(clippy::disallowed_methods, reason = "the pause between two looks, until a deadline")]
-fn pause_after(look: Duration) {
-    std::thread::sleep((look * PAUSE_PER_LOOK).clamp(LOOK_EVERY, PAUSE_MAX));
-}
-
-/// Calls `look` until it returns a value. Panics after [`PATIENCE`].
-pub fn poll_until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    poll_within(PATIENCE, what, look)
-}
-
-/// Calls `look` until it returns a value. Panics after `limit`.
-pub fn poll_within<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + limit;
-    loop {
-        let began = Instant::now();
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited {limit:?} in vain until {what}");
-        pause_after(began.elapsed());
-    }
-}
-
-/// The result of a finished command.
-#[derive(Debug)]
-pub struct Ran {
-    pub status: ExitStatus,
-    pub stdout: Vec<u8>,
-    pub stderr: Vec<u8>,
-    pub took: Duration,
-}
-
-impl Ran {
-    /// Returns the exit code, or -1 if a signal killed the process.
-    pub fn exit(&self) -> i32 {
-        self.status.code().unwrap_or(-1)
-    }
-
-    /// Standard output as text.
-    pub fn out(&self) -> String {
-        String::from_utf8_lossy(&self.stdout).into_owned()
-    }
-
-    /// Standard output followed by standard error, as text.
-    pub fn said(&self) -> String {
-        format!("{}{}", self.out(), String::from_utf8_lossy(&self.stderr))
-    }
-
-    /// Panics unless the command exited with this code.
-    #[track_caller]
-    pub fn expect(self, exit: i32) -> Ran {
-        assert_eq!(self.exit(), exit, "{}", self.said());
-        self
-    }
-
-    /// Parses standard output as JSON. If the command printed progress events, returns the last
-    /// line.
-    #[track_caller]
-    pub fn json(&self) -> serde_json::Value {
-        if let Ok(value) = serde_json::from_slice(&self.stdout) {
-            return value;
-        }
-        let mut events = self.events();
-        let answer = events.pop().unwrap_or_else(|| panic!("nothing came: {}", self.said()));
-        let strangers = events.iter().filter(|event| !event["event"].is_string());
-        assert_eq!(strangers.count(), 0, "these are no events: {}", self.said());
-        answer
-    }
-
-    /// Parses standard output as one JSON object per line.
-    #[track_caller]
-    pub fn events(&self) -> Vec<serde_json::Value> {
-        let parse = |line: &str| match serde_json::from_str(line) {
-            Ok(value) => value,
-            Err(error) => panic!("this is no JSON ({error}): {}", self.said()),
-        };
-        self.out().lines().map(parse).collect()
-    }
-}
-
-/// Runs a command to completion with this standard input. Kills it after [`RUN_LIMIT`].
-#[track_caller]
-pub fn run(command: &mut Command, input: &[u8]) -> Ran {
-    let begun = Instant::now();
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = match command.spawn() {
-        Ok(child) => Guarded(child),
-        Err(error) => panic!("{command:?} does not start: {error}"),
-    };
-    let mut stdin = child.0.stdin.take().expect("it was piped");
-    let mut stdout = child.0.stdout.take().expect("it was piped");
-    let mut stderr = child.0.stderr.take().expect("it was piped");
-    let input = input.to_vec();
-    let writer = std::thread::spawn(move || stdin.write_all(&input));
-    let reads = std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        stdout.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
-    });
-    let errors = std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        stderr.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
-    });
-    let status = poll_within(RUN_LIMIT, &format!("{command:?} ends"), || {
-        child.0.try_wait().expect("a child can be waited for")
-    });
-    let took = begun.elapsed();
-    // The command may exit without reading all of its input.
-    let _broken_pipe = writer.join().expect("writing does not panic");
-    let stdout = reads.join().expect("reading does not panic");
-    let stderr = errors.join().expect("reading does not panic");
-    Ran { status, stdout, stderr, took }
-}
-
-/// A child process that is killed when this value is dropped.
-pub struct Guarded(pub Child);
-
-impl Guarded {
-    /// Waits until this `paxos-ctl` has begun a step, and panics if it exits first. Earlier steps
-    /// may copy binaries, so the timeout is `RUN_LIMIT`.
-    pub fn wait_for_step(&mut self, step: &str, mut has_begun: impl FnMut() -> bool) {
-        poll_within(RUN_LIMIT, &format!("the controller begins \"{step}\""), || {
-            match (self.0.try_wait().expect("it is our child"), has_begun()) {
-                (Some(status), false) => panic!("the controller ended before \"{step}\": {status}"),
-                (_, has_begun) => has_begun.then_some(()),
-            }
-        });
-    }
-}
-
-impl Drop for Guarded {
-    fn drop(&mut self) {
-        let _ended_already = self.0.kill();
-        let _ended_already = self.0.wait();
-    }
-}
-
-/// Returns the path of a stripped `paxos-ctl`, or of the original if `strip` is missing. Debug
-/// information makes up most of the binary, which is copied to every node. Set `PAXOS_TEST_CTL` to
-/// test another build with the same clients.
-pub fn paxos_ctl() -> &'static Path {
-    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    PROGRAM.get_or_init(|| {
-        let other = std::env::var_os("PAXOS_TEST_CTL");
-        let built = other.map_or_else(|| env!("CARGO_BIN_EXE_paxos-ctl").into(), PathBuf::from);
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let (light, stripped) = (folder.join("paxos-ctl"), std::process::id().to_string());
-        let mut strip = Command::new("strip");
-        strip.current_dir(folder).args(["--strip-all", "-o", &stripped]).arg(&built);
-        let done = strip.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        // Another test program may be running the existing copy. That `paxos-ctl` could not send
-        // itself to a node any more if its file were replaced, so an equal copy stays.
-        let stripped = folder.join(stripped);
-        let install = || match fs::read(&stripped).ok() == fs::read(&light).ok() {
-            true => fs::remove_file(&stripped),
-            false => fs::rename(&stripped, &light),
-        };
-        match done && install().is_ok() {
-            true => light,
-            false => built,
-        }
-    })
-}
 
 /// Returns the parent directory for clusters: `/dev/shm`, unless it is too small or `TMPDIR` is
 /// set. Each node gets a copy of the binary, and syncing those copies can slow a disk so much that
@@ -228,16 +39,6 @@ fn folder() -> PathBuf {
     } else {
         std::env::temp_dir()
     }
-}
-
-/// All roles on one node.
-pub const ALL_ROLES: &str = "proposer acceptor learner";
-
-/// How many acceptors must agree.
-#[derive(Debug, Clone, Copy)]
-pub enum Quorums {
-    Majority,
-    Sizes { phase1: usize, phase2: usize },
 }
 
 /// A cluster whose nodes run on this machine.
@@ -260,7 +61,6 @@ impl Cluster {
     }
 
     /// Like `found`, but uses another build of `paxos-ctl`.
-    #[allow(dead_code, reason = "a benchmark uses it")]
     pub fn found_of(program: &Path) -> Cluster {
         let mut cluster = Cluster::planned(NODES.to_vec());
         cluster.program = program.to_owned();
@@ -455,9 +255,7 @@ impl Cluster {
         // Replacing the entry reaps the node's previous process, if there was one.
         self.started.lock().expect("nothing panics under it").insert(node, child);
     }
-}
 
-impl Cluster {
     /// Changes the text of the inventory.
     pub fn edit_inventory(&self, edit: impl FnOnce(String) -> String) {
         let path = self.path("inventory.yaml");
@@ -522,40 +320,6 @@ impl Drop for Cluster {
             eprintln!("--- everything is kept in {}", self.root.path().display());
         }
     }
-}
-
-/// Builds an inventory in the usual handwritten style: one line per host, grouped by role.
-pub fn inventory(nodes: &[(&str, &str)], ports: &[u16], quorums: Quorums) -> String {
-    let mut text = format!(
-        "all:\n  vars:\n    paxos_cluster: {CLUSTER}\n    ansible_connection: local\n    \
-         paxos_address: 127.0.0.1\n"
-    );
-    if let Quorums::Sizes { phase1, phase2 } = quorums {
-        let _infallible =
-            write!(text, "    paxos_quorum_phase1: {phase1}\n    paxos_quorum_phase2: {phase2}\n");
-    }
-    text.push_str("  hosts:\n");
-    for (at, ((name, _), port)) in nodes.iter().zip(ports).enumerate() {
-        let id = at + 1;
-        let _infallible = writeln!(text, "    {name}: {{paxos_id: {id}, paxos_port: {port}}}");
-    }
-    if nodes.iter().all(|(_, roles)| *roles == ALL_ROLES) {
-        return text;
-    }
-    text.push_str("  children:\n");
-    for group in ["proposer", "acceptor", "learner", "client"] {
-        let is_in = |roles: &str| {
-            let roles = if roles.is_empty() { "client" } else { roles };
-            roles.split(' ').any(|role| role == group)
-        };
-        let hosts: Vec<&str> =
-            nodes.iter().filter(|(_, roles)| is_in(roles)).map(|(name, _)| *name).collect();
-        if !hosts.is_empty() {
-            let hosts = hosts.join(":\n        ");
-            let _infallible = write!(text, "    paxos_{group}s:\n      hosts:\n        {hosts}:\n");
-        }
-    }
-    text
 }
 
 /// Returns whether a process is exiting but may still hold files. Its main thread can be a zombie

@@ -17,21 +17,23 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 /// Small, so that every test begins quickly and the larger ones cross segments.
-pub(crate) const SMALL: LogSettings = LogSettings { segment_bytes: 32 * 1024 };
+pub const SMALL: LogSettings = LogSettings { segment_bytes: 32 * 1024 };
 
 /// Far beyond what any test waits for; only a hang reaches it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) fn owner() -> LogOwner {
+/// Returns the cluster and node that own the test logs.
+pub fn owner() -> LogOwner {
     LogOwner { cluster_name: "test".into(), node: NodeId(1) }
 }
 
 /// Registers a log writer with this watchdog, and returns the writer's heartbeat handle.
-pub(crate) fn beat_of(watchdog: &Watchdog, limit: Duration) -> Beat {
+pub fn beat_of(watchdog: &Watchdog, limit: Duration) -> Beat {
     watchdog.watch(Watched { limit, ..watched() })
 }
 
-pub(crate) fn genesis() -> Record<Bytes> {
+/// Returns the first record of a log, for a cluster of one node.
+pub fn genesis() -> Record<Bytes> {
     let roles = Roles {
         proposer: Some(ProposerId::new(1).unwrap()),
         acceptor: Some(VoterGeneration(9)),
@@ -52,7 +54,7 @@ pub(crate) fn genesis() -> Record<Bytes> {
 
 /// Blocks threads while it is closed.
 #[derive(Default)]
-pub(crate) struct Barrier {
+pub struct Barrier {
     state: Mutex<BarrierState>,
     changed: Condvar,
 }
@@ -64,12 +66,14 @@ struct BarrierState {
 }
 
 impl Barrier {
-    pub(crate) fn close(&self, closed: bool) {
+    /// Closes or opens the barrier.
+    pub fn close(&self, closed: bool) {
         self.state.lock().unwrap().closed = closed;
         self.changed.notify_all();
     }
 
-    pub(crate) fn pass(&self) {
+    /// Blocks while the barrier is closed.
+    pub fn pass(&self) {
         let mut state = self.state.lock().unwrap();
         state.waiting += 1;
         self.changed.notify_all();
@@ -78,7 +82,7 @@ impl Barrier {
     }
 
     /// Returns once a thread waits here.
-    pub(crate) fn wait_for_one(&self) {
+    pub fn wait_for_one(&self) {
         let state = self.state.lock().unwrap();
         let waited = self.changed.wait_timeout_while(state, PATIENCE, |state| state.waiting == 0);
         assert!(!waited.unwrap().1.timed_out(), "no thread comes");
@@ -86,38 +90,45 @@ impl Barrier {
 }
 
 /// Hooks for injecting disk faults. The default methods behave like a healthy disk.
-pub(crate) trait Faults: Send + Sync + 'static {
+pub trait Faults: Send + Sync + 'static {
+    /// Opens an existing file.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
         Kernel.open(path)
     }
 
+    /// Reserves space for a file.
     fn allocate(&self, file: &dyn Handle, bytes: u64) -> io::Result<()> {
         file.allocate(bytes)
     }
 
+    /// Reads from a file.
     fn read(&self, file: &dyn Handle, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         file.read(buffer, offset)
     }
 
+    /// Writes to a file.
     fn write(&self, file: &dyn Handle, bytes: &[u8], offset: u64) -> io::Result<()> {
         file.write(bytes, offset)
     }
 
+    /// Makes a file's contents durable.
     fn sync(&self, file: &dyn Handle) -> io::Result<()> {
         file.sync()
     }
 
+    /// Deletes a file.
     fn remove(&self, path: &Path) -> io::Result<()> {
         Kernel.remove(path)
     }
 
+    /// Makes a directory's entries durable.
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
         Kernel.sync_directory(directory)
     }
 }
 
 /// Returns real file storage with these faults injected.
-pub(crate) fn faulty(faults: Arc<impl Faults>) -> Arc<dyn Storage> {
+pub fn faulty(faults: Arc<impl Faults>) -> Arc<dyn Storage> {
     Arc::new(Faulty(faults))
 }
 

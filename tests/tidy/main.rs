@@ -4,27 +4,15 @@
 //! and one that the rule detects an offence. To change a rule, change its table below, and say why
 //! in the same commit.
 
-#[path = "tidy/arrows.rs"]
 mod arrows;
-#[path = "tidy/cycles.rs"]
 mod cycles;
-#[path = "tidy/hints.rs"]
 mod hints;
-#[path = "tidy/layers.rs"]
 mod layers;
-#[path = "tidy/limits.rs"]
 mod limits;
-#[path = "tidy/released.rs"]
 mod released;
-#[path = "tidy/scripts.rs"]
 mod scripts;
-#[path = "programs/skip.rs"]
-mod skip;
-#[path = "tidy/source.rs"]
 mod source;
-#[path = "tidy/suites.rs"]
 mod suites;
-#[path = "tidy/text.rs"]
 mod text;
 
 use source::Source;
@@ -947,9 +935,13 @@ mod text_rules {
 fn the_tree_was_read() {
     // A walk that finds nothing would pass every rule above.
     let has = |path: &str| tree().iter().any(|file| file.path == path);
-    for path in
-        ["Cargo.toml", "src/lib.rs", "src/protocol/paxos/ballot.rs", "tests/tidy.rs", ".ci/run"]
-    {
+    for path in [
+        "Cargo.toml",
+        "src/lib.rs",
+        "src/protocol/paxos/ballot.rs",
+        "tests/tidy/main.rs",
+        ".ci/run",
+    ] {
         assert!(has(path), "{path} was not read");
     }
     let ballot = tree().iter().find(|file| file.path == "src/protocol/paxos/ballot.rs");

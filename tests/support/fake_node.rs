@@ -37,22 +37,28 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
+/// How the fake node responds to requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Mood {
+pub enum Mood {
+    /// Serves every request.
     #[default]
     Well,
+    /// Reports that it has no quorum.
     NoQuorum,
+    /// Reports that the outcome of a write is unknown.
     Unknown,
+    /// Reports that it is overloaded.
     Busy,
     /// Never responds.
     Silent,
 }
 
+/// The fake node. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Fake {
+pub struct Fake {
     inner: Arc<Mutex<Inner>>,
     /// Writes to keys that start with `held` wait for a permit.
-    pub(crate) gate: Arc<Semaphore>,
+    pub gate: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -77,7 +83,8 @@ struct Inner {
 /// Small, so that tests exercise paging.
 const EVENTS_PER_RECALL: usize = 2;
 
-pub(crate) struct View {
+/// A copy of the node's keys at one revision.
+pub struct View {
     keys: BTreeMap<Bytes, Record>,
     revision: u64,
 }
@@ -102,50 +109,57 @@ impl Reads for View {
 }
 
 impl Fake {
-    pub(crate) fn new() -> Fake {
+    /// Creates a healthy node without keys.
+    #[expect(clippy::new_without_default, reason = "no test needs `Default`")]
+    pub fn new() -> Fake {
         Fake { inner: Arc::default(), gate: Arc::new(Semaphore::new(0)) }
     }
 
-    pub(crate) fn api(&self) -> Api<Fake> {
+    /// Returns the real client API on top of this node.
+    pub fn api(&self) -> Api<Fake> {
         self.api_with_log(PathBuf::from("/nonexistent/paxos.log"))
     }
 
-    pub(crate) fn api_with_log(&self, log: PathBuf) -> Api<Fake> {
+    /// Like `api`, with the log file that `paxos logs` reads.
+    pub fn api_with_log(&self, log: PathBuf) -> Api<Fake> {
         Api::new(self.clone(), Arc::new(Metrics::new("local", "node1")), log)
     }
 
-    pub(crate) fn mood(&self, mood: Mood) {
+    /// Sets how the node responds from now on.
+    pub fn mood(&self, mood: Mood) {
         self.inner.lock().unwrap().mood = mood;
     }
 
-    pub(crate) fn health(&self, health: Health) {
+    /// Sets the health that the node reports.
+    pub fn health(&self, health: Health) {
         self.inner.lock().unwrap().health = Some(health);
     }
 
     /// Stores a value, bypassing all checks.
-    pub(crate) fn set(&self, key: &[u8], value: &[u8]) {
+    pub fn set(&self, key: &[u8], value: &[u8]) {
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         self.inner.lock().unwrap().put(key, value);
     }
 
-    pub(crate) fn value(&self, key: &[u8]) -> Option<Bytes> {
+    /// Returns the stored value of a key.
+    pub fn value(&self, key: &[u8]) -> Option<Bytes> {
         self.inner.lock().unwrap().keys.get(key).and_then(|record| record.value.clone())
     }
 
     /// Records an event.
-    pub(crate) fn record(&self, recorded: Recorded) {
+    pub fn record(&self, recorded: Recorded) {
         self.inner.lock().unwrap().events.push(recorded);
     }
 
     /// Drops the oldest events, as a full ring buffer does.
-    pub(crate) fn forget(&self, count: usize) {
+    pub fn forget(&self, count: usize) {
         let mut inner = self.inner.lock().unwrap();
         inner.events.drain(..count);
         inner.forgotten += count as u64;
     }
 
     /// Records events and drops the oldest in one step, so that no reader sees the dropped events.
-    pub(crate) fn overrun(&self, events: Vec<Recorded>, dropped: usize) {
+    pub fn overrun(&self, events: Vec<Recorded>, dropped: usize) {
         let mut inner = self.inner.lock().unwrap();
         inner.events.extend(events);
         inner.events.drain(..dropped);
@@ -153,25 +167,27 @@ impl Fake {
     }
 
     /// Sets the events that members return for a slot trace.
-    pub(crate) fn traced(&self, events: Vec<ProtocolEvent>) {
+    pub fn traced(&self, events: Vec<ProtocolEvent>) {
         self.inner.lock().unwrap().traced = events;
     }
 
     /// Returns how many writes were proposed.
-    pub(crate) fn proposed(&self) -> usize {
+    pub fn proposed(&self) -> usize {
         self.inner.lock().unwrap().proposed
     }
 
     /// Returns the peak number of concurrent writes.
-    pub(crate) fn running_most(&self) -> usize {
+    pub fn running_most(&self) -> usize {
         self.inner.lock().unwrap().running_most
     }
 
-    pub(crate) fn transfers(&self) -> Vec<Option<NodeId>> {
+    /// Returns the targets of the leadership transfers that were requested.
+    pub fn transfers(&self) -> Vec<Option<NodeId>> {
         self.inner.lock().unwrap().transfers.clone()
     }
 
-    pub(crate) fn changes(&self) -> Vec<MemberChange> {
+    /// Returns the membership changes that were requested.
+    pub fn changes(&self) -> Vec<MemberChange> {
         self.inner.lock().unwrap().changes.clone()
     }
 

@@ -1,0 +1,61 @@
+//! Tests the shared fixtures in `tests/support`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpStream;
+use std::time::Instant;
+use support::workload::{Stored, Told, Write, lies, value_of};
+use support::{OccupiedPort, PortAllocator};
+
+/// A local node serves HTTP this far above its SSH port.
+const HTTP_OFFSET: u16 = 1000;
+
+#[test]
+fn two_processes_share_no_port_for_ssh_or_http() {
+    let (mut processes, mut taken) = (<[PortAllocator; 2]>::default(), BTreeSet::new());
+    for nth in 0..=usize::from(HTTP_OFFSET) {
+        let port = processes[nth % 2].take();
+        assert!(taken.insert(port) && taken.insert(port + HTTP_OFFSET), "{port} is used twice");
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_released_port_refuses_connections_even_if_a_child_has_inherited_the_socket() {
+    let port = OccupiedPort::bind();
+    let (address, _inherited) = (port.address(), port.0.try_clone().unwrap());
+    drop(port);
+    assert!(TcpStream::connect(address).is_err());
+}
+
+#[test]
+fn each_kind_of_lie_is_found() {
+    let now = Instant::now();
+    let write = |key: &str, told| Write { key: key.into(), begun: now, ended: now, told };
+    let entry = |key: &str, revision, version| {
+        let stored = Stored { value: Some(value_of(key)), revision, version };
+        (key.to_owned(), stored)
+    };
+    let history = [
+        write("a", Told::Done(7)),
+        write("b", Told::Unknown),
+        write("c", Told::Unknown),
+        write("d", Told::NotApplied),
+    ];
+    let truth = BTreeMap::from([entry("a", 7, 1), entry("c", 8, 1)]);
+    assert_eq!(lies(&history, &truth), Vec::<String>::new());
+    let with = |key, revision, version| {
+        let mut changed = truth.clone();
+        changed.extend([entry(key, revision, version)]);
+        lies(&history, &changed).len()
+    };
+    assert_eq!(with("a", 7, 2), 1, "applied twice");
+    assert_eq!(with("a", 9, 1), 1, "another revision than was told");
+    assert_eq!(with("d", 9, 1), 1, "applied, and told that it was not");
+    assert_eq!(with("e", 9, 1), 1, "never written");
+    let mut lost = truth.clone();
+    lost.remove("a");
+    assert_eq!(lies(&history, &lost).len(), 1, "acknowledged, and lost");
+    let mut changed = truth.clone();
+    changed.extend([("a".to_owned(), Stored { value: None, revision: 7, version: 1 })]);
+    assert_eq!(lies(&history, &changed).len(), 1, "another value");
+}

@@ -1,0 +1,165 @@
+//! Runs child processes, and makes sure that none outlives its test.
+
+use crate::wait::poll_within;
+use std::fs;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+/// The timeout for a whole command. `paxos-ctl` allows a minute for each node that it restarts, and
+/// it copies and hashes binaries while other tests compete for the CPUs.
+pub const RUN_LIMIT: Duration = Duration::from_secs(180);
+
+/// The result of a finished command.
+#[derive(Debug)]
+pub struct Ran {
+    /// How the process ended.
+    pub status: ExitStatus,
+    /// Standard output.
+    pub stdout: Vec<u8>,
+    /// Standard error.
+    pub stderr: Vec<u8>,
+    /// How long the process ran.
+    pub took: Duration,
+}
+
+impl Ran {
+    /// Returns the exit code, or -1 if a signal killed the process.
+    pub fn exit(&self) -> i32 {
+        self.status.code().unwrap_or(-1)
+    }
+
+    /// Standard output as text.
+    pub fn out(&self) -> String {
+        String::from_utf8_lossy(&self.stdout).into_owned()
+    }
+
+    /// Standard output followed by standard error, as text.
+    pub fn said(&self) -> String {
+        format!("{}{}", self.out(), String::from_utf8_lossy(&self.stderr))
+    }
+
+    /// Panics unless the command exited with this code.
+    #[track_caller]
+    pub fn expect(self, exit: i32) -> Ran {
+        assert_eq!(self.exit(), exit, "{}", self.said());
+        self
+    }
+
+    /// Parses standard output as JSON. If the command printed progress events, returns the last
+    /// line.
+    #[track_caller]
+    pub fn json(&self) -> serde_json::Value {
+        if let Ok(value) = serde_json::from_slice(&self.stdout) {
+            return value;
+        }
+        let mut events = self.events();
+        let answer = events.pop().unwrap_or_else(|| panic!("nothing came: {}", self.said()));
+        let strangers = events.iter().filter(|event| !event["event"].is_string());
+        assert_eq!(strangers.count(), 0, "these are no events: {}", self.said());
+        answer
+    }
+
+    /// Parses standard output as one JSON object per line.
+    #[track_caller]
+    pub fn events(&self) -> Vec<serde_json::Value> {
+        let parse = |line: &str| match serde_json::from_str(line) {
+            Ok(value) => value,
+            Err(error) => panic!("this is no JSON ({error}): {}", self.said()),
+        };
+        self.out().lines().map(parse).collect()
+    }
+}
+
+/// Runs a command to completion with this standard input. Kills it after [`RUN_LIMIT`].
+#[track_caller]
+pub fn run(command: &mut Command, input: &[u8]) -> Ran {
+    let begun = Instant::now();
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = match command.spawn() {
+        Ok(child) => Guarded(child),
+        Err(error) => panic!("{command:?} does not start: {error}"),
+    };
+    let mut stdin = child.0.stdin.take().expect("it was piped");
+    let mut stdout = child.0.stdout.take().expect("it was piped");
+    let mut stderr = child.0.stderr.take().expect("it was piped");
+    let input = input.to_vec();
+    let writer = std::thread::spawn(move || stdin.write_all(&input));
+    let reads = std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        stdout.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
+    });
+    let errors = std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        stderr.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
+    });
+    let status = poll_within(RUN_LIMIT, &format!("{command:?} ends"), || {
+        child.0.try_wait().expect("a child can be waited for")
+    });
+    let took = begun.elapsed();
+    // The command may exit without reading all of its input.
+    let _broken_pipe = writer.join().expect("writing does not panic");
+    let stdout = reads.join().expect("reading does not panic");
+    let stderr = errors.join().expect("reading does not panic");
+    Ran { status, stdout, stderr, took }
+}
+
+/// A child process that is killed when this value is dropped.
+pub struct Guarded(pub Child);
+
+impl Guarded {
+    /// Waits until this `paxos-ctl` has begun a step, and panics if it exits first. Earlier steps
+    /// may copy binaries, so the timeout is `RUN_LIMIT`.
+    pub fn wait_for_step(&mut self, step: &str, mut has_begun: impl FnMut() -> bool) {
+        poll_within(RUN_LIMIT, &format!("the controller begins \"{step}\""), || {
+            match (self.0.try_wait().expect("it is our child"), has_begun()) {
+                (Some(status), false) => panic!("the controller ended before \"{step}\": {status}"),
+                (_, has_begun) => has_begun.then_some(()),
+            }
+        });
+    }
+}
+
+impl Drop for Guarded {
+    fn drop(&mut self) {
+        let _ended_already = self.0.kill();
+        let _ended_already = self.0.wait();
+    }
+}
+
+/// Returns a path in the directory of the programs that Cargo built with the running test. The test
+/// program itself is in `deps`, one level below.
+fn built(name: &str) -> PathBuf {
+    let test_program = std::env::current_exe().expect("the test program has a path");
+    test_program.ancestors().nth(2).expect("it is in a build directory").join(name)
+}
+
+/// Returns the path of a stripped `paxos-ctl`, or of the original if `strip` is missing. Debug
+/// information makes up most of the binary, which is copied to every node. Set `PAXOS_TEST_CTL` to
+/// test another build with the same clients.
+pub fn paxos_ctl() -> &'static Path {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    PROGRAM.get_or_init(|| {
+        let other = std::env::var_os("PAXOS_TEST_CTL");
+        let original = other.map_or_else(|| built("paxos-ctl"), PathBuf::from);
+        let folder = &built("tests");
+        fs::create_dir_all(folder).expect("the build directory is writable");
+        let (copy, stripped) = (folder.join("paxos-ctl"), std::process::id().to_string());
+        let mut strip = Command::new("strip");
+        strip.current_dir(folder).args(["--strip-all", "-o", &stripped]).arg(&original);
+        let done = strip.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
+        // Another test program may be running the existing copy. That `paxos-ctl` could not send
+        // itself to a node any more if its file were replaced, so an equal copy stays.
+        let stripped = folder.join(stripped);
+        let install = || match fs::read(&stripped).ok() == fs::read(&copy).ok() {
+            true => fs::remove_file(&stripped),
+            false => fs::rename(&stripped, &copy),
+        };
+        match done && install().is_ok() {
+            true => copy,
+            false => original,
+        }
+    })
+}

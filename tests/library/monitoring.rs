@@ -1,6 +1,6 @@
 //! Checks dashboards, Prometheus rules and runbooks against each other and against the metrics.
 //!
-//! The list of metrics comes from `docs/reference/metrics.md` and `docs/use/sidecar.md`, which
+//! The list of metrics comes from `docs/reference/metrics.md` and `docs/reference/sidecar-metrics.md`, which
 //! other tests compare with the code. `scripts/monitoring` checks on a real cluster that the
 //! queries return data.
 
@@ -113,7 +113,7 @@ fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
         .collect();
     assert!(metrics.len() > 80, "the metrics were not found");
     // The sidecar page does not list metric types, so infer them from the names.
-    let page = read("docs/use/sidecar.md");
+    let page = read("docs/reference/sidecar-metrics.md");
     let names = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     metrics.extend(names.filter(|name| name.starts_with("paxos_sidecar_")).map(|name| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
@@ -322,7 +322,7 @@ fn pages_name_dashboards_and_metrics_that_exist() {
     let titles: BTreeSet<&str> = dashboards.iter().map(|(_, one)| text(one, "title")).collect();
     let variables = read("docs/reference/inventory.md");
     let mut seen = 0;
-    for page in [RUNBOOKS, "docs/run/monitoring.md"] {
+    for page in [RUNBOOKS, "docs/run/monitoring.md", "docs/reference/health.md"] {
         let content = read(page);
         for (at, _) in content.match_indices("*Paxos: ") {
             let title = content[at + 1..].split('*').next().unwrap_or_default();

@@ -1,5 +1,5 @@
 //! Runs the same scripts under `flock` and under `paxos lock`, in bash and dash, with and without a
-//! terminal. `docs/use/coordination.md` lists the differences.
+//! terminal. `docs/reference/signals.md` lists the differences.
 
 use super::shell;
 use crate::beside_others;

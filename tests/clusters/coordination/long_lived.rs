@@ -1,6 +1,6 @@
 //! Crosses every client and long-running operation with the events in the life of a cluster. Each
 //! combination must recover, or fail with an error that names the cause. [`expected_error`] is the
-//! table "Outages, restores and new clusters" in `docs/use/coordination.md`.
+//! table "Outages, restores and new clusters" in `docs/reference/outages.md`.
 //!
 //! Each event has its own cluster, with all clients attached at once. To cut the clients off, the
 //! node is restarted on another port. The test itself uses the node's local socket.

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::process::CommandExt;
 use support::{Cluster, poll_until};
 
-pub(super) const PAGE: &str = include_str!("../../../docs/use/coordination.md");
+const PAGE: &str = include_str!("../../../docs/use/coordination.md");
 
 /// The code blocks under a heading.
 pub(super) fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {

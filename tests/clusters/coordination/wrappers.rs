@@ -1,9 +1,8 @@
 //! Tests the *wrappers*, which are the commands that run another command.
 //!
-//! The expected behaviour comes from the table in `docs/use/coordination.md`. Every cell is tested,
+//! The expected behaviour comes from the table in `docs/reference/signals.md`. Every cell is tested,
 //! so a new row, a new wording or a new wrapper fails until this file knows how to check it.
 
-use super::recipes::PAGE;
 use super::{Running, is_running, one_node, sh, shell};
 use crate::beside_others;
 use paxos_ssh::client::blocking::Client;
@@ -17,6 +16,7 @@ use std::time::{Duration, Instant};
 use support::skip::skip;
 use support::{Cluster, pause, poll_until};
 
+const PAGE: &str = include_str!("../../../docs/reference/signals.md");
 const REFERENCE: &str = include_str!("../../../docs/reference/cli.md");
 
 const CONTAINER: &str = "unshare --pid --fork --mount-proc --kill-child";

@@ -1,6 +1,6 @@
 //! Generates seeded random requests. They use few keys and leases, so that they often conflict.
 //!
-//! The generator avoids only the etcd quirks that `docs/use/etcd.md` lists.
+//! The generator avoids only the etcd quirks that `docs/reference/etcd-differences.md` lists.
 
 use super::ZERO;
 use super::api::messages::{

@@ -1,5 +1,5 @@
 //! Builds a table of a node's HTTP health responses in each state, and compares it with the table
-//! in `docs/run/monitoring.md`.
+//! in `docs/reference/health.md`.
 
 use super::three_nodes::flood::Flood;
 use crate::{beside_one, beside_others, steady};
@@ -332,12 +332,12 @@ fn every_state_has_its_answers() {
 /// Asserts that the table in the manual has exactly these rows.
 #[track_caller]
 fn compare(rows: &[String]) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/run/monitoring.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/health.md");
     let page = fs::read_to_string(page).expect("the page is there");
     let rows = rows.join("\n");
     assert!(
         page.contains(&format!("|---|---|---|---|---|\n{rows}\n\n")),
-        "docs/run/monitoring.md:\n{rows}"
+        "docs/reference/health.md:\n{rows}"
     );
 }
 

@@ -20,7 +20,7 @@ const TUTORIALS: (&str, &str) = ("docs/start/tutorial.md", "docs/start/tutorial.
 const CLI_PAGE: &str = "docs/reference/cli.md";
 const METRICS_PAGE: &str = "docs/reference/metrics.md";
 const SETTINGS_PAGE: &str = "docs/reference/settings.md";
-const SIDECAR_PAGE: &str = "docs/use/sidecar.md";
+const SIDECAR_PAGE: &str = "docs/reference/sidecar-metrics.md";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

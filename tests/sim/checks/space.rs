@@ -1,4 +1,4 @@
-//! Checks the store's space limits, which `docs/use/coordination.md` describes: the revision
+//! Checks the store's space limits, which `docs/reference/limits.md` describes: the revision
 //! history stays within the limit set in the log, and no request id is dropped early.
 //!
 //! It also checks that void entries write no keys. An entry is *void* if it comes from an old

@@ -147,8 +147,8 @@ pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
 
 /// Runs a proposer on two machines from a copied data directory. The two instances must issue
 /// different ballots, which keeps the cluster safe, and one of them should detect the clash. See
-/// "Genesis and lives" in `docs/internals/protocol.md`. There is no such guarantee for a copied
-/// *acceptor*.
+/// "The genesis, and lost or copied logs" in `docs/internals/protocol.md`. There is no such
+/// guarantee for a copied *acceptor*.
 pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
     let began = Instant::now();
     let total = runner.add_up(FEWER_SEEDS, |seed, tape| {

@@ -274,6 +274,21 @@ fn a_stale_copy_of_the_keys_does_not_renew_a_sidecar_that_it_cannot_read() {
 }
 
 #[test]
+fn a_sidecar_that_is_not_installed_blocks_neither_a_renewal_nor_a_rotation() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    make_due(&cluster, "write:/app/");
+    cluster.ctl(&["stop", "sidecar@app"]).expect(0);
+    std::fs::remove_dir_all(directory(&cluster, "app")).unwrap();
+    for command in [&["renew"][..], &["rotate", "--ca", "host"]] {
+        let said = cluster.keys(command).expect(0).said();
+        assert!(said.contains("it is not installed on its host"), "{said}");
+    }
+    cluster.deploy().expect(0);
+    ask(&cluster, "app", "put /app/k v").expect(0);
+}
+
+#[test]
 fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP]);

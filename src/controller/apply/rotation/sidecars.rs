@@ -132,6 +132,17 @@ fn warn_about_revoked(
     Ok(())
 }
 
+/// A sidecar has a record but no key on its host if its removal was interrupted, or if its host was
+/// reinstalled. It then has no use for credentials, and must not block a renewal or a rotation.
+fn not_installed_warning(sidecar: &Sidecar) -> String {
+    let name = sidecar.name();
+    ctl_hint!(
+        "sidecar {name}: warning: it got no credentials, because it is not installed on its host. \
+         To install it or to finish its removal, run: {}",
+        "deploy"
+    )
+}
+
 fn conflict_warning(sidecar: &Sidecar) -> String {
     let name = sidecar.name();
     ctl_hint!(
@@ -299,6 +310,10 @@ pub(crate) fn deliver(
     let states = in_parallel(&outdated, |sidecar| sidecar.read_installed(cluster, keys));
     let mut ready: Vec<(&Sidecar, Files)> = Vec::new();
     for (sidecar, state) in outdated.iter().zip(states) {
+        if state.as_ref().is_ok_and(|state| state.key.is_none()) {
+            on_step(&not_installed_warning(sidecar))?;
+            continue;
+        }
         let is_urgent = state.as_ref().is_ok_and(|state| needs_certificate(keys, &state.files));
         match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files, on_step)) {
             Ok(files) => {

@@ -168,6 +168,10 @@ fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
 
 /// Writes the files that the controller sent. Returns whether any file in `SENT` changed.
 fn install(paths: &SidecarPaths, files: &Files) -> io::Result<bool> {
+    // A renewal sends no files when it only refreshes copies. The directory may have been deleted.
+    if files.is_empty() {
+        return Ok(false);
+    }
     let directory = Confined::open_own(&paths.settings_directory())?;
     files
         .get(copies::USERS)

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Compares the Python client on three local nodes with etcd3 from PyPI on three members of etcd.
+"""Benchmarks our Python client on three local nodes against PyPI's etcd3 on three etcd members.
 
-Both clients talk to their leader, read linearizably and write values of 256 bytes. The two sides
-take turns, and each figure is the median of the rounds. A ratio is taken within each round. It
-prints a table in Markdown.
+Each client connects to its cluster's leader, reads linearizably and writes values of 256 bytes.
+Every round measures both systems, one after the other, and calculates their ratio. The script
+prints the medians of the rounds as a Markdown table.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ import contextlib
 import importlib
 import json
 import os
-import random
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Callable, Iterator, NamedTuple
 
-ROOT = Path(__file__).resolve().parent.parent
+sys.dont_write_bytecode = True
+from fixtures.cluster import LocalCluster, free_ports, poll_until  # noqa: E402
+from fixtures.programs import ROOT, add_programs_option, find_programs  # noqa: E402
+
 # The generated code in etcd3 needs a protobuf below 4.
 PACKAGES = ["etcd3==0.12.0", "protobuf==3.20.3"]
 VENV = ROOT / "target" / "python-bench"
@@ -32,14 +32,17 @@ VALUE = b"v" * 256
 THREADS = 16
 
 
-class Side(NamedTuple):
+class Client(NamedTuple):
+    """The calls that are measured, for one of the two systems."""
+
     get: Callable[[str], object]
     put: Callable[[str], object]
-    # The changes of the key "watched".
+    # The events of a watch on the key "watched".
     events: Iterator[object]
 
 
 def enter_venv() -> None:
+    """Restarts this script in a virtual environment that has etcd3."""
     if Path(sys.prefix).resolve() == VENV.resolve():
         return
     python = VENV / "bin" / "python"
@@ -50,39 +53,17 @@ def enter_venv() -> None:
     os.execv(python, [str(python), "-B", *sys.argv])
 
 
-def free_ports(count: int) -> list[int]:
-    ports: set[int] = set()
-    while len(ports) < count:
-        port = random.randrange(10000, 20000)
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            ports.add(port)
-    return list(ports)
-
-
-def start_paxos(stack: contextlib.ExitStack, folder: Path, programs: Path) -> Side:
-    def run(program: str, *words: str) -> bytes:
-        env = {name: value for name, value in os.environ.items() if not name.startswith("PAXOS_")}
-        env["XDG_STATE_HOME"] = str(folder / "state")
-        return subprocess.check_output([programs / program, *words], cwd=folder, env=env)
-
-    inventory, config = "inventory/bench.yaml", folder / "keys/bench/ssh_config"
-    hosts = [f"    n{at + 1}: {{paxos_id: {at + 1}, paxos_port: {port}}}\n"
-             for at, port in enumerate(free_ports(3))]
-    (folder / "inventory").mkdir()
-    (folder / inventory).write_text(
-        "all:\n  vars: {paxos_cluster: bench, ansible_connection: local, "
-        "paxos_address: 127.0.0.1}\n  hosts:\n" + "".join(hosts))
-    stack.callback(run, "paxos-ctl", "destroy", inventory, "--confirm", "bench")
-    run("paxos-ctl", "deploy", inventory, "--yes")
-    leader = json.loads(run("paxos", "-F", str(config), "leader", "--json"))["leader"]
+def start_paxos(stack: contextlib.ExitStack, cluster: LocalCluster) -> Client:
+    cluster.deploy()
+    leader = json.loads(cluster.paxos("leader", "--json"))["leader"]
     sys.path.insert(0, str(ROOT / "python"))
-    client = stack.enter_context(importlib.import_module("paxos").Client(config, 30))
+    client = stack.enter_context(importlib.import_module("paxos").Client(cluster.config, 30))
+    # The client uses the first node of its list.
     client.nodes.rotate(-client.nodes.index(leader))
-    return Side(client.get, lambda key: client.put(key, VALUE), client.watch("watched"))
+    return Client(client.get, lambda key: client.put(key, VALUE), client.watch("watched"))
 
 
-def start_etcd(stack: contextlib.ExitStack, folder: Path) -> Side:
+def start_etcd(stack: contextlib.ExitStack, folder: Path) -> Client:
     etcd3 = importlib.import_module("etcd3")
     programs = subprocess.check_output([ROOT / "scripts/fetch-etcd"], text=True).strip()
     ports = free_ports(6)
@@ -100,19 +81,16 @@ def start_etcd(stack: contextlib.ExitStack, folder: Path) -> Side:
         return etcd3.client("127.0.0.1", port, timeout=30,
                             grpc_options=[("grpc.enable_http_proxy", 0)])
 
-    for _attempt in range(150):
-        time.sleep(0.2)
+    def find_leader() -> Any:
         with contextlib.suppress(etcd3.Etcd3Exception), connect(ports[0]) as first:
-            leader = first.status().leader
-            if leader:
-                break
-    else:
-        sys.exit("etcd elected no leader")
-    # It is never closed: its thread for watches would then print a traceback.
+            return first.status().leader
+
+    leader = poll_until(30, find_leader) or sys.exit("etcd elected no leader")
+    # This client is never closed, because its watch thread would print a traceback.
     client = connect(ports[int(leader.name[1:])])
     events, cancel = client.watch("watched")
     stack.callback(cancel)
-    return Side(client.get, lambda key: client.put(key, VALUE), events)
+    return Client(client.get, lambda key: client.put(key, VALUE), events)
 
 
 def calls_per_second(call: Callable[[str], object], threads: int, seconds: float) -> float:
@@ -128,10 +106,10 @@ def calls_per_second(call: Callable[[str], object], threads: int, seconds: float
         return sum(pool.map(work, range(threads))) / (time.perf_counter() - start)
 
 
-def event_milliseconds(side: Side, seconds: float) -> float:
-    """The median time from the start of a put until another thread has its event."""
+def event_milliseconds(client: Client, seconds: float) -> float:
+    """Returns the median time from the start of a put until another thread receives its event."""
     def receive() -> float:
-        next(side.events)
+        next(client.events)
         return time.perf_counter()
 
     delays: list[float] = []
@@ -141,23 +119,25 @@ def event_milliseconds(side: Side, seconds: float) -> float:
             received = pool.submit(receive)
             time.sleep(0.002)
             start = time.perf_counter()
-            side.put("watched")
+            client.put("watched")
             delays.append(received.result() - start)
     return 1000 * statistics.median(delays)
 
 
-def compare(sides: list[Side], seconds: float, rounds: int) -> None:
-    def row(name: str, form: str, measure: Callable[[Side], float], is_time: bool = False) -> None:
-        figures = [[measure(side) for side in sides] for _ in range(rounds)]
+def compare(clients: list[Client], seconds: float, rounds: int) -> None:
+    def row(name: str, form: str, measure: Callable[[Client], float],
+            is_time: bool = False) -> None:
+        figures = [[measure(client) for client in clients] for _ in range(rounds)]
         medians = " | ".join(form.format(statistics.median(column)) for column in zip(*figures))
         ratios = [theirs / ours if is_time else ours / theirs for ours, theirs in figures]
         ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
         print(f"| {name} | {medians} | {ratio} |", flush=True)
 
-    for side in sides:
+    # Create the keys that the gets read, and warm up the watches.
+    for client in clients:
         for number in range(THREADS):
-            side.put(f"key/{number}")
-        event_milliseconds(side, 0.2)
+            client.put(f"key/{number}")
+        event_milliseconds(client, 0.2)
     print("| | this client | etcd3 | ratio; above 1 this client is faster |\n|---|---:|---:|---:|")
     for verb in "get", "put":
         for threads in 1, THREADS:
@@ -168,16 +148,15 @@ def compare(sides: list[Side], seconds: float, rounds: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, default=ROOT / "target/release",
-                        help="the folder of paxos and paxos-ctl (default: target/release)")
-    parser.add_argument("--seconds", type=float, default=3, help="of each round (default: 3)")
-    parser.add_argument("--rounds", type=int, default=3, help="for each figure (default: 3)")
+    add_programs_option(parser)
+    parser.add_argument("--seconds", type=float, default=3, help="length of a round (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per figure (default: 3)")
     arguments = parser.parse_args()
     enter_venv()
     with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="python-bench-")))
-        ours = start_paxos(stack, folder, arguments.programs.resolve())
-        compare([ours, start_etcd(stack, folder)], arguments.seconds, arguments.rounds)
+        cluster = stack.enter_context(LocalCluster(find_programs(arguments.programs)))
+        clients = [start_paxos(stack, cluster), start_etcd(stack, cluster.folder)]
+        compare(clients, arguments.seconds, arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -1,17 +1,19 @@
 #!/usr/bin/env python3
-"""Runs three local nodes against their worst client.
+"""Checks that a client who sends the most expensive requests cannot harm another user.
 
-    scripts/worst-client.py flood      the dearest legal requests, as fast as they are taken:
-                                       as a batch, at etcd's port and from the Python client.
-                                       --only reads or writes; --rate limits the writes
-    scripts/worst-client.py delete     half of the keys are deleted at once, under 1,000 watches
-    scripts/worst-client.py replay --old OLD_PAXOS_CTL
-                                       a log of an earlier release with a transaction that stops it
+The user `app` sends those requests to three local nodes, while the user `db` holds eight locks and
+writes small values.
 
-The leader must stay, eight locks of another user must be kept, and memory must stay within the
-bound of docs/reference/limits.md. In a flood, `paxos users` must put the worst client first.
-Beside writes with a rate, another user's p99 must stay within three times that of the idle cluster.
-The programs are those in --programs, by default target/release.
+modes:
+  flood   `app` sends expensive requests as fast as the cluster accepts them: through `paxos batch`,
+          etcd's API and the Python client. `paxos users` must list `app` first. With
+          `--only writes --rate`, the p99 latency of `db` may be at most three times the idle value.
+  delete  `app` deletes half of the keys in one request, while 1,000 watches are open.
+  replay  Nodes of an earlier release (--old) log a transaction that takes them too long to apply.
+          The nodes under test must then replay that log, and keep all keys.
+
+In flood and delete, the leader must not change, `db` must keep its locks, and no node may use more
+than 2 * store_bytes_max + 192 MiB of memory.
 """
 
 from __future__ import annotations
@@ -22,37 +24,36 @@ import http.client
 import json
 import os
 import random
-import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
 from pathlib import Path
 from typing import Any, Callable, Iterable, Iterator
 
-NODES = ("node1", "node2", "node3")
+sys.dont_write_bytecode = True
+from fixtures.cluster import (COMMAND_SECONDS, Failure, LocalCluster, free_ports,  # noqa: E402
+                              is_listening, poll_until, wait_until)
+from fixtures.programs import ROOT, Programs, add_programs_option, find_programs  # noqa: E402
+
 MIB = 1 << 20
 STORE_BYTES_MAX = 512 * MIB
 MEMORY_BOUND = 2 * STORE_BYTES_MAX + 192 * MIB
+SETTINGS = {"store_bytes_max": f"{STORE_BYTES_MAX // MIB}MiB"}
 LOCKS = 8
 WATCHES = 1000
-# As many as three levels of a transaction can each hold.
+# The levels of a nested transaction share a limit of 128 operations, so each of three gets a third.
 WIDTH = 42
-# For any one command.
-PATIENCE = 600
-RATE = "{writes_per_second: 200, bytes_per_second: 1MiB}"
-# The worst client: with its certificate, and as a user of the sidecar.
-TENANTS = ("app", "via:operator/app")
-READS = ("many reads", "lists", "sorted reads")
-ROOT = Path(__file__).resolve().parent.parent
+RATE_LIMIT = {"writes_per_second": 200, "bytes_per_second": "1MiB"}
+# The cluster knows `app` under two names: by its own certificate, and as a user of the sidecar.
+APP_TENANTS = ("app", "via:operator/app")
+READ_WORKLOADS = ("many reads", "lists", "sorted reads")
 PYTHON_WRITER = """
 import asyncio, contextlib, paxos.aio
-client = paxos.aio.Client("keys/people/app.ssh_config")
+client = paxos.aio.Client("keys/test/people/app.ssh_config")
 async def write(key):
     while True:
         with contextlib.suppress(paxos.Error):
@@ -66,22 +67,20 @@ asyncio.run(main())
 Json = Any
 
 
-class Failed(Exception):
-    """The cluster has broken a promise."""
-
-
 def key(number: int) -> str:
     return f"app/k/{number:07d}"
 
 
 def nested(operations: list[Json]) -> Json:
+    """Returns one transaction with all these operations, in nested groups of WIDTH."""
     while len(operations) > WIDTH:
         groups = range(0, len(operations), WIDTH)
         operations = [{"op": "txn", "then": operations[at : at + WIDTH]} for at in groups]
     return {"then": operations}
 
 
-def comparing(compares: list[Json]) -> Json:
+def compare_all(compares: list[Json]) -> Json:
+    """Returns a transaction that evaluates all these conditions, and writes one key."""
     groups = range(0, len(compares), WIDTH)
     inner = [{"op": "txn", "if": compares[at : at + WIDTH]} for at in groups]
     return nested([*inner, {"op": "put", "key": "app/done", "value": "1"}])
@@ -91,98 +90,81 @@ def exists(prefix: str) -> Json:
     return {"prefix": prefix, "version": 0, "is": ">"}
 
 
-def line(txn: Json) -> bytes:
+def batch_line(txn: Json) -> bytes:
     return b"txn '%s'\n" % json.dumps(txn, separators=(",", ":")).encode()
 
 
-def puts(keys: Iterable[str]) -> bytes:
-    return line(nested([{"op": "put", "key": name, "value": "v"} for name in keys]))
+def put_all(keys: Iterable[str]) -> bytes:
+    return batch_line(nested([{"op": "put", "key": name, "value": "v"} for name in keys]))
 
 
-def encoded(text: str) -> str:
+def to_base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-class Cluster:
-    """Three nodes in the working directory, and the users `app` and `db`."""
+class Cluster(LocalCluster):
+    """Three nodes with the users `app` and `db`, and the clients that run in the background."""
 
-    def __init__(self, programs: Path) -> None:
-        self.program = str(programs / "paxos")
-        self.controller = str(programs / "paxos-ctl")
+    def __init__(self, programs: Programs) -> None:
+        super().__init__(programs)
         self.children: list[subprocess.Popen[bytes]] = []
 
-    def ctl(self, *words: str, program: str | None = None) -> str:
-        return self.output([program or self.controller, *words])
+    def __exit__(self, *exception: object) -> None:
+        for child in self.children:
+            child.kill()
+        super().__exit__(*exception)
 
-    def output(self, command: list[str], given: bytes = b"") -> str:
-        done = subprocess.run(command, input=given, capture_output=True, timeout=PATIENCE)
-        if done.returncode not in (0, 2):
-            raise Failed(f"{' '.join(command)}: {done.stderr.decode()[-2000:]}")
-        return done.stdout.decode()
-
-    def deploy(self, program: str | None = None) -> None:
-        inventory = re.sub(r"    paxos_settings:\n(      .*\n)+", "", self.ctl("init", "--local"))
-        limit = f"  vars:\n    paxos_settings: {{store_bytes_max: {STORE_BYTES_MAX // MIB}MiB}}\n"
-        Path("main.yaml").write_text(inventory.replace("  vars:\n", limit, 1))
-        self.ctl("deploy", "--yes", program=program)
+    def set_up(self, keys: int, program: Path | None = None) -> None:
+        """Deploys the nodes, creates the users, and writes this many keys."""
+        self.deploy(program, paxos_settings=SETTINGS)
         for user in ("app", "db"):
             self.ctl("keys", "issue", user, "--role", f"write:{user}/", program=program)
+        starts = range(0, keys, 1000)
+        lines = b"".join(put_all(map(key, range(at, min(at + 1000, keys)))) for at in starts)
+        output = self.run_as("app", "batch", "--window", "4", "--timeout", "60s", stdin=lines)
+        if output.count('"ok":true') < len(starts):
+            raise Failure("not all keys were written")
 
-    def limit_rate(self) -> None:
-        limits = ", ".join(f'"{tenant}": {RATE}' for tenant in TENANTS)
-        inventory, added = Path("main.yaml"), f"  vars:\n    paxos_limits: {{{limits}}}\n"
-        inventory.write_text(inventory.read_text().replace("  vars:\n", added, 1))
-        self.ctl("deploy", "--yes")
+    def command_as(self, user: str, *words: str) -> list[str]:
+        config = self.config if user == "operator" else f"keys/test/people/{user}.ssh_config"
+        return [str(self.programs.paxos), "-F", str(config), *words]
 
-    def paxos(self, user: str, *words: str) -> list[str]:
-        config = "keys/ssh_config" if user == "operator" else f"keys/people/{user}.ssh_config"
-        return [self.program, "-F", config, *words]
+    def run_as(self, user: str, *words: str, stdin: bytes = b"") -> str:
+        # Exit status 2 only means that the cluster is degraded.
+        return self.output(*self.command_as(user, *words), stdin=stdin.decode(), statuses=(0, 2))
 
     def start(self, command: list[str], quiet: bool = False) -> subprocess.Popen[bytes]:
         pipe, errors = subprocess.PIPE, subprocess.DEVNULL if quiet else None
         self.children.append(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=errors))
         return self.children[-1]
 
-    def status(self, node: str) -> Json:
-        return json.loads(self.output(self.paxos("operator", "--to", node, "status", "--json")))
+    def statuses(self) -> list[Json]:
+        return [json.loads(self.run_as("operator", "--to", node, "status", "--json"))
+                for node in self.nodes]
 
-    def fill(self, count: int) -> None:
-        starts = range(0, count, 1000)
-        lines = b"".join(puts(map(key, range(at, min(at + 1000, count)))) for at in starts)
-        batch = self.paxos("app", "batch", "--window", "4", "--timeout", "60s")
-        if self.output(batch, lines).count('"ok":true') < len(starts):
-            raise Failed("not all keys were written")
-
-    def pids(self) -> list[int]:
-        return [int(path.read_text()) for path in Path("state").glob("paxos/*/*/paxos.pid")]
+    def ballots(self) -> list[Json]:
+        return [status["ballot"] for status in self.statuses()]
 
     def peak_memory(self) -> int:
-        lines = [row for pid in self.pids() for row in open(f"/proc/{pid}/status")]
+        lines = [row for node in self.nodes for row in open(f"/proc/{self.pid(node)}/status")]
         return max(int(row.split()[1]) << 10 for row in lines if row.startswith("VmHWM"))
 
-    def sidecar(self) -> int:
-        """Starts one for both users, and gives the port of etcd's API."""
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            port: int = free.getsockname()[1]
-        places = ["--socket", os.path.abspath("p.sock"), "--api-socket", os.path.abspath("h.sock")]
-        etcd = ["--etcd-listen", f"127.0.0.1:{port}", "--etcd-users", os.path.abspath("users")]
+    def start_sidecar(self) -> int:
+        """Starts a sidecar that serves etcd's API to both users, and returns its port."""
+        [port] = free_ports(1)
         users = {it: {"rights": f"write:{it}/", "password_file": "secret"} for it in ("app", "db")}
         Path("users").write_text(json.dumps(users))
         Path("secret").write_text("secret")
-        config = ["--ssh-config", "keys/ssh_config"]
-        self.start([self.program, "sidecar", *config, *places, *etcd], quiet=True)
-        until("the sidecar listens", lambda: is_open(port))
+        self.start([str(self.programs.paxos), "sidecar", f"--ssh-config={self.config}",
+                    f"--socket={self.folder}/p.sock", f"--api-socket={self.folder}/h.sock",
+                    f"--etcd-listen=127.0.0.1:{port}", f"--etcd-users={self.folder}/users"],
+                   quiet=True)
+        wait_until("the sidecar listens", lambda: is_listening(port))
         return port
-
-    def end(self) -> None:
-        for child in self.children:
-            child.kill()
-        subprocess.run([self.controller, "destroy", "--confirm", "main"], capture_output=True)
 
 
 def post(port: int, path: str, body: str, login: str = "") -> http.client.HTTPResponse:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=COMMAND_SECONDS)
     connection.request("POST", path, body, {"Authorization": login, "Connection": "close"})
     return connection.getresponse()
 
@@ -192,19 +174,6 @@ def log_in(port: int, user: str) -> str:
     return str(json.load(post(port, "/v3/auth/authenticate", body))["token"])
 
 
-def is_open(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
-def until(what: str, holds: Callable[[], bool], seconds: float = 60) -> None:
-    end = time.monotonic() + seconds
-    while not holds():
-        if time.monotonic() > end:
-            raise Failed(f"not within {seconds:.0f} s: {what}")
-        time.sleep(0.1)
-
-
 def in_background(work: Callable[[], None]) -> threading.Thread:
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
@@ -212,160 +181,164 @@ def in_background(work: Callable[[], None]) -> threading.Thread:
 
 
 class Bystander:
-    """Another user, who holds locks and writes one key at a time: in a batch, and at the port."""
+    """The user `db`, who holds locks, and times single puts through `batch` and etcd's API."""
 
     def __init__(self, cluster: Cluster, port: int, ttl: str) -> None:
         self.cluster, self.port = cluster, port
-        self.ballots = [cluster.status(node)["ballot"] for node in NODES]
+        self.ballots = cluster.ballots()
         self.holders = []
         for number in range(LOCKS):
-            words = ["--to", ",".join((NODES * 2)[number % 3 :][:3]), "lock", f"db/lock{number}"]
-            self.holders.append(cluster.start(cluster.paxos("db", *words, "--ttl", ttl)))
+            # Spread the holders over the nodes, by rotating the order in which they try them.
+            nodes = cluster.nodes[number % 3 :] + cluster.nodes[: number % 3]
+            words = ["--to", ",".join(nodes), "lock", f"db/lock{number}"]
+            self.holders.append(cluster.start(cluster.command_as("db", *words, "--ttl", ttl)))
         for holder in self.holders:
             assert holder.stdout and holder.stdout.readline(), "a lock was not acquired"
-        self.seconds: dict[str, list[float]] = {"in a batch": [], "at the port": []}
+        self.seconds: dict[str, list[float]] = {"through batch": [], "through etcd's API": []}
         self.failures: Counter[str] = Counter()
         self.has_ended = False
         self.writer = in_background(self.write)
 
     def write(self) -> None:
-        batch = self.cluster.start(self.cluster.paxos("db", "batch", "--window", "1"))
+        batch = self.cluster.start(self.cluster.command_as("db", "batch", "--window", "1"))
         assert batch.stdin and batch.stdout
-        login, put = log_in(self.port, "db"), json.dumps({"key": encoded("db/key")})
+        login, put = log_in(self.port, "db"), json.dumps({"key": to_base64("db/key")})
         while not self.has_ended:
             began = time.monotonic()
             batch.stdin.write(b"put db/key value\n")
             batch.stdin.flush()
-            answer = json.loads(batch.stdout.readline())
-            self.seconds["in a batch"].append(time.monotonic() - began)
-            if not answer["ok"]:
-                self.failures[answer["error"]["code"]] += 1
+            response = json.loads(batch.stdout.readline())
+            self.seconds["through batch"].append(time.monotonic() - began)
+            if not response["ok"]:
+                self.failures[response["error"]["code"]] += 1
             began = time.monotonic()
-            answer = json.load(post(self.port, "/v3/kv/put", put, login))
-            self.seconds["at the port"].append(time.monotonic() - began)
-            if "error" in answer:
-                self.failures[answer["error"]] += 1
+            response = json.load(post(self.port, "/v3/kv/put", put, login))
+            self.seconds["through etcd's API"].append(time.monotonic() - began)
+            if "error" in response:
+                self.failures[response["error"]] += 1
             time.sleep(0.01)
 
     def report(self, when: str) -> list[float]:
-        """Prints the times since the last report, and gives the p99 of each way."""
+        """Prints the latencies since the last report, and returns the p99 of each interface."""
         all_p99 = []
-        for way, seconds in self.seconds.items():
+        for interface, seconds in self.seconds.items():
             last, times = len(seconds) - 1, sorted(seconds)
             seconds.clear()
             median, p99, longest = (times[int(last * at)] * 1e3 for at in (0.5, 0.99, 1))
-            print(f"{len(times)} puts of another user {way}, {when}:", end=" ")
+            print(f"{len(times)} puts of another user {interface}, {when}:", end=" ")
             print(f"median {median:.1f} ms, p99 {p99:.1f} ms, longest {longest:.0f} ms")
             all_p99.append(p99)
         return all_p99
 
-    def judge(self) -> list[float]:
+    def stop_and_check(self) -> list[float]:
+        """Fails if the load has harmed this user. Returns the p99 latencies under load."""
         self.has_ended = True
-        self.writer.join(PATIENCE)
+        self.writer.join(COMMAND_SECONDS)
         kept = sum(holder.poll() is None for holder in self.holders)
-        stayed = self.ballots == [self.cluster.status(node)["ballot"] for node in NODES]
+        stayed = self.ballots == self.cluster.ballots()
         memory, p99 = self.cluster.peak_memory(), self.report("under load")
         print(f"leader stayed: {stayed}; locks kept: {kept} of {LOCKS}")
         print(f"peak memory of a node: {memory // MIB} MiB of {MEMORY_BOUND // MIB}")
         print("failed puts of that user:", dict(self.failures))
         if not stayed or kept < LOCKS or memory > MEMORY_BOUND:
-            raise Failed("see above")
+            raise Failure("the leader changed, a lock was lost, or a node used too much memory")
         return p99
 
 
-def dear_lines(keys: int, draw: random.Random) -> dict[str, list[bytes]]:
-    """Lines for `batch`, by what makes them dear."""
-    tens = [exists(key(draw.randrange(keys))[:-1]) for _ in range(40_000)]
+def expensive_batches(keys: int, draw: random.Random) -> dict[str, list[bytes]]:
+    """Returns the input lines for `paxos batch` of each workload."""
+    all_keys = [exists("app/k/")] * max(1, (1 << 20) // keys)
+    ten_key_ranges = [exists(key(draw.randrange(keys))[:-1]) for _ in range(40_000)]
     counts = [{"op": "get", "prefix": "app/k/", "keys_only": True, "limit": 1}] * 30_000
-    scratch = [puts(f"app/t/{at}/{number}" for number in range(5000)) for at in range(4)]
+    scratch = [put_all(f"app/t/{at}/{number}" for number in range(5000)) for at in range(4)]
     return {
-        "compares of all keys": [line(comparing([exists("app/k/")] * max(1, (1 << 20) // keys)))],
-        "many compares": [line(comparing(tens))],
-        "compares beyond the budget": [line(comparing([exists("app/")] * 45_000))],
-        "many reads": [line(nested(counts))],
+        "compares of all keys": [batch_line(compare_all(all_keys))],
+        "many compares": [batch_line(compare_all(ten_key_ranges))],
+        "compares beyond the budget": [batch_line(compare_all([exists("app/")] * 45_000))],
+        "many reads": [batch_line(nested(counts))],
         "puts and a delete of many keys": [*scratch, b"delete --prefix app/t/\n"],
         "large values": [b"put app/big%d %s\n" % (at, b"x" * 1_500_000) for at in range(8)],
         "lists": [b"list app/k/ --limit 1000000\n"],
     }
 
 
-def dear_calls() -> dict[str, tuple[str, Json]]:
-    """Calls of etcd's API, by what makes them dear."""
-    kept = [{"key": encoded(f"app/big{at}"), "ignore_value": True} for at in range(8)]
-    everything = {"key": encoded("app/"), "range_end": encoded("app0")}
+def expensive_etcd_calls() -> dict[str, tuple[str, Json]]:
+    """Returns the path and body of the request to etcd's API of each workload."""
+    kept = [{"key": to_base64(f"app/big{at}"), "ignore_value": True} for at in range(8)]
+    everything = {"key": to_base64("app/"), "range_end": to_base64("app0")}
     by_value = {**everything, "sort_target": "VALUE", "sort_order": "DESCEND", "limit": 1}
     return {
-        "kept values": ("/v3/kv/txn", {"success": [{"request_put": put} for put in kept]}),
+        "large rewrites": ("/v3/kv/txn", {"success": [{"request_put": put} for put in kept]}),
         "sorted reads": ("/v3/kv/txn", {"success": [{"request_range": by_value}] * 128}),
     }
 
 
 def flood(cluster: Cluster, options: argparse.Namespace) -> None:
-    cluster.deploy()
-    cluster.fill(options.keys)
-    port, answers = cluster.sidecar(), Counter[str]()
-    lines = dear_lines(options.keys, random.Random(options.seed))
+    cluster.set_up(options.keys)
+    port, served = cluster.start_sidecar(), Counter[str]()
+    lines = expensive_batches(options.keys, random.Random(options.seed))
     if options.rate:
-        cluster.limit_rate()
+        cluster.deploy(paxos_settings=SETTINGS, paxos_limits=dict.fromkeys(APP_TENANTS, RATE_LIMIT))
     bystander, login = Bystander(cluster, port, "5s"), log_in(port, "app")
     time.sleep(min(options.seconds, 20))
     idle = bystander.report("idle")
     end = time.monotonic() + options.seconds
 
-    def forever(some: list[bytes]) -> Iterator[bytes]:
+    def repeat_until_end(some: list[bytes]) -> Iterator[bytes]:
         while time.monotonic() < end:
             yield from some
 
     def is_wanted(name: str) -> bool:
-        return options.only in (None, "reads" if name in READS else "writes")
+        return options.only in (None, "reads" if name in READ_WORKLOADS else "writes")
 
     def count(name: str, client: subprocess.Popen[bytes]) -> None:
-        for answer in client.stdout or ():
-            answers[name] += b'"ok":true' in answer[:40] or b'"too_large"' in answer[:200]
+        for response in client.stdout or ():
+            served[name] += b'"ok":true' in response[:40] or b'"too_large"' in response[:200]
 
     def send(name: str, node: str) -> None:
         words = ["--to", node, "batch", "--window", "16"]
-        batch = cluster.start(cluster.paxos("app", *words), quiet=True)
+        batch = cluster.start(cluster.command_as("app", *words), quiet=True)
         assert batch.stdin
         in_background(lambda: count(name, batch))
         try:
-            batch.stdin.writelines(forever(lines[name]))
+            batch.stdin.writelines(repeat_until_end(lines[name]))
         except BrokenPipeError:
-            answers["connections that ended"] += 1
+            served["connections that ended"] += 1
 
     def call(name: str, path: str, body: Json) -> None:
-        for text in forever([json.dumps(body).encode()]):
+        for text in repeat_until_end([json.dumps(body).encode()]):
             try:
                 with post(port, path, text.decode(), login) as response:
-                    answers[f"{name} ({response.status})"] += 1
+                    served[f"{name} ({response.status})"] += 1
             except OSError:
                 return
 
     for name in filter(is_wanted, lines):
-        for node in NODES:
+        for node in cluster.nodes:
             threading.Thread(target=send, args=(name, node), daemon=True).start()
-    for name, (path, body) in list(dear_calls().items()) * 8:
+    for name, (path, body) in list(expensive_etcd_calls().items()) * 8:
         if is_wanted(name):
             threading.Thread(target=call, args=(name, path, body), daemon=True).start()
     if is_wanted("puts from Python"):
-        writer = cluster.start([sys.executable, "-c", PYTHON_WRITER])
+        writer = cluster.start([sys.executable, "-Bc", PYTHON_WRITER])
         in_background(lambda: count("puts from Python", writer))
     time.sleep(options.seconds)
-    users = cluster.output(cluster.paxos("operator", "users", "--json", "--timeout", "30s"))
+    users = cluster.run_as("operator", "users", "--json", "--timeout", "30s")
     first = json.loads(users)["users"][0]["user"]
-    print(f"first in paxos users: {first}; served to it:", dict(sorted(answers.items())))
-    times = max(loaded / alone for loaded, alone in zip(bystander.judge(), idle))
-    print(f"p99 under load: {times:.1f} times that of the idle cluster")
-    if first not in TENANTS or (options.rate and options.only == "writes" and times > 3):
-        raise Failed("see above")
+    print(f"first in paxos users: {first}; requests served:", dict(sorted(served.items())))
+    slowdown = max(loaded / alone for loaded, alone in zip(bystander.stop_and_check(), idle))
+    print(f"p99 under load: {slowdown:.1f} times that of the idle cluster")
+    if first not in APP_TENANTS:
+        raise Failure("paxos users does not list app first")
+    if options.rate and options.only == "writes" and slowdown > 3:
+        raise Failure("the rate limit did not protect the latency of the other user")
 
 
 def delete(cluster: Cluster, options: argparse.Namespace) -> None:
-    cluster.deploy()
-    cluster.fill(options.keys)
+    cluster.set_up(options.keys)
     half = options.keys // 2
-    port = cluster.sidecar()
-    watched = {"key": encoded("app/k/"), "range_end": encoded("app/k0")}
+    port = cluster.start_sidecar()
+    watched = {"key": to_base64("app/k/"), "range_end": to_base64("app/k0")}
     watches = json.dumps({"create_request": watched}) * WATCHES
     events = post(port, "/v3/watch", watches, log_in(port, "app"))
 
@@ -376,73 +349,72 @@ def delete(cluster: Cluster, options: argparse.Namespace) -> None:
         except (OSError, http.client.HTTPException):
             return
 
+    def watchers() -> int:
+        return sum(status["coordination"]["watchers"] for status in cluster.statuses())
+
     in_background(read_events)
-    counts = (sum(cluster.status(n)["coordination"]["watchers"] for n in NODES) for _ in range(999))
-    until("the watches are there", lambda: next(counts) >= WATCHES)
+    if not poll_until(60, lambda: watchers() >= WATCHES):
+        raise Failure("the watches did not start")
     bystander = Bystander(cluster, port, "15s")
-    txn = line({"then": [{"op": "delete", "key": key(0), "before": key(half)}]})
+    txn = batch_line({"then": [{"op": "delete", "key": key(0), "before": key(half)}]})
     began = time.monotonic()
-    answer = cluster.output(cluster.paxos("app", "batch", "--timeout", "60s"), txn)
+    response = cluster.run_as("app", "batch", "--timeout", "60s", stdin=txn)
     print(f"{half} keys deleted under {WATCHES} watches in {time.monotonic() - began:.2f} s")
-    if json.loads(answer)["results"][0]["deleted"] != half:
-        raise Failed(answer)
+    if json.loads(response)["results"][0]["deleted"] != half:
+        raise Failure(response)
     time.sleep(min(options.seconds, 20))
-    bystander.judge()
+    bystander.stop_and_check()
 
 
 def replay(cluster: Cluster, options: argparse.Namespace) -> None:
-    cluster.deploy(options.old)
-    cluster.fill(30_000)
-    before = cluster.output(cluster.paxos("app", "export", "app/"))
-    stopper = json.dumps(comparing([exists("app/")] * 72_324), separators=(",", ":")).encode()
-    sent = subprocess.run(cluster.paxos("app", "txn"), input=stopper, capture_output=True)
-    print("the old nodes answer the transaction with exit code", sent.returncode)
-    for pid in cluster.pids():
+    cluster.set_up(30_000, options.old)
+    before = cluster.run_as("app", "export", "app/")
+    txn = json.dumps(compare_all([exists("app/")] * 72_324), separators=(",", ":")).encode()
+    sent = subprocess.run(cluster.command_as("app", "txn"), input=txn, capture_output=True)
+    print("with the old nodes, the transaction exits with status", sent.returncode)
+    # The old nodes are stuck, so kill them and replace their binaries by hand.
+    for pid in map(cluster.pid, cluster.nodes):
         program = Path(f"/proc/{pid}/exe").resolve()
         os.kill(pid, signal.SIGKILL)
         program.unlink()
-        shutil.copy(cluster.program, program)
+        shutil.copy(cluster.programs.paxos, program)
     began = time.monotonic()
     cluster.ctl("start")
-    read = cluster.paxos("app", "get", "app/done")
-    until("the log is replayed", lambda: subprocess.run(read, capture_output=True).returncode == 0)
+    read = cluster.command_as("app", "get", "app/done")
+    wait_until("the log is replayed",
+               lambda: subprocess.run(read, capture_output=True).returncode == 0)
     print(f"the new nodes have replayed it after {time.monotonic() - began:.1f} s")
-    for node in NODES:
-        after = cluster.output(cluster.paxos("app", "--to", node, "export", "app/"))
-        if after.split("\n", 1)[1] != before:
-            raise Failed(f"{node} has other keys than before, beside the one of the transaction")
+    for node in cluster.nodes:
+        # The first line is app/done, which the transaction wrote.
+        if cluster.run_as("app", "--to", node, "export", "app/").split("\n", 1)[1] != before:
+            raise Failure(f"the keys on {node} differ from those before the transaction")
 
 
 def main() -> int:
-    runs = {"flood": flood, "delete": delete, "replay": replay}
-    built = ROOT / "target" / "release"
+    modes = {"flood": flood, "delete": delete, "replay": replay}
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("run", choices=runs)
-    parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--seconds", type=int, default=300)
-    parser.add_argument("--only", choices=("reads", "writes"))
-    parser.add_argument("--rate", action="store_true", help=RATE)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--programs", type=Path, default=built)
-    parser.add_argument("--old", type=os.path.abspath, help="paxos-ctl of an earlier release")
+    add = parser.add_argument
+    add("mode", choices=modes)
+    add("--keys", type=int, default=1_000_000, help="keys in the store (default: 1000000)")
+    add("--seconds", type=int, default=300, help="duration of the flood (default: 300)")
+    add("--only", choices=("reads", "writes"), help="flood with only this kind of request")
+    add("--rate", action="store_true", help="limit app to 200 writes and 1 MiB per second")
+    add("--seed", type=int, default=1, help="selects the keys that are compared (default: 1)")
+    add("--old", type=lambda path: Path(path).absolute(), help="paxos-ctl of an earlier release")
+    add_programs_option(parser)
     options = parser.parse_args()
-    if options.run == "replay" and not options.old:
+    if options.mode == "replay" and not options.old:
         parser.error("replay needs --old")
-    cluster = Cluster(options.programs.resolve())
-    with tempfile.TemporaryDirectory() as work:
-        os.chdir(work)
-        os.environ.pop("SSH_AUTH_SOCK", None)
-        os.environ.update(XDG_STATE_HOME=f"{work}/state", PAXOS_KEYS_DIR=f"{work}/keys")
-        os.environ.update(PAXOS_INVENTORY=f"{work}/main.yaml", PYTHONPATH=str(ROOT / "python"))
-        try:
-            runs[options.run](cluster, options)
-        except Failed as failure:
-            print(f"worst-client: {failure}", file=sys.stderr)
-            return 1
-        finally:
-            cluster.end()
+    try:
+        with Cluster(find_programs(options.programs)) as cluster:
+            cluster.make_current()
+            os.environ["PYTHONPATH"] = str(ROOT / "python")
+            modes[options.mode](cluster, options)
+    except Failure as failure:
+        print(f"worst-client: {failure}", file=sys.stderr)
+        return 1
     return 0
 
 

@@ -1,7 +1,5 @@
 from __future__ import annotations
 
-import shutil
-import tempfile
 import uuid
 from pathlib import Path
 from typing import Iterator
@@ -15,14 +13,9 @@ import paxos
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
     """A three-node cluster shared by all tests. A test that injects a fault must undo it."""
-    folder = Path(tempfile.mkdtemp(prefix="paxos-test-"))
-    cluster = Cluster(folder, 3)
-    try:
-        cluster.ctl("deploy")
+    with Cluster() as cluster:
+        cluster.deploy()
         yield cluster
-    finally:
-        cluster.ctl("destroy", "--confirm", "test")
-        shutil.rmtree(folder)
 
 
 @pytest.fixture(scope="session")

@@ -10,8 +10,9 @@ import time
 from pathlib import Path
 
 import network
+from fixtures.cluster import Failure, poll_until, read_pid
 from network import HUB, address, inside
-from processes import Daemon, Failure, note, now, poll_until
+from processes import Daemon, note, now
 from records import Json
 
 INVENTORY = Path("inventory/nemesis.yaml")
@@ -95,7 +96,7 @@ class Cluster:
         self._write_inventory()
         # On the new host, so that the node starts there.
         ctl("deploy", host=node)
-        self.processes[node] = Daemon(int((directory(node) / "paxos.pid").read_text()))
+        self.processes[node] = Daemon(read_pid(directory(node)))
         self.added[node] = now()
         self._finish_change()
 

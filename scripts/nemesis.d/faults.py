@@ -11,8 +11,9 @@ from typing import Callable, Sequence
 
 from clients import read_ledger
 from cluster import PORT_BASE, Cluster
+from fixtures.cluster import Failure, poll_until
 from network import CLIENT_HOSTS, HUB, Undo, cut, drop, inside
-from processes import Daemon, Failure, note, poll_until, spawn
+from processes import Daemon, note, spawn
 from sidecar import Sidecar
 
 TAKEOVER_SECONDS = 60

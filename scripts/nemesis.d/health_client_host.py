@@ -12,13 +12,14 @@ from threading import Event
 from typing import Callable
 
 import paxos
+from fixtures.cluster import Failure, poll_until
 from health_clients import (CLIENT_ERRORS, ETCD_ADDRESS, HANG_SECONDS, WATCHED_KEY, Client, Command,
                             Etcd, Http, Python, Rust)
 from health_plan import CLIENT_HOST, Plan
 from health_recorder import (COORDINATION_VERSION, VERDICT_INTERVAL, Recorder, Timeline, call,
                              call_socket)
 from health_systems import HTTP, enter
-from processes import Failure, in_thread, poll_until
+from processes import in_thread
 from records import Json
 from sidecar import Sidecar
 

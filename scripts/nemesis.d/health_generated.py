@@ -6,12 +6,13 @@ from functools import partial
 from pathlib import Path
 
 import network
+from fixtures.cluster import Failure, poll_until
 from health_client_host import ClientHost
 from health_injector import Injector
 from health_plan import CLIENT_HOST, Plan
 from health_recorder import NO_RESPONSE, Recorder, Timeline, call
 from health_systems import Paxos
-from processes import Failure, crashes, note, now, poll_until
+from processes import crashes, note, now
 from records import Json
 
 SETTLED_WITHIN = 90

@@ -26,9 +26,10 @@ from functools import partial
 from typing import Callable
 
 from cluster import Cluster, directory
+from fixtures.cluster import Failure
 from health_plan import Link, NodeConditions, Plan, Schedule
 from network import DESTINATION, PACKET_BYTES_MAX, add_tunnel, address, ip, route_through_tunnel
-from processes import Failure, in_thread, now
+from processes import in_thread, now
 
 POLL_SECONDS = 0.02
 # The queue in front of a link with low bandwidth holds these bytes on top of its planned length.

@@ -16,9 +16,10 @@ from typing import Callable
 
 import paxos
 from cluster import INVENTORY, PORT_BASE, directory
+from fixtures.cluster import Failure
 from health_plan import Plan, number_of
 from health_systems import HTTP, TTL, enter
-from processes import Failure, in_thread
+from processes import in_thread
 from records import Json
 
 # How long a client waits for a node that does not even report its own timeout of 5 s.

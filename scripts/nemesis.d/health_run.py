@@ -13,12 +13,13 @@ from typing import Callable, Iterator
 
 import network
 from cluster import INVENTORY
+from fixtures.cluster import Failure, poll_until
 from health_faults import FAULTS, delay_syncs, silence_names, thin_line
 from health_judge import HEALTHY_WITHIN, AtNode, Trial, wrong
 from health_systems import (CALL_ERRORS, NAME_SERVERS, Etcd, Paxos, System, enter, serve_names,
                             stop_all)
 from options import Options
-from processes import Failure, in_thread, note, now, poll_until
+from processes import in_thread, note, now
 
 FAULT_SECONDS = 17
 # A node that gave way is slower to do so again, for this long: docs/decisions/0026-receipts.md.

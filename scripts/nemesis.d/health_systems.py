@@ -18,8 +18,9 @@ from typing import Any, Protocol
 import network
 import paxos
 from cluster import INVENTORY, PORT_BASE, Cluster, directory
+from fixtures.cluster import Failure, poll_until
 from network import address
-from processes import Daemon, Failure, in_thread, poll_until, spawn
+from processes import Daemon, in_thread, spawn
 
 CALL_ERRORS = (paxos.Error, OSError)
 

@@ -1,11 +1,14 @@
 #!/bin/sh
-# The command under the lock: holder.sh NAME STEPS SOCKET [deaf]
-# Each step appends the token to the ledger. A deaf holder ignores SIGTERM.
-# While the file `stay` exists, the holder continues, and confirms that with the file `staying`.
+# Usage: holder.sh NAME STEPS SOCKET [deaf]
+#
+# The command that scripts/nemesis runs under `paxos lock`. It appends its fencing token to the file
+# `ledger` ten times a second, so that overlapping holders can be detected. With `deaf`, it ignores
+# SIGTERM. It runs for STEPS steps, and then for as long as the file `stay` exists. It creates the
+# file `staying` to confirm that it has seen `stay`.
 
 [ "${4:-}" != deaf ] || trap '' TERM
 echo "$PAXOS_LOCK_TOKEN $1" >>ledger
-# A fenced write: it must fail once the lock has passed on.
+# A fenced write: it must fail once another client holds the lock.
 printf 'if create-revision %s = %s\nthen put w/fence %s\n' \
     "$PAXOS_LOCK_KEY" "$PAXOS_LOCK_TOKEN" "$PAXOS_LOCK_TOKEN" |
     bin/paxos --socket "$3" txn --timeout 1s >/dev/null 2>&1 &

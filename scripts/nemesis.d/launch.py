@@ -22,8 +22,9 @@ import unittest
 from pathlib import Path
 from typing import Iterator
 
-from isolation import BASE_PACKAGES, copy_code, isolated, missing
-from options import CANNOT_RUN, RIGHT, ROOT, WRONG, Options, parse
+from fixtures.namespaces import BASE_PACKAGES, copy_code, isolated, missing
+from fixtures.programs import ROOT
+from options import CANNOT_RUN, RIGHT, WRONG, Options, parse
 from records import Json
 
 PARTS = Path(__file__).resolve().parent
@@ -48,7 +49,7 @@ def blocker(options: Options) -> str | None:
     etcd = {"etcd": "etcd-server, or see scripts/fetch-etcd"} if options.with_etcd else {}
     health = HEALTH_PACKAGES if options.health else {}
     sshd = {"sshd": "openssh-server"} if options.nat and not options.health else {}
-    if reason := missing({**PACKAGES, **health, **etcd, **sshd}, options.paxos, options.ctl):
+    if reason := missing({**PACKAGES, **health, **etcd, **sshd}, options.programs):
         return reason
     if options.generated and not os.path.exists("/dev/net/tun"):
         return "/dev/net/tun is missing"
@@ -59,7 +60,7 @@ def blocker(options: Options) -> str | None:
 
 
 def fill(folder: Path, options: Options) -> None:
-    copy_code(folder, options.paxos, options.ctl, PARTS)
+    copy_code(folder, options.programs, PARTS)
     (folder / "options.pickle").write_bytes(pickle.dumps(options))
 
 
@@ -163,7 +164,7 @@ def run_generated(options: Options) -> int:
                 failed += 1
                 print(f"seed {plan['seed']} failed; replay it with: scripts/nemesis --generated "
                       f"--seed {plan['seed']} --keep "
-                      f"--programs {shlex.quote(str(options.paxos.parent))}", flush=True)
+                      f"--programs {shlex.quote(str(options.programs.paxos.parent))}", flush=True)
         if recorded := sorted(Path(histories).iterdir()):
             print("totals of the complete runs:", flush=True)
             subprocess.run([sim, "--check", *recorded])

@@ -14,11 +14,12 @@ from typing import Callable, Iterator
 
 import paxos
 from cluster import INVENTORY, ctl, directory
+from fixtures.cluster import Failure, poll_until
 from health_systems import CALL_ERRORS
 from nat_sites import NODE_PORT, OFFICE, Sites
 from network import drop_matching
 from options import Options
-from processes import Failure, in_thread, note, now, poll_until
+from processes import in_thread, note, now
 from records import Json
 
 # Keepalives find a dead link in 8 s, and a dial that was under way ends within 5 s more.

@@ -16,9 +16,10 @@ from shutil import which
 
 import network
 from cluster import INVENTORY, directory
+from fixtures.cluster import Failure, poll_until
 from health_systems import enter
 from network import address, inside, ip, nft
-from processes import Failure, poll_until, spawn
+from processes import spawn
 
 ROUTER = network.CLIENT_HOSTS[0]
 OFFICE = "192.168.7"

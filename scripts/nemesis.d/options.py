@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Callable, NoReturn
 
 from faults import FAULTS
+from fixtures.programs import Programs, add_programs_option, find_programs
 
-ROOT = Path(__file__).resolve().parents[2]
 RIGHT, WRONG, USAGE, CANNOT_RUN = 0, 1, 64, 69
 
 DETAILS = """\
@@ -111,8 +109,7 @@ class Options:
     nodes: int
     faults: list[str]
     is_slice: bool
-    paxos: Path
-    ctl: Path
+    programs: Programs
     keep: bool
     plant: str | None
     self_test: bool
@@ -145,8 +142,7 @@ def parse(names: Callable[[bool], list[str]]) -> Options:
     add("--nodes", type=int, choices=[3, 5], help="default: 3 for an odd seed, else 5")
     add("--faults", type=lambda text: text.split(","), default=[], metavar="A,B",
         help="only these, in this order, and each at least once")
-    add("--programs", type=Path, default=ROOT / "target/release", metavar="DIR",
-        help="has paxos and paxos-ctl; PAXOS and PAXOS_CTL override (default: target/release)")
+    add_programs_option(parser)
     add("--keep", action="store_true", help="keep the folder with the logs and the data")
     add("--plant", choices=["renewal", "pinned-client"],
         help="make a mistake on purpose, which a check must report")
@@ -189,8 +185,7 @@ def parse(names: Callable[[bool], list[str]]) -> Options:
         nodes=given.nodes or (3 if given.seed % 2 or given.nat else 5),
         faults=given.faults,
         is_slice=given.slice,
-        paxos=Path(os.environ.get("PAXOS") or given.programs / "paxos").absolute(),
-        ctl=Path(os.environ.get("PAXOS_CTL") or given.programs / "paxos-ctl").absolute(),
+        programs=find_programs(given.programs),
         keep=given.keep,
         plant=given.plant,
         self_test=given.self_test,

@@ -1,4 +1,4 @@
-"""Processes, threads, waiting and the log of a run. The current directory is the run's folder."""
+"""Processes, threads and the log of a run. The current directory is the run's folder."""
 
 from __future__ import annotations
 
@@ -24,21 +24,8 @@ STARTED = now()
 crashes: list[str] = []
 
 
-class Failure(Exception):
-    """The run is wrong, and cannot continue."""
-
-
 def note(text: str) -> None:
     print(f"{now() - STARTED:6.1f} {text}", flush=True)
-
-
-def poll_until(seconds: float, condition: Callable[[], object]) -> bool:
-    deadline = now() + seconds
-    while not condition():
-        if now() > deadline:
-            return False
-        time.sleep(0.1)
-    return True
 
 
 def in_thread(work: Callable[[], object]) -> threading.Thread:

@@ -21,8 +21,9 @@ import network
 from clients import Clients, read_ledger
 from cluster import Cluster, paxos
 from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, ON_REQUEST, SLICE, Targets
+from fixtures.cluster import Failure, poll_until
 from options import RIGHT, WRONG, Options
-from processes import STARTED, Failure, crashes, note, now, poll_until
+from processes import STARTED, crashes, note, now
 from records import Observations, Span
 from verdict import Verdict, final_revision
 

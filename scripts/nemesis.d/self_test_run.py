@@ -10,8 +10,9 @@ from unittest import mock
 
 import faults
 from clients import Clients
+from fixtures.cluster import Failure
 from options import RIGHT, WRONG
-from processes import Failure, in_thread
+from processes import in_thread
 from records import (Arrival, Event, Json, LedgerLine, Observations, Reading, RenewedLease, Span,
                      Transfer, UnrenewedLease)
 from run import Run, perform_and_report

@@ -9,7 +9,8 @@ from typing import Iterator, Sequence
 import checks
 import lease_checks
 from cluster import paxos
-from processes import STARTED, Failure, note, poll_until
+from fixtures.cluster import Failure, poll_until
+from processes import STARTED, note
 from records import Event, LedgerLine, Observations, Span
 
 

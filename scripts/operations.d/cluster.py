@@ -22,6 +22,7 @@ from typing import Any, Callable, Iterable
 
 from connections import PASSWORD
 from defects import command_line
+from fixtures.cluster import read_pid
 from sequence import (COMPANY_CAS, FIRST_NODE, LOCAL, PRINCIPALS, REMOTE, REMOTE_NODES, SYSTEM,
                       Inventory)
 
@@ -150,7 +151,7 @@ class Cluster:
         for nodes, number in (({*down} - {*self.down}, signal.SIGSTOP),
                               ({*self.down} - {*down}, signal.SIGCONT)):
             for node in nodes:
-                os.kill(int((self.directory(node) / "paxos.pid").read_text()), number)
+                os.kill(read_pid(self.directory(node)), number)
         self.down = down
 
     def try_to_make_leader(self, node: str) -> None:

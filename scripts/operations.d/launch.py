@@ -32,7 +32,8 @@ from functools import partial
 from pathlib import Path
 
 from defects import DEFECTS
-from isolation import BASE_PACKAGES, ROOT, copy_code, isolated, missing
+from fixtures.namespaces import BASE_PACKAGES, copy_code, isolated, missing
+from fixtures.programs import ROOT, Programs, add_programs_option, find_programs
 from sequence import draw
 
 PARTS = Path(__file__).resolve().parent
@@ -63,8 +64,7 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/operations", description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("--programs", type=Path, default=ROOT / "target/release", metavar="DIR",
-        help="the directory with paxos and paxos-ctl (default: target/release)")
+    add_programs_option(parser)
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default: 1)")
     add("--runs", type=positive, default=1, metavar="N",
         help="the number of consecutive seeds (default: 1)")
@@ -75,14 +75,16 @@ def parse() -> argparse.Namespace:
     add("--self-test", action="store_true", help="test the generator and the model")
     add("--defects", action="store_true",
         help="check that each of three simulated defects of paxos-ctl fails a sequence")
-    return parser.parse_args()
+    options = parser.parse_args()
+    options.programs = find_programs(options.programs)
+    return options
 
 
-def blocker(programs: Path) -> str | None:
+def blocker(programs: Programs) -> str | None:
     """Returns the reason why this machine cannot run the test, if there is one."""
     if os.geteuid() != 0 or sys.version_info < (3, 10):
         return "the test needs root and Python 3.10"
-    if reason := missing(PACKAGES, programs / "paxos", programs / "paxos-ctl"):
+    if reason := missing(PACKAGES, programs):
         return reason
     trial = subprocess.run([*ISOLATED, "sh", "-c", OVERLAY_TRIAL], capture_output=True, text=True)
     return f"namespaces or overlayfs do not work: {trial.stderr}" if trial.returncode else None
@@ -99,8 +101,8 @@ def make_workspace(jobs: int) -> Path:
     return workspace
 
 
-def fill(workspace: Path, programs: Path) -> None:
-    copy_code(workspace, programs / "paxos", programs / "paxos-ctl", PARTS)
+def fill(workspace: Path, programs: Programs) -> None:
+    copy_code(workspace, programs, PARTS)
     compileall.compile_dir(workspace / "lib", quiet=1)
 
 
@@ -175,7 +177,7 @@ def run_all(options: argparse.Namespace, seeds: range) -> int:
                   f"({result.cpu_seconds:.1f} CPU seconds)", *result.violations, sep="\n  ")
             if result.violations:
                 print(f"  replay it with: scripts/operations --seed {seed} --keep "
-                      f"--programs {shlex.quote(str(options.programs))}")
+                      f"--programs {shlex.quote(str(options.programs.paxos.parent))}")
             sys.stdout.flush()
     finally:
         stop.set()

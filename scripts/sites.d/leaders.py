@@ -12,7 +12,8 @@ from functools import partial
 from typing import Sequence
 
 import delay
-from processes import Failure, crashes, in_thread, now
+from fixtures.cluster import Failure
+from processes import crashes, in_thread, now
 from systems import Paxos, socket_of
 
 MOVE_SECONDS_MAX = 120

@@ -12,8 +12,9 @@ from typing import Any, Callable, Sequence
 import delay
 import network
 import paxos
+from fixtures.cluster import Failure
 from health_systems import enter
-from processes import Failure, now
+from processes import now
 from systems import Etcd, Paxos, execute
 
 SIZES = {"three": 3, "five": 5}

@@ -9,7 +9,7 @@ from pathlib import Path
 import leaders
 import network
 import round_trips
-from processes import Failure
+from fixtures.cluster import Failure
 
 if __name__ == "__main__":
     name, minutes = json.loads(Path("run.json").read_text())

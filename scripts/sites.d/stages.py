@@ -16,16 +16,16 @@ import argparse
 import json
 import multiprocessing
 import os
-import shutil
 import signal
 import sys
 import tempfile
 from pathlib import Path
 
 import launch
-from options import CANNOT_RUN, RIGHT, ROOT, WRONG
+from fixtures.namespaces import copy_code, missing
+from fixtures.programs import add_programs_option, find_programs
+from options import CANNOT_RUN, RIGHT, WRONG
 
-PROGRAMS = ["paxos", "paxos-ctl"]
 # The runs of each stage, one cluster in each. Those of an inner list go side by side.
 STAGES = {"table": [["three"], ["five"]], "move": [["move"]],
           "stay": [["jitter", "equal sites", "one site"]]}
@@ -35,12 +35,12 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/sites", description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("stage", nargs="?", choices=STAGES, default="table")
-    parser.add_argument("--programs", type=Path, default=ROOT / "target/release", metavar="DIR",
-                        help="where paxos and paxos-ctl are (default: target/release)")
+    add_programs_option(parser)
     parser.add_argument("--minutes", type=float, default=30, metavar="N",
                         help="the length of stay (default: 30)")
     parser.add_argument("--keep", action="store_true", help="keep the logs")
     given = parser.parse_args()
+    given.programs = find_programs(given.programs)
     if not given.minutes > 0:
         parser.error("--minutes must be above 0")
     return given
@@ -52,20 +52,15 @@ def blocker(given: argparse.Namespace) -> str | None:
     if not os.path.exists("/dev/net/tun"):
         return "the delay needs /dev/net/tun"
     etcd = ["etcd", "etcdctl"] if given.stage == "table" else []
-    needed = [*launch.PACKAGES, *etcd, *(str(given.programs.absolute() / it) for it in PROGRAMS)]
-    return next((f"{it} is missing; see --help" for it in needed if not shutil.which(it)), None)
+    packages = {**launch.PACKAGES, **dict.fromkeys(etcd, "etcd, or see scripts/fetch-etcd")}
+    return missing(packages, given.programs)
 
 
 def run_one(name: str, given: argparse.Namespace) -> None:
     """In namespaces of its own, as a run of scripts/nemesis, whose run.py ours replaces."""
     folder = Path(tempfile.mkdtemp(prefix="sites.", dir="/tmp"))
     try:
-        (folder / "bin").mkdir()
-        for program in PROGRAMS:
-            shutil.copy(given.programs / program, folder / "bin")
-        for parts in (launch.PARTS, Path(__file__).parent):
-            shutil.copytree(parts, folder / "lib", dirs_exist_ok=True)
-        shutil.copy(ROOT / "examples/paxos.py", folder / "lib")
+        copy_code(folder, given.programs, launch.PARTS, Path(__file__).parent)
         (folder / "run.json").write_text(json.dumps([name, given.minutes]))
         sys.exit(launch.run_isolated(folder))
     finally:

@@ -12,9 +12,10 @@ from typing import Any
 
 import cluster
 import paxos
+from fixtures.cluster import Failure, poll_until
 from health_systems import HTTP, encoded, make_disk
 from network import address
-from processes import Daemon, Failure, poll_until
+from processes import Daemon
 
 
 def execute(*words: str) -> None:

@@ -1,25 +1,22 @@
 #!/usr/bin/env python3
-"""Load for scripts/optimise through etcd's API and `paxos batch`.
+"""Generates load through etcd's API and `paxos batch`, for the training run of scripts/optimise.
 
-    scripts/training.py
-
-The compiler optimises code that no training has run for size. This needs a running cluster in
-PAXOS_SSH_CONFIG, and writes its files into the current folder. It speaks just enough HTTP/2
-(RFC 9113, RFC 7541) to need no library.
+The compiler optimises code for size, and not for speed, if the training run never executes it.
+This program needs a running cluster in PAXOS_SSH_CONFIG, and writes its files into the current
+folder. It implements just enough of HTTP/2 (RFC 9113, RFC 7541) to need no gRPC library.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
-import socket
 import ssl
 import subprocess
-import time
+
+from fixtures.cluster import free_ports, is_listening, wait_until
 
 CLIENTS, ROUNDS, WATCHERS = 32, 100, 50
-START_SECONDS, RUN_SECONDS, STOP_SECONDS = 30, 600, 60
+RUN_SECONDS, STOP_SECONDS = 600, 60
 VALUE = b"v" * 256
 DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
 END, END_HEADERS = 1, 4
@@ -31,7 +28,7 @@ def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
 
 
 def field(number: int, value: bytes) -> bytes:
-    """A field of Protocol Buffers, of less than 16 KiB."""
+    """Encodes a Protocol Buffers field of less than 16 KiB."""
     high, low = divmod(len(value), 128)
     return bytes([number << 3 | 2, *([low | 128, high] if high else [low])]) + value
 
@@ -46,7 +43,7 @@ class Connection:
     def send(self, method: bytes, message: bytes) -> None:
         self.stream += 2
         path = b"/etcdserverpb." + method
-        # The authority and the content type enter the table with the first call.
+        # The first call adds the authority and the content type to HPACK's table of headers.
         known = b"\xbf\xbe" if self.stream > 1 else b"\x41\x09127.0.0.1\x5f\x10application/grpc"
         head = b"\x83\x86\x04" + bytes([len(path)]) + path + known + b"\0\x02te\x08trailers"
         body = frame(DATA, END, self.stream, len(message).to_bytes(5, "big") + message)
@@ -69,7 +66,7 @@ class Connection:
                 return
 
 
-def under(prefix: bytes) -> bytes:
+def prefix_range(prefix: bytes) -> bytes:
     return field(1, prefix + b"/") + field(2, prefix + b"0")
 
 
@@ -77,7 +74,7 @@ async def use_keys(connection: Connection, number: int) -> None:
     for nth in range(ROUNDS):
         key = field(1, b"etcd/%d/%d" % (number, nth))
         await connection.call(b"KV/Put", key + field(2, VALUE))
-        await connection.call(b"KV/Range", key if nth % 20 else under(b"etcd/%d" % number))
+        await connection.call(b"KV/Range", key if nth % 20 else prefix_range(b"etcd/%d" % number))
         if nth % 4 == 0:
             watched = b"watched/%d/%d" % (number, nth)
             put = field(2, field(1, watched) + field(2, VALUE))
@@ -88,7 +85,7 @@ async def use_keys(connection: Connection, number: int) -> None:
 async def use_etcd(port: int, tls: ssl.SSLContext | None) -> None:
     opened = [Connection(*await asyncio.open_connection("127.0.0.1", port, ssl=tls))
               for _ in range(CLIENTS + WATCHERS)]
-    watches = [asyncio.create_task(one.call(b"Watch/Watch", field(1, under(b"watched"))))
+    watches = [asyncio.create_task(one.call(b"Watch/Watch", field(1, prefix_range(b"watched"))))
                for one in opened[CLIENTS:]]
     await asyncio.gather(*map(use_keys, opened, range(CLIENTS)))
     if any(one.received < len(VALUE) for one in opened[CLIENTS:]):
@@ -100,18 +97,13 @@ async def use_etcd(port: int, tls: ssl.SSLContext | None) -> None:
 
 
 def train_sidecar(flags: list[str], tls: ssl.SSLContext | None) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = free.getsockname()
+    [port] = free_ports(1)
     command = ["paxos", "sidecar", "--ssh-config", os.environ["PAXOS_SSH_CONFIG"], "--socket=off",
-               "--api-socket=off", "--etcd-auth=none", f"--etcd-listen=127.0.0.1:{address[1]}"]
+               "--api-socket=off", "--etcd-auth=none", f"--etcd-listen=127.0.0.1:{port}"]
     with subprocess.Popen(command + flags) as sidecar:
         try:
-            for _ in range(10 * START_SECONDS):
-                with socket.socket() as probe:
-                    if probe.connect_ex(address) == 0:
-                        break
-                time.sleep(0.1)
-            asyncio.run(asyncio.wait_for(use_etcd(address[1], tls), RUN_SECONDS))
+            wait_until("the sidecar listens", lambda: is_listening(port))
+            asyncio.run(asyncio.wait_for(use_etcd(port, tls), RUN_SECONDS))
         finally:
             sidecar.terminate()
             try:
@@ -121,11 +113,11 @@ def train_sidecar(flags: list[str], tls: ssl.SSLContext | None) -> None:
 
 
 async def use_batch(number: int) -> None:
-    """One line at a time, as the Python client sends them, and renewals in bursts."""
+    """Sends one line at a time, as the Python client does, and lease renewals in bursts."""
     pipe = subprocess.PIPE
     batch = await asyncio.create_subprocess_exec("paxos", "batch", stdin=pipe, stdout=pipe)
 
-    async def ask(line: bytes, times: int = 1) -> bytes:
+    async def request(line: bytes, times: int = 1) -> bytes:
         assert batch.stdin and batch.stdout
         batch.stdin.write((line + b"\n") * times)
         answer = [await batch.stdout.readline() for _ in range(times)][-1]
@@ -134,10 +126,10 @@ async def use_batch(number: int) -> None:
         return answer
 
     for nth in range(ROUNDS):
-        lease = (await ask(b"lease grant 1m")).split(b'"lease":"')[1].split(b'"')[0]
-        await ask(b"put batch/%d/%d %s" % (number, nth, VALUE))
-        await ask(b"get batch/%d/%d" % (number, nth))
-        await ask(b"lease renew " + lease, 4)
+        lease = (await request(b"lease grant 1m")).split(b'"lease":"')[1].split(b'"')[0]
+        await request(b"put batch/%d/%d %s" % (number, nth, VALUE))
+        await request(b"get batch/%d/%d" % (number, nth))
+        await request(b"lease renew " + lease, 4)
     await batch.communicate(b"\n")
 
 
@@ -146,10 +138,6 @@ async def train_batch() -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.parse_args()
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     for rest in ["-subj /CN=ca -keyout ca.key -out ca.pem",
                  "-subj /CN=training -keyout tls.key -out tls.pem -CA ca.pem -CAkey ca.key "

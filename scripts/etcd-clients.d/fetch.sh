@@ -1,18 +1,18 @@
 # shellcheck shell=bash
-# Fetches the clients, before the namespaces cut the network off.
+# Downloads the clients into $TOOLS. This happens first, because the tests have no network access.
 
 readonly CRATE=etcd-client CRATE_VERSION=0.21.1
 
 fetch_from_conda() {
     [ ! -x "$TOOLS/conda/bin/traefik" ] || return 0
-    command -v micromamba >/dev/null || lacking "micromamba is missing"
+    command -v micromamba >/dev/null || cannot_run "micromamba is missing"
     micromamba create --quiet --yes --prefix "$TOOLS/conda" --override-channels \
         --channel conda-forge kubernetes-{server,client}=1.34.3 coredns traefik libprotobuf
 }
 
 fetch_vault() {
     [ ! -x "$TOOLS/vault/bin/vault" ] || return 0
-    command -v micromamba >/dev/null || lacking "micromamba is missing"
+    command -v micromamba >/dev/null || cannot_run "micromamba is missing"
     micromamba create --quiet --yes --prefix "$TOOLS/vault" --override-channels \
         --channel conda-forge vault=2.0.1
 }
@@ -24,7 +24,8 @@ fetch_with_pip() {
         etcd3==0.12.0 'protobuf<3.21' etcd3gw==2.8.0
 }
 
-# Builds the tests that the crate ships.
+# Builds the Rust client's own tests, and lists their executables in $TOOLS/crate/programs. Cargo
+# downloads the crate as the dependency of an empty package.
 fetch_crate() {
     local folder=$TOOLS/crate manifest
     [ ! -s "$folder/programs" ] || return 0
@@ -41,6 +42,7 @@ fetch_crate() {
         sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' >"$folder/programs"
 }
 
+# fetch_for CLIENT
 fetch_for() {
     case $1 in
     kubernetes | traefik) fetch_from_conda ;;
@@ -50,7 +52,7 @@ fetch_for() {
     rust) fetch_from_conda && fetch_crate ;;
     patroni)
         compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null ||
-            lacking "PostgreSQL is missing; install the package postgresql"
+            cannot_run "PostgreSQL is missing; install the package postgresql"
         fetch_with_pip
         ;;
     esac

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The API server with and without its cache, and the controller manager.
+# Checks Kubernetes: two API servers, with and without the watch cache, and the controller manager.
 
 # start_api_server PORT FLAG…
 start_api_server() {
@@ -19,10 +19,12 @@ start_api_server() {
     await 300 "the API server is ready" kubectl get --raw /readyz
 }
 
+# has_lines COUNT COMMAND…: succeeds if the command prints this many lines.
 has_lines() { [ "$("${@:2}" | wc -l)" = "$1" ]; }
 
 use_kubernetes() {
     local number port first
+    # Paginated lists, and a watch.
     kubectl create namespace test
     kubectl config set-context test --namespace=test
     first=$(kubectl get namespace test -o 'jsonpath={.metadata.resourceVersion}')
@@ -35,26 +37,29 @@ use_kubernetes() {
     done
     await 30 "the watch has all events" has_lines 60 grep ADDED events
 
+    # An update that is based on an old version must fail.
     kubectl get configmap c1 -o json >old.json
     kubectl label configmap c1 changed=yes
-    says 'the object has been modified' kubectl replace -f old.json
+    prints 'the object has been modified' kubectl replace -f old.json
 
+    # A large object.
     head -c 1048576 /dev/urandom >large
     kubectl create secret generic large --from-file=large
     printf '{"metadata":{"annotations":{"note":"%0250000d"}}}' 0 >patch.json
     kubectl patch secret large --patch-file=patch.json
     kubectl get secret large -o 'jsonpath={.data.large}' | base64 -d | cmp - large
 
+    # Controllers, the expiry of events through leases, and compaction.
     kubectl create deployment web --image=none --replicas=5
     await 120 "the controllers have made five pods" has_lines 5 kubectl get pods -o name
-    await 30 "there are events" says event/ kubectl get events -o name
+    await 30 "there are events" prints event/ kubectl get events -o name
     await 180 "the events have expired" has_lines 0 kubectl get events -o name
-    await 180 "the history is compacted" says 'has been compacted' \
+    await 180 "the history is compacted" prints 'has been compacted' \
         etcdctl get /registry/k --rev "$first"
     kubectl delete namespace test --timeout=180s
 }
 
-try_kubernetes() {
+test_kubernetes() {
     start_sidecar write:/registry/,write-prefix:compact_rev_key,compact --etcd-auth none \
         --etcd-socket etcd.sock
     openssl genrsa -out sa.key 2048
@@ -67,5 +72,5 @@ try_kubernetes() {
     use_kubernetes
     end_faults
     ! grep -h 'etcdserver:\|watch chan error' api*.log | grep -v compacted ||
-        fail "the API servers saw errors of their store"
+        fail "the API servers logged storage errors"
 }

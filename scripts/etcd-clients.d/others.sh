@@ -1,12 +1,13 @@
 # shellcheck shell=bash
-# CoreDNS, Traefik, and the client libraries for Python and Rust.
+# Checks CoreDNS, Traefik, and the client libraries for Python and Rust.
 
+# Makes each new address and route different from the previous one.
 changes=0
 
 resolve_a_new_address() {
     local address=10.0.0.$((++changes % 250))
     paxos put /skydns/test/example/web "{\"host\":\"$address\"}" >/dev/null
-    says "$address" resolve
+    prints "$address" resolve
 }
 
 resolve() {
@@ -14,7 +15,7 @@ resolve() {
 print(q.udp(m.make_query("web.example.test", "A"), "127.0.0.1", 10, 5353))'
 }
 
-try_coredns() {
+test_coredns() {
     start_sidecar read-prefix:/skydns --etcd-auth none
     cat >Corefile <<END
 example.test:5353 {
@@ -27,7 +28,7 @@ example.test:5353 {
 }
 END
     coredns >coredns.log 2>&1 &
-    await 30 "CoreDNS listens" says example.test cat coredns.log
+    await 30 "CoreDNS listens" prints example.test cat coredns.log
     under_faults resolve_a_new_address
 }
 
@@ -37,7 +38,7 @@ route_a_new_path() {
     await 30 "Traefik has the new route" curl -sf "127.0.0.1:8080$path"
 }
 
-try_traefik() {
+test_traefik() {
     start_sidecar read-prefix:traefik --etcd-auth none
     paxos put traefik/http/routers/test/service ping@internal >/dev/null
     traefik --providers.etcd.endpoints="$ENDPOINT" --global.checknewversion=false --ping \
@@ -48,14 +49,14 @@ try_traefik() {
 
 use_python() { python "$PARTS/libraries.py"; }
 
-try_python() {
+test_python() {
     start_sidecar write --etcd-auth none
     under_faults use_python
 }
 
-# Left out: users, roles, members and snapshots, which paxos-ctl has; and the stream of ranges,
-# which etcd 3.5 does not have either.
-test_the_crate() {
+# Runs the Rust client's own tests. It skips those of users, roles, members and snapshots, which
+# paxos-ctl manages, and the test of streamed ranges, which etcd 3.5 does not support either.
+run_crate_tests() {
     local program skipped=(--skip={auth,role,user,test_cluster,test_snapshot,test_get_stream})
     while read -r program; do
         "$program" --test-threads 1 "${skipped[@]}" >crate.log 2>&1 || { cat crate.log; exit 1; }
@@ -64,8 +65,8 @@ test_the_crate() {
     etcdctl del '' --from-key >/dev/null
 }
 
-try_rust() {
+test_rust() {
     start_sidecar write,compact --etcd-auth none
-    under_faults test_the_crate
+    under_faults run_crate_tests
     cut -d ';' -f 1,2 results | sort | uniq -c
 }

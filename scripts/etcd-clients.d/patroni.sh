@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Patroni with two PostgreSQL servers, through the JSON gateway and with a login.
+# Checks Patroni with two PostgreSQL servers. It uses etcd's JSON gateway, with a password.
 
 # start_patroni NUMBER [SETTINGS]: the settings say how it reaches etcd.
 start_patroni() {
@@ -21,23 +21,25 @@ postgresql:
   pg_hba: ["host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"]
   authentication: {superuser: {username: postgres}, replication: {username: replicator}}
 END
-    # PostgreSQL refuses root. The capability lets Python read its files in root's folders.
+    # PostgreSQL refuses to run as root. The capability lets `nobody` read Patroni's own files.
     setpriv --reuid=nobody --regid=nogroup --clear-groups --inh-caps=+dac_read_search \
         --ambient-caps=+dac_read_search patroni "patroni$1.yaml" >>"patroni$1.log" 2>&1 &
     echo $! >"patroni$1.pid"
 }
 
+# These take the number of a server, 1 or 2.
 sql() { psql -h 127.0.0.1 -p "543$1" -U postgres -Atc "$2"; }
 is_primary() { [ "$(sql "$1" 'select pg_is_in_recovery()' 2>/dev/null)" = f ]; }
 is_streaming() { [ "$(sql "$1" 'select status from pg_stat_wal_receiver')" = streaming ]; }
 
+# Server 1 is checked twice, so that a switchover between two queries is not a false alarm.
 look_for_two_primaries() {
     while sleep 0.2; do
         if is_primary 1 && is_primary 2 && is_primary 1; then touch two-primaries; fi
     done
 }
 
-try_patroni() {
+test_patroni() {
     local postmaster
     echo secret >token
     start_sidecar write:/service/ --token-file token
@@ -50,10 +52,10 @@ try_patroni() {
     sql 1 'create table kept as select 42 as answer'
     begin_faults
 
-    # Three times the TTL.
+    # Wait for three times the TTL of Patroni's leader key.
     sleep 60
-    is_primary 1 || fail "our faults caused a failover"
-    ! grep -i 'demot\|error\|traceback' patroni?.log || fail "Patroni noticed our faults"
+    is_primary 1 || fail "the injected faults caused a PostgreSQL failover"
+    ! grep -i 'demot\|error\|traceback' patroni?.log || fail "Patroni logged an error"
 
     patronictl -c patroni1.yaml switchover --leader pg1 --candidate pg2 --force
     await 60 "the switchover is done" is_primary 2
@@ -63,7 +65,7 @@ try_patroni() {
     kill -KILL "$(cat patroni2.pid)"
     kill -QUIT "$postmaster"
     await 60 "the failover is done" is_primary 1
-    says 42 sql 1 'select answer from kept'
+    prints 42 sql 1 'select answer from kept'
     end_faults
     [ ! -e two-primaries ] || fail "there were two primaries"
 }

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# One Prometheus scrapes the public port through a move. It has rules on etcd's series, and ours.
+# Checks that the same faults fire the same alerts before and after a migration. One Prometheus
+# scrapes the clients' port throughout, with two rules on etcd's metrics and with our own rules.
 
 start_prometheus() {
     cat >etcd-rules.yaml <<END
@@ -23,43 +24,45 @@ END
         --web.listen-address 127.0.0.1:9090 &>prometheus.log &
 }
 
+# has_result QUERY: succeeds if the PromQL query returns a value.
 has_result() { http 127.0.0.1:9090/api/v1/query -G --data-urlencode "query=$1" | grep '"value"'; }
 
-fires() {
+await_alert() {
     await 90 "$1 fires" on prometheus has_result "ALERTS{alertname='$1', alertstate='firing'}"
     echo "$1 fires"
 }
 
 await_quiet() {
-    await 90 "all is well, and no alert fires" \
+    await 90 "all members have a leader, and no alert fires" \
         on prometheus has_result 'sum(etcd_server_has_leader) == 3 unless count(ALERTS)'
 }
 
-# lose_the_quorum ALERTS PID…
+# lose_the_quorum ALERTS PID…: pauses these processes until all these alerts fire.
 lose_the_quorum() {
     local alert
     await_quiet
     kill -STOP "${@:2}"
-    for alert in $1; do fires "$alert"; done
+    for alert in $1; do await_alert "$alert"; done
     kill -CONT "${@:2}"
 }
 
-put_much() { printf '%*s' $((QUOTA / 40)) v | app put "/much/$RANDOM"; }
+put_large_value() { printf '%*s' $((QUOTA / 40)) v | app put "/much/$RANDOM"; }
 
 fill_the_store() {
     await_quiet
-    await 120 "the store is full" says 'database space exceeded' put_much
-    fires Full
+    await 120 "the store is full" prints 'database space exceeded' put_large_value
+    await_alert Full
     app del --prefix /much/ >/dev/null
 }
 
+# Unlike our nodes, etcd accepts writes again only after these steps.
 shrink_etcd() {
     app compact --physical "$(app get /app/0 -w json | jq .header.revision)"
     app defrag --command-timeout 30s
     app alarm disarm
 } >/dev/null
 
-try_alerts() {
+check_alerts() {
     readonly QUOTA=$((8 << 20))
     set_up "$1"
     on prometheus start_prometheus
@@ -69,16 +72,15 @@ try_alerts() {
     fill_the_store
     shrink_etcd
 
-    say "the move"
+    say "migrate from etcd"
     deploy_nodes
     prepare_the_move
     move
     finish_the_move
-    lose_the_quorum "Leaderless PaxosSidecarNotServing" \
-        "$(<state/paxos/move/n2/paxos.pid)" "$(<state/paxos/move/n3/paxos.pid)"
+    lose_the_quorum "Leaderless PaxosSidecarNotServing" "$(node_pid n2)" "$(node_pid n3)"
     fill_the_store
     await_quiet
     kill_sidecar e1
-    fires PaxosSidecarDown
+    await_alert PaxosSidecarDown
     say "passed: the same faults fire the same alerts"
 }

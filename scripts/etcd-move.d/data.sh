@@ -1,13 +1,14 @@
 # shellcheck shell=bash
-# Keys that no client changes, and one key for compare-and-swap.
+# Writes and checks the test data: keys that no client changes, and one key for compare-and-swap.
 
-# This key is written first and sorts first. A copy that numbered the keys from the start would
-# therefore give it a revision that it has had before.
+# This key is written first and sorts first. If a migration renumbered the revisions from 1, this
+# key would get a revision that it has had before, and a stale compare-and-swap would succeed.
 readonly SWAPPED=/0-swapped
 # etcd's default limit for the operations of a transaction.
 readonly BATCH=128
 
-root() { as root "$PUBLIC" --command-timeout 120s "$@"; }
+# Runs etcdctl as the user root.
+root() { etcdctl_as root "$PUBLIC" --command-timeout 120s "$@"; }
 
 data_checksum() { root get --prefix /data/ | cksum; }
 
@@ -34,16 +35,17 @@ swap() {
     printf 'mod("%s") = "%s"\n\nput %s after-%s\n\n\n' $SWAPPED "$1" $SWAPPED "$1" | root txn
 }
 
-# Tries every revision that the key has had before, and then makes the current one stale.
+# The unchanged keys must be intact, and a swap must fail on every earlier revision of $SWAPPED. A
+# swap on its current revision must succeed, which makes that revision stale for the next check.
 check_data() {
     local current stale
     [ "$(data_checksum)" = "$(<data.expected)" ] || fail "the keys under /data/ have changed"
     current=$(root get $SWAPPED -w json | jq '.kvs[0].mod_revision')
     while read -r stale; do
-        says FAILURE swap "$stale" || fail "a swap on the stale revision $stale did not fail"
+        prints FAILURE swap "$stale" || fail "a swap on the stale revision $stale did not fail"
         ((current > stale)) || fail "the revision of $SWAPPED fell from $stale to $current"
     done <stale-revisions
-    says SUCCESS swap "$current" || fail "a swap on the current revision failed"
+    prints SUCCESS swap "$current" || fail "a swap on the current revision failed"
     echo "$KEYS keys are intact; swaps on $(wc -l <stale-revisions) stale revisions failed"
     echo "$current" >>stale-revisions
 }

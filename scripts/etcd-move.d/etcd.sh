@@ -1,10 +1,11 @@
 # shellcheck shell=bash
-# Three members of etcd, and their users.
+# Starts and stops the three members of etcd, and creates their users.
 
+# The clients use the public port. etcd listens on the private port when they must not reach it.
 readonly PUBLIC=2379 PRIVATE=2479
 
-# as USER PORT ARGUMENT…: etcdctl with that user's certificate.
-as() { with_certificate "$1" etcdctl --endpoints "$(urls "$2")" "${@:3}"; }
+# etcdctl_as USER PORT ARGUMENT…: runs etcdctl with that user's certificate.
+etcdctl_as() { with_certificate "$1" etcdctl --endpoints "$(urls "$2")" "${@:3}"; }
 
 # for_member NUMBER COMMAND…: adds the flags that etcd and etcdutl share.
 for_member() {
@@ -13,7 +14,8 @@ for_member() {
         --initial-cluster "e1=http://$NET.1:2380,e2=http://$NET.2:2380,e3=http://$NET.3:2380"
 }
 
-# launch_etcd PORT. It always advertises the public port, or Patroni could follow it to the other.
+# launch_etcd PORT: starts the members without waiting for them. They always advertise the public
+# port, because Patroni would otherwise follow them to the private one.
 launch_etcd() {
     local n flags=()
     if has_tls; then
@@ -31,7 +33,7 @@ launch_etcd() {
 
 start_etcd() {
     launch_etcd "$1"
-    await 60 "etcd serves on port $1" as root "$1" endpoint health
+    await 60 "etcd serves on port $1" etcdctl_as root "$1" endpoint health
 }
 
 stop_etcd() {
@@ -42,11 +44,11 @@ stop_etcd() {
 # add_user NAME PASSWORD_FLAG PREFIX…
 add_user() {
     local prefix
-    as root $PRIVATE user add "$1" "$2"
-    as root $PRIVATE role add "$1"
-    as root $PRIVATE user grant-role "$1" "$1"
+    etcdctl_as root $PRIVATE user add "$1" "$2"
+    etcdctl_as root $PRIVATE role add "$1"
+    etcdctl_as root $PRIVATE user grant-role "$1" "$1"
     for prefix in "${@:3}"; do
-        as root $PRIVATE role grant-permission "$1" --prefix readwrite "$prefix"
+        etcdctl_as root $PRIVATE role grant-permission "$1" --prefix readwrite "$prefix"
     done
 }
 
@@ -54,15 +56,15 @@ add_users() {
     add_user root --no-password
     add_user app --no-password /app/
     add_user kube-apiserver-etcd-client --no-password
-    # etcd lets no other role compact, or ask for its status.
-    as root $PRIVATE user grant-role kube-apiserver-etcd-client root
+    # In etcd, only the root role may compact the history or query the status.
+    etcdctl_as root $PRIVATE user grant-role kube-apiserver-etcd-client root
     add_user go --new-user-password=secret /go/
     add_user patroni --new-user-password=secret /service/
     add_user vault --new-user-password=secret /vault/
-    as root $PRIVATE auth enable
+    etcdctl_as root $PRIVATE auth enable
 } >>users.log
 
-# Makes the users on the private port, and then serves the public one.
+# Creates the users on the private port, and then restarts etcd on the public one.
 install_etcd() {
     if has_tls; then
         start_etcd $PRIVATE

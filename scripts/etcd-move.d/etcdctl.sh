@@ -1,7 +1,8 @@
 # shellcheck shell=bash
-# etcdctl, as the user that its certificate names.
+# The client etcdctl; load.sh explains its write_, list_ and is_empty_ functions.
 
-app() { as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@"; }
+# Runs etcdctl as the user app.
+app() { etcdctl_as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@"; }
 
 write_etcdctl() { app put "/app/$1" v; }
 list_etcdctl() { app get --prefix /app/ --keys-only | sed -n 's|^/app/||p'; }
@@ -11,13 +12,13 @@ is_empty_etcdctl() {
     found=$(app get /app/0 --consistency s) && [ -z "$found" ]
 }
 
-check_members_and_rights() {
-    as root "$PUBLIC" endpoint health --cluster
-    as root "$PUBLIC" endpoint status --cluster | tee members
+check_members_and_permissions() {
+    etcdctl_as root "$PUBLIC" endpoint health --cluster
+    etcdctl_as root "$PUBLIC" endpoint status --cluster | tee members
     [ "$(cut -d , -f 1 members | sort | paste -sd ,)" = "$(urls "$PUBLIC")" ] ||
         fail "the list of members is wrong"
     [ "$(grep -c ', true,' members)" = 1 ] || fail "there is not exactly one leader"
-    if has_tls; then says 'permission denied' app get --prefix /vault/; fi
+    if has_tls; then prints 'permission denied' app get --prefix /vault/; fi
 }
 
 start_watch() {
@@ -25,17 +26,18 @@ start_watch() {
     app watch --prefix /app/ --rev "$(<watch.start)" -w json >watch.json 2>watch.log &
 }
 
+# watch_begins_with FILE: succeeds if the watch's first events have the revisions in the file.
 watch_begins_with() {
     cmp "$1" <(jq '.Events[]?.kv.mod_revision' watch.json | head -n "$(wc -l <"$1")")
 }
 
-# Each key is written once, so the keys' revisions are those of the events.
+# Each key is written only once, so the revisions of the keys are exactly the expected events.
 check_watch() {
     local sidecars
     app get --prefix /app/ -w json |
         jq "[.kvs[].mod_revision | select(. >= $(<watch.start))] | sort[]" >watch.expected
     await 30 "the watch has each event once, in order" watch_begins_with watch.expected
     sidecars=$(grep -o '"member_id":[0-9]*' watch.json | sort -u | wc -l)
-    ((sidecars > 1)) || fail "inconclusive: the watch did not move"
+    ((sidecars > 1)) || fail "inconclusive: the watch did not fail over to another sidecar"
     echo "one watch got all $(wc -l <watch.expected) events in order, from $sidecars sidecars"
 }

@@ -1,13 +1,15 @@
 # shellcheck shell=bash
-# holder.go, built with Go and etcd's client from Debian's sid. With TLS it logs in by password.
+# The Go client, holder.go, which holds a lock and a watch through etcd's own client library.
+# load.sh explains its write_, list_ and is_empty_ functions.
 
-# Without optimisation, which only takes time here.
+# Uses Go and the library from Debian's sid. Optimisation is off, to shorten the build.
 build_holder() (
     need_go "$ROOT/target/go"
-    go build -gcflags 'all=-N -l -dwarf=false' -o "$TOOLS/go/holder" "$SELF.d/holder.go"
+    go build -gcflags 'all=-N -l -dwarf=false' -o "$TOOLS/go/holder" "$SCRIPT.d/holder.go"
 )
 
-# The user that the certificate names has no right to the program's keys.
+# With TLS, the client logs in by password. The user in its certificate may not access its keys, so
+# its writes succeed only if the password takes precedence.
 install_go() {
     local login=()
     if has_tls; then login=(--user go --password secret); fi
@@ -17,12 +19,13 @@ install_go() {
 
 write_go() { http "127.0.0.1:8300/$1" -X POST; }
 list_go() { http 127.0.0.1:8300; }
-# In an empty store it loses its lock, and exits.
+# No check is needed: in an empty store the client would lose its lock, and exit.
 is_empty_go() { false; }
 
+# A watch that has been idle throughout the stage must still receive events.
 check_go() {
     local name=quiet$EPOCHSECONDS
-    as root "$PUBLIC" put "/go/quiet/$name" v >/dev/null
-    await 30 "Go's quiet watch gets an event" says "$name" list_go
+    etcdctl_as root "$PUBLIC" put "/go/quiet/$name" v >/dev/null
+    await 30 "the Go client's idle watch gets an event" prints "$name" list_go
     echo "Go holds its session and lock; compacted watches so far: $(grep -c 'lists again' go.log)"
 }

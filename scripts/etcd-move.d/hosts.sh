@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The network and the certificates. The servers have the addresses 1 to 3 on a bridge; each host of
-# clients is a network namespace at that bridge, and has no other route.
+# Creates the network and the TLS certificates. The three servers have the addresses $NET.1 to
+# $NET.3 on a bridge. Each client in $HOSTS gets a network namespace that reaches only that bridge.
 
 readonly NET=192.0.2
 
@@ -24,20 +24,21 @@ make_hosts() {
 has_host() { [[ " $HOSTS " == *" $1 "* ]]; }
 has_tls() { [ "$SCHEME" = https ]; }
 
-# on HOST FUNCTION ARGUMENT…: does nothing if this run lacks the host.
-on() { ! has_host "$1" || nsenter --net="/run/netns/$1" "$SELF" --call "${@:2}"; }
+# on HOST FUNCTION ARGUMENT…: runs the function in the host's network namespace. Does nothing if
+# this run does not include the host.
+on() { ! has_host "$1" || nsenter --net="/run/netns/$1" "$SCRIPT" --call "${@:2}"; }
 
-# urls PORT
+# urls PORT: prints the URLs of the three servers.
 urls() { echo "$SCHEME://$NET.1:$1,$SCHEME://$NET.2:$1,$SCHEME://$NET.3:$1"; }
 
-# with_certificate USER COMMAND…
+# with_certificate USER COMMAND…: runs the command with that user's TLS flags, if TLS is in use.
 with_certificate() {
     local flags=()
     if has_tls; then flags=(--cacert pki/etcd/ca.crt --cert "pki/$1.crt" --key "pki/$1.key"); fi
     "${@:2}" "${flags[@]}"
 }
 
-# issue NAME SUBJECT [EXTENSION]: a certificate from etcd's CA, by default for a client.
+# issue NAME SUBJECT [EXTENSION]: issues a certificate from etcd's CA, by default for a client.
 issue() {
     openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "$2" -keyout "pki/$1.key" |
         openssl x509 -req -CA pki/etcd/ca.crt -CAkey pki/etcd/ca.key -out "pki/$1.crt" \

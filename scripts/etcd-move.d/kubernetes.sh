@@ -1,7 +1,9 @@
 # shellcheck shell=bash
-# The API server with kubeadm's certificates, and kubeadm's check of an external etcd.
+# The Kubernetes API server as a client, with certificates from kubeadm. load.sh explains its
+# write_, list_ and is_empty_ functions.
 
-# kubeadm_config ETCD. With a version in it, kubeadm looks none up.
+# kubeadm_config ETCD_SETTINGS: prints a configuration for kubeadm. It names a Kubernetes version,
+# because kubeadm would otherwise look for the latest one on the internet.
 kubeadm_config() {
     cat <<END
 apiVersion: kubeadm.k8s.io/v1beta4
@@ -17,7 +19,8 @@ etcd: {$1}
 END
 }
 
-# The checks of the kubelet and the container runtime fail here; only that of etcd counts.
+# kubeadm's preflight checks must accept the servers as an external etcd. Its other checks, such as
+# those of the kubelet, cannot pass here and are ignored.
 check_preflight() {
     kubeadm_config "external: {endpoints: [$(urls "$PUBLIC")], caFile: $PWD/pki/etcd/ca.crt,
         certFile: $PWD/pki/apiserver-etcd-client.crt,
@@ -25,7 +28,7 @@ check_preflight() {
     KUBEADM_INIT_DRYRUN_DIR=$PWD timeout 120 kubeadm init phase preflight --config external.yaml \
         --dry-run --ignore-preflight-errors all -v 1 >preflight.log 2>&1 ||
         fail "kubeadm failed; see preflight.log"
-    says 'validating the external etcd version' cat preflight.log
+    prints 'validating the external etcd version' cat preflight.log
     ! grep ExternalEtcd preflight.log || fail "kubeadm's preflight refuses the endpoints"
     echo "kubeadm's preflight accepts the endpoints"
 }
@@ -43,11 +46,12 @@ install_kubernetes() {
     await 300 "the API server is ready" api readyz
 }
 
-# The watch of etcdctl began after the import, which compacts too.
+# The API server must be able to compact the history. The import also compacts it, so this reads at
+# a revision from after the import: the one at which etcdctl's watch began.
 check_compaction() {
-    await 90 "the API server has compacted the history" says 'has been compacted' \
+    await 90 "the API server has compacted the history" prints 'has been compacted' \
         app get /app/0 --rev "$(<watch.start)"
-    ! grep -m 3 'permission denied' api.log || fail "the API server lacks a right"
+    ! grep -m 3 'permission denied' api.log || fail "the API server lacks a permission"
 }
 
 api() { http "https://$NET.11:6443/$1" --cacert pki/ca.crt --oauth2-bearer secret "${@:2}"; }

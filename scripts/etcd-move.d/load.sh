@@ -1,18 +1,21 @@
 # shellcheck shell=bash
-# The load, and the checks after each stage. Each client has these functions, which run on its host:
+# Keeps all clients writing, and checks their data after each stage of the migration. Each client
+# defines these functions, which run on its host:
 #
-#     write_CLIENT NUMBER   succeeds if the write was acknowledged
-#     list_CLIENT           prints the numbers that it finds
-#     is_empty_CLIENT       succeeds if an answer says that the first write does not exist
+#     write_CLIENT NUMBER   writes the number, and succeeds if the write was acknowledged
+#     list_CLIENT           prints all numbers that the client can read back
+#     is_empty_CLIENT       succeeds if a response says that the client's first write does not exist
 
+# Each host has one client of the same name. The host `patroni` also has the client `postgres`.
 clients() { echo "${HOSTS/patroni/patroni postgres}"; }
 host_of() { echo "${1/postgres/patroni}"; }
 
-# http URL FLAG…, and `has_status PATTERN COMMAND…` for a command that calls `http`.
+# http URL FLAG…
 http() { curl -fsSL -m 2 -H 'Content-Type: application/json' "$@"; }
+# has_status PATTERN COMMAND…: checks the HTTP status of a command that calls `http`.
 has_status() { [[ $("${@:2}" -o /dev/null -w '%{http_code}') =~ $1 ]]; }
 
-# Notes the time and the number of each acknowledged write.
+# Records the time and the number of each acknowledged write in the file CLIENT.written.
 write_for_ever() {
     local n=0
     while sleep 0.2; do
@@ -40,6 +43,7 @@ start_clients() {
     await_writes
 }
 
+# has_written_since CLIENT TIME: succeeds if ten writes have been acknowledged since then.
 has_written_since() { awk -v since="$2" '$1 > since { n++ } END { exit n < 10 }' "$1.written"; }
 
 await_writes() {
@@ -49,19 +53,19 @@ await_writes() {
     done
 }
 
-# finds_all CLIENT COMMAND…: the command prints each number of CLIENT.expected.
+# finds_all CLIENT COMMAND…: succeeds if the command prints every line of CLIENT.expected.
 finds_all() {
     "${@:2}" | sort | comm -23 "$1.expected" - >"$1.missing" && [ ! -s "$1.missing" ]
 }
 
 check_writes() {
     cut -d ' ' -f 2 "$1.written" | sort >"$1.expected"
-    # Kubernetes and Patroni answer from caches, which their watches must fill.
+    # Kubernetes and Patroni respond from caches, so wait until their watches have caught up.
     await 60 "$1 finds all its writes; see $1.missing" finds_all "$1" "list_$1"
     [ ! -e "$1.empty" ] || fail "$1 saw an empty store"
 }
 
-# report CLIENT SINCE
+# report CLIENT SINCE: prints the longest gap between writes, and the failed writes, since then.
 report() {
     awk -v client="$1" -v since="$2" '
         $1 > since { if ($1 - last > gap) gap = $1 - last; failed += $2 - number - 1 }
@@ -70,15 +74,15 @@ report() {
             client, gap, failed, NR }' "$1.written"
 }
 
-# The keys without a lease, but for those that Vault deletes when its leader changes.
-# check_data covers the keys under /data/.
+# Prints the keys that must survive a stage: those without a lease. It omits the keys that Vault
+# deletes when its leader changes, and those under /data/, which check_data covers.
 lasting_keys() {
     { root get ' ' /data/ -w json && root get --from-key /data0 -w json; } |
         jq -r '.kvs[]? | select(.lease == null) | .key | @base64d' |
         grep -v ^/vault/core/leader/ | sort
 }
 
-# stage TITLE COMMAND…
+# stage TITLE COMMAND…: runs one step of the migration, and then all checks.
 stage() {
     local client began=${EPOCHREALTIME/,/.}
     say "$1"

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Patroni with two servers, a certificate and a password. The client `patroni` changes the
-# configuration that Patroni keeps in etcd; `postgres` inserts rows at the primary.
+# Patroni with two PostgreSQL servers, which provides two clients for load.sh. The client `patroni`
+# changes the configuration that Patroni keeps in etcd, and `postgres` inserts rows at the primary.
 
 install_patroni() {
     local etcd="hosts: '$NET.1:$PUBLIC,$NET.2:$PUBLIC,$NET.3:$PUBLIC', protocol: $SCHEME"
@@ -13,27 +13,30 @@ install_patroni() {
     await 120 "the first server is the primary" is_primary 1
     start_patroni 2 "$etcd"
     await 120 "the second server follows" is_streaming 2
-    primary 'create table written (n integer)' >/dev/null
+    sql_on_primary 'create table written (n integer)' >/dev/null
     look_for_two_primaries &
 }
 
 write_patroni() { http 127.0.0.1:8001/config -X PATCH -d "{\"written\": {\"$1\": 1}}"; }
 list_patroni() { http 127.0.0.1:8002/config | jq -r '.written | keys[]'; }
-# Patroni writes its keys to an empty store at once, and then the import fails.
+# No check is needed: Patroni would write to an empty store at once, and the import would fail.
 is_empty_patroni() { false; }
 
-primary() {
+# sql_on_primary STATEMENT
+sql_on_primary() {
     timeout 5 psql -Atc "$1" \
         'postgresql://postgres@127.0.0.1:5431,127.0.0.1:5432/?target_session_attrs=read-write'
 }
 
-write_postgres() { primary "insert into written values ($1)"; }
-list_postgres() { primary 'select n from written'; }
+write_postgres() { sql_on_primary "insert into written values ($1)"; }
+list_postgres() { sql_on_primary 'select n from written'; }
 # PostgreSQL does not read etcd.
 is_empty_postgres() { false; }
 
-# tell_patroni COMMAND. It changes the same key as the load, so it may lose a race.
-tell_patroni() { await 90 "Patroni takes $1" timeout 60 patronictl -c patroni1.yaml "$1" --wait; }
+# run_patronictl pause|resume: retries, because it races with the load for the same key.
+run_patronictl() {
+    await 90 "patronictl $1 succeeds" timeout 60 patronictl -c patroni1.yaml "$1" --wait
+}
 
 check_no_demotion() {
     ! grep -i demot patroni?.log || fail "Patroni demoted its primary"

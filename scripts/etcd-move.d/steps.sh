@@ -1,13 +1,13 @@
 # shellcheck shell=bash
-# What the operator does, and the faults.
+# The operator's steps in a migration, and the faults that the script injects between them.
 
-deploy() { timeout 180 paxos-ctl deploy --yes >>deploy.log 2>&1 || fail "$(tail deploy.log)"; }
+deploy() { logged timeout 180 paxos-ctl deploy --yes; }
 
 inventory_of_nodes() {
     local n
     echo "all:
   vars:
-    paxos_cluster: move
+    paxos_cluster: main
     ansible_connection: local
     paxos_address: 127.0.0.1
     paxos_settings: {${QUOTA:+store_bytes_max: $((QUOTA >> 20))MiB}}
@@ -15,8 +15,9 @@ inventory_of_nodes() {
     for n in 1 2 3; do echo "    n$n: {paxos_id: $n, paxos_port: 700$n}"; done
 }
 
-# inventory_with_sidecars AWAIT_IMPORT: with the group that the dry run has printed, completed
-# by passwords and the network of the clients. All its hosts are this machine.
+# inventory_with_sidecars true|false: prints the inventory, with the sidecars that the dry run has
+# proposed. It adds the users' passwords and the clients' network, makes all hosts local, and sets
+# the sidecars' await_import to the argument.
 inventory_with_sidecars() {
     inventory_of_nodes
     sed -n '/^paxos_sidecars:/,$p' dry-run | sed -E "
@@ -26,12 +27,12 @@ inventory_with_sidecars() {
         s/(_await_import:) true/\1 $1/"
 }
 
-# import PORT FLAG…
+# import PORT FLAG…: imports from the etcd on this port.
 import() {
     with_certificate root timeout 180 paxos import --from-etcd "$SCHEME://$NET.1:$1" "${@:2}"
 }
 
-# timed WHAT COMMAND…
+# timed DESCRIPTION COMMAND…: runs the command, and prints how long it took.
 timed() {
     local TIMEFORMAT="$1 took %1R s"
     time "${@:2}"
@@ -53,8 +54,9 @@ prepare_the_move() {
     deploy
 }
 
+# Restarts etcd on the private port, so that no client can write to it, and imports its data.
 move() {
-    on patroni tell_patroni pause
+    on patroni run_patronictl pause
     stop_etcd
     launch_etcd "$PRIVATE"
     timed "the import" import "$PRIVATE" | sed -n 1p
@@ -64,7 +66,7 @@ finish_the_move() {
     stop_etcd
     inventory_with_sidecars false >inventory.yaml
     deploy
-    on patroni tell_patroni resume
+    on patroni run_patronictl resume
 }
 
 back_up_and_renew() {
@@ -72,16 +74,16 @@ back_up_and_renew() {
     timeout 180 paxos-ctl keys renew
 }
 
-kill_sidecar() { kill -KILL "$(<"state/paxos/move/sidecar@$1-api/sidecar.pid")"; }
+kill_sidecar() { kill -KILL "$(<"state/paxos/main/sidecar@$1-api/sidecar.pid")"; }
 
 kill_a_sidecar_and_the_leader() {
     local leader
     leader=$(paxos status -o json | jq -r .leader)
     kill_sidecar e1
-    kill -KILL "$(<"state/paxos/move/$leader/paxos.pid")"
+    kill -KILL "$(node_pid "$leader")"
 }
 
-# So every stream has to move, whichever sidecar it began at.
+# Forces every stream to fail over, whichever sidecar it uses. `deploy` restarts a killed sidecar.
 kill_the_other_sidecars() {
     local sidecar
     for sidecar in e2 e3; do
@@ -92,7 +94,7 @@ kill_the_other_sidecars() {
     deploy
 }
 
-# The standbys have been waiting since before the move.
+# The standbys that take over here have been waiting since before the migration.
 change_leaders_of_clients() {
     on patroni switch_patroni_over
     on vault step_vault_down
@@ -106,7 +108,8 @@ snapshot_an_empty_etcd() {
     kill $!
 } >>back.log 2>&1
 
-prepare_the_way_back() {
+# Starts an empty etcd whose revision is above ours, so that no client sees a revision decrease.
+prepare_to_move_back() {
     local n revision
     snapshot_an_empty_etcd
     revision=$(paxos status -o json | jq '.revision + 1000000000')
@@ -119,7 +122,7 @@ prepare_the_way_back() {
     if has_tls; then add_users; fi
 }
 
-go_back() {
+move_back() {
     timeout 180 paxos-ctl stop sidecar@e{1,2,3}-api
     timed "the export" \
         with_certificate root timeout 180 paxos export --to-etcd "$SCHEME://$NET.1:$PRIVATE"

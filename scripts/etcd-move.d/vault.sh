@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Vault with two servers, a certificate and a password. It has no cache, so each read asks etcd.
+# Vault as a client, with an active server and a standby. Its cache is off, so that every read goes
+# to the store. load.sh explains its write_, list_ and is_empty_ functions.
 
 start_vault() {
     cat >"vault$1.hcl" <<END
@@ -24,7 +25,7 @@ END
     await 60 "Vault $1 listens" at_vault "$1" sys/seal-status
 }
 
-# at_vault SERVER PATH FLAG…
+# at_vault SERVER PATH FLAG…: sends a request to Vault server 1 or 2.
 at_vault() { http "127.0.0.$1:8200/v1/$2" -H "X-Vault-Token: $(<vault.token)" "${@:3}"; }
 
 install_vault() {
@@ -43,10 +44,10 @@ install_vault() {
 
 write_vault() { at_vault $(($1 % 2 + 1)) "kv/$1" -d '{"value": "v"}'; }
 list_vault() { at_vault 2 'kv?list=true' | jq -r '.data.keys[]'; }
-# In an empty store Vault does not find the token either.
+# An empty store can also cause status 403, because Vault then does not find our token.
 is_empty_vault() { has_status '40[34]' at_vault $((RANDOM % 2 + 1)) kv/0; }
 
-# has_roles ACTIVE STANDBY
+# has_roles ACTIVE STANDBY: Vault's health endpoint returns 200 if active, and 429 on a standby.
 has_roles() { has_status 200 at_vault "$1" sys/health && has_status 429 at_vault "$2" sys/health; }
 has_active_and_standby() { has_roles 1 2 || has_roles 2 1; }
 

@@ -1,38 +1,32 @@
 #!/bin/bash
-# A real Kubernetes (control plane, kubelets, containerd, cluster DNS, volumes) in namespaces of
-# this machine. It has no route to anything outside, and needs no image registry. Run it as root.
+# Runs a real Kubernetes (control plane, kubelets, containerd, cluster DNS, volumes) in namespaces
+# of this machine. It has no route to the outside, and needs no image registry. Run it as root.
 #
-#   cluster.sh up DIR                    install what is missing into DIR/tools, and start
+#   cluster.sh up DIR                    install missing tools into DIR/tools, and start Kubernetes
 #   cluster.sh run DIR COMMAND…          run a command inside, with kubectl and helm on the PATH
 #   cluster.sh image DIR NAME:TAG [OPTION…] FILE…
 #                                        make an image of programs and their libraries
 #       FILE is PATH (becomes /usr/bin/NAME) or PATH=PATH_IN_IMAGE
 #       --entrypoint PATH   --env NAME=VALUE   --user UID:GID   --shell (adds busybox)
 #   cluster.sh node DIR stop|start NAME  cut the power of a node, or boot it again
-#   cluster.sh down DIR                  end everything; only DIR/tools and DIR/images stay
+#   cluster.sh down DIR                  stop everything; only DIR/tools and DIR/images are kept
 #
 # Variables for "up": NODES (3), DOMAIN (cluster.local), VOLUMES (24), DNS_CACHE (30 seconds, or 0),
 # STORE (a command that serves etcd's API at 127.0.0.1:2379, in place of etcd).
+#
+# The "hub" is the set of namespaces that runs the control plane and DNS. Each Kubernetes node has
+# its own namespaces inside the hub's.
+
 set -euo pipefail
+# shellcheck source=scripts/fixtures/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../fixtures/cluster.sh"
 
-self=$(realpath "$0")
 version=1.34.3
-hub=10.200.0.1 # The control plane and DNS. Node N is 10.200.0.(10+N), its pods are 10.244.N.0/24.
+# The hub's address. Node N is 10.200.0.(10+N), and its pods are in 10.244.N.0/24.
+hub=10.200.0.1
 
-die() { echo "cluster.sh: $*" >&2; exit 1; }
-
-# await SECONDS WHAT COMMAND…
-await() {
-    local end=$((SECONDS + $1)) what=$2
-    shift 2
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < end)) || die "gave up waiting for $what; see $state/log"
-        sleep 0.3
-    done
-}
-
-# The first process of the namespaces that pid file $1 stands for. The file also has the start time
-# of the process, so that a pid that was used again is never taken for ours.
+# first_process PID_FILE: prints the pid of the init process of the hub or of a node. The file also
+# contains a start time, so that a reused pid is never mistaken for ours.
 first_process() {
     local pid started
     [ -f "$1" ] && read -r pid started <"$1" || return 1
@@ -40,24 +34,26 @@ first_process() {
     pgrep -P "$pid"
 }
 
-# spawn NAME UNSHARE_OPTIONS ARGUMENT…: this script again, as the first process of new namespaces.
+# spawn NAME UNSHARE_OPTIONS ARGUMENT…: runs this script as the init process of new namespaces.
 spawn() {
     local name=$1 options=$2
     shift 2
     # shellcheck disable=SC2086
     env -i PATH="$PATH" HOME="$state/home" setsid unshare --net --mount --uts --ipc --pid --fork \
-        --kill-child --mount-proc $options "$self" "$@" >>"$state/log/$name" 2>&1 </dev/null &
+        --kill-child --mount-proc $options "$SCRIPT" "$@" >>"$state/log/$name" 2>&1 </dev/null &
     echo "$! $(cut -d' ' -f22 "/proc/$!/stat")" >"$state/$name.pid"
 }
 
+# daemon COMMAND…: starts the command in the background, with a log file named after it.
 daemon() { "$@" >>"$state/log/${node:+$node-}$1" 2>&1 & }
 
 is_inside() { [ "${KUBECONFIG:-}" = "$state/kubeconfig" ] && [ "$(uname -n)" = hub ]; }
 
+# inside COMMAND…: runs the command in the hub's namespaces.
 inside() {
     local pid
     if is_inside; then "$@"; return; fi
-    pid=$(first_process "$state/hub.pid") || die "no cluster runs in $dir"
+    pid=$(first_process "$state/hub.pid") || fail "no cluster runs in $dir"
     nsenter -t "$pid" -n -m -p -u -i --wdns="$PWD" env -u http_proxy -u https_proxy -u HTTP_PROXY \
         -u HTTPS_PROXY KUBECONFIG="$state/kubeconfig" HOME="$state/home" "$@"
 }
@@ -72,18 +68,18 @@ install_tools() {
         apt-get install -qq -y --no-install-recommends libc6-dev "${missing[@]}"
     fi
     if [ ! -x "$tools/conda/bin/kubelet" ]; then
-        command -v micromamba >/dev/null || die "install micromamba, which fetches Kubernetes"
+        command -v micromamba >/dev/null || fail "install micromamba, which fetches Kubernetes"
         micromamba create -q -y -p "$tools/conda" --override-channels -c conda-forge \
             kubernetes-{server,node,client}=$version kubernetes-helm coredns
     fi
     if [ ! -x "$tools/debian/usr/bin/etcdctl" ]; then
-        # Unpacked and not installed: installing would start the servers on the machine itself.
+        # Only unpack the packages, because installing them would start servers on the machine.
         local packages=(containerd runc containernetworking-plugins etcd-{server,client}
             busybox-static) file
         rm -rf "$tools/new" "$tools/debian" && mkdir -p "$tools/new"
         (cd "$tools/new" && { apt-get download -qq "${packages[@]}" ||
             { apt-get update -qq && apt-get download -qq "${packages[@]}"; }; }) \
-            2>"$tools/apt.log" || die "could not download packages; see $tools/apt.log"
+            2>"$tools/apt.log" || fail "could not download packages; see $tools/apt.log"
         for file in "$tools"/new/*.deb; do dpkg -x "$file" "$tools/new/root"; done
         mv "$tools/new/root" "$tools/debian" && rm -r "$tools/new"
     fi
@@ -129,17 +125,17 @@ END
     chmod 600 "$state/kubeconfig"
 }
 
-# Groups below those of the caller, so that its limits hold for the cluster as well.
+# Creates cgroups below those of the caller, so that the caller's limits also apply to Kubernetes.
 make_cgroups() {
     local controller path group name
     name=kubernetes-$(cksum <<<"$dir" | cut -d' ' -f1)
-    [ -d /sys/fs/cgroup/memory ] || die "only cgroup v1 is supported"
+    [ -d /sys/fs/cgroup/memory ] || fail "only cgroup v1 is supported"
     while IFS=: read -r _ controller path; do
         [ -n "$controller" ] || continue
         group=/sys/fs/cgroup/${controller#name=}${path%/}/$name
         mkdir -p "$group"
         echo "$controller $group" >>"$state/cgroups"
-        # The whole group competes for processors as one process does, unless it is given more.
+        # By default, the whole cgroup would get only as much CPU as a single process.
         [ "$controller" != cpu ] || echo 4096 >"$group/cpu.shares"
         if [ "$controller" = cpuset ]; then
             cat "$group/../cpuset.cpus" >"$group/cpuset.cpus"
@@ -157,7 +153,7 @@ join_cgroups() {
     done <"$state/cgroups"
 }
 
-# The store of the control plane, at 127.0.0.1:2379.
+# Starts the control plane's store, at 127.0.0.1:2379.
 start_store() {
     if [ -n "$STORE" ]; then
         (cd "$state" && node=store daemon bash -c "$STORE")
@@ -168,6 +164,7 @@ start_store() {
         --listen-peer-urls http://127.0.0.1:2380
 }
 
+# The hub's init process: sets up the network, and runs the control plane and DNS.
 be_hub() {
     local pki=$state/pki
     local client=(--kubeconfig "$state/kubeconfig" --leader-elect=false --secure-port 0)
@@ -196,7 +193,7 @@ $DOMAIN:53 {
 }
 END
     start_store
-    await 60 "the store" bash -c ': </dev/tcp/127.0.0.1/2379'
+    await 60 "the store listens" bash -c ': </dev/tcp/127.0.0.1/2379'
     daemon kube-apiserver --etcd-servers http://127.0.0.1:2379 \
         --bind-address $hub --advertise-address $hub --service-cluster-ip-range 10.96.0.0/16 \
         --authorization-mode RBAC --client-ca-file "$pki/ca.crt" \
@@ -206,7 +203,7 @@ END
         --service-account-issuer https://kubernetes.default.svc \
         --service-account-key-file "$pki/accounts.key" \
         --service-account-signing-key-file "$pki/accounts.key"
-    await 180 "the API server" kubectl --kubeconfig "$state/kubeconfig" get --raw /readyz
+    await 180 "the API server is ready" kubectl --kubeconfig "$state/kubeconfig" get --raw /readyz
     daemon kube-controller-manager "${client[@]}" --root-ca-file "$pki/ca.crt" \
         --service-account-private-key-file "$pki/accounts.key" \
         --flex-volume-plugin-dir "$state/flex"
@@ -216,11 +213,12 @@ END
     while :; do sleep 3600 & wait $!; done
 }
 
-start_node() { # In the hub's namespaces.
+# start_node NAME: boots a node, and connects it to the hub. Runs in the hub's namespaces.
+start_node() {
     local number=${1#node} pid
-    first_process "$state/$1.pid" >/dev/null && die "$1 runs already"
+    first_process "$state/$1.pid" >/dev/null && fail "$1 runs already"
     (join_cgroups "$1" && spawn "$1" --cgroup be-node "$dir" "$1")
-    await 20 "$1" first_process "$state/$1.pid"
+    await 20 "$1 runs" first_process "$state/$1.pid"
     pid=$(first_process "$state/$1.pid")
     ip link delete "$1" 2>/dev/null || true
     ip link add "$1" type veth peer name eth0 address "02:00:00:00:00:$((10 + number))" netns "$pid"
@@ -228,6 +226,7 @@ start_node() { # In the hub's namespaces.
     ip route replace "10.244.$number.0/24" via "10.200.0.$((10 + number))"
 }
 
+# be_node NAME: a node's init process. Sets up its mounts and network, and runs its kubelet.
 be_node() {
     node=$1
     local number=${1#node} own=$state/$1 controller setting other file
@@ -244,18 +243,18 @@ be_node() {
         mount -t cgroup -o "${controller/#name=/none,name=}" cgroup \
             "/sys/fs/cgroup/${controller#name=}"
     done <"$state/cgroups"
-    # A kubelet writes these settings, which belong to the whole machine. It gets files instead.
+    # A kubelet writes these settings, which would affect the whole machine. Hide them behind files.
     for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
         kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
         file=/run/$(basename "${setting%=*}")
         echo "${setting#*=}" >"$file"
         mount --bind "$file" "/proc/sys/${setting%=*}"
     done
-    mount --bind /dev/null /dev/kmsg # Nor does it get the kernel's log.
+    mount --bind /dev/null /dev/kmsg # Hide the kernel's log too.
     mount --make-rshared /
 
     ip link set lo up
-    await 20 "the network" ip link set eth0 up
+    await 20 "the network is connected" ip link set eth0 up
     ip address add "$address/24" dev eth0
     ip route add default via $hub
     for other in $(seq "$NODES"); do
@@ -263,7 +262,7 @@ be_node() {
     done
     echo 1 >/proc/sys/net/ipv4/ip_forward
 
-    # Leases of addresses outlive a restart, so that a new pod gets a new address.
+    # The record of assigned addresses survives a reboot, so that a new pod gets a new address.
     cat >"$own/cni/10-pods.conflist" <<END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{
   "type": "bridge", "bridge": "pods", "isGateway": true,
@@ -300,19 +299,20 @@ imageGCHighThresholdPercent: 100
 evictionHard: {memory.available: 100Mi}
 END
     daemon containerd --config "$own/containerd.toml"
-    await 60 containerd ctr version
+    await 60 "containerd runs" ctr version
     for file in "$dir"/images/*.tar; do ctr -n k8s.io images import "$file"; done
     daemon kubelet --config "$own/kubelet.yaml" --kubeconfig "$state/kubeconfig" \
         --node-ip "$address" --node-labels "topology.kubernetes.io/zone=zone$number"
-    # Zeroes: leave the machine's table of connections as it is.
+    # The zeroes keep kube-proxy from changing the machine's connection tracking settings.
     daemon kube-proxy --kubeconfig "$state/kubeconfig" --proxy-mode nftables \
         --cluster-cidr 10.244.0.0/16 --oom-score-adj 0 --conntrack-max-per-core 0 \
         --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
     while :; do sleep 3600 & wait $!; done
 }
 
-# Volumes of the type "local", to which the kubelet applies fsGroup. All nodes see all folders, so a
-# volume follows its pod as a cloud's disk does. Each is used once, and its size is not enforced.
+# Prints the manifests of the volumes. Their type is "local", so the kubelet applies fsGroup. All
+# nodes see the same folders, so a volume follows its pod as a cloud disk does. Each volume is used
+# only once, and its size is not enforced.
 volumes() {
     local number
     cat <<END
@@ -342,6 +342,7 @@ END
     done
 }
 
+# make_image NAME:TAG [OPTION…] FILE…: writes an image archive, and sets `archive` to its path.
 make_image() {
     local name=$1 work root entrypoint='' user='' variables='"PATH=/usr/bin"' from to library sum
     shift
@@ -389,7 +390,8 @@ END
     rm -r "$work"
 }
 
-import_image() { # In the hub's namespaces.
+# import_image ARCHIVE: loads the image on all running nodes. Runs in the hub's namespaces.
+import_image() {
     local file pid
     for file in "$state"/node*.pid; do
         pid=$(first_process "$file") || continue
@@ -400,16 +402,16 @@ import_image() { # In the hub's namespaces.
 power_off() {
     local pid
     pid=$(first_process "$state/$1.pid") || return 0
-    kill -KILL "$pid" # The kernel ends all other processes of its namespace.
-    await 60 "the end of $1" test ! -e "/proc/$pid"
+    kill -KILL "$pid" # The kernel then kills all other processes in its namespace.
+    await 60 "$1 has stopped" test ! -e "/proc/$pid"
 }
 
 up() {
     local number
     case $dir/ in
-    /run/* | /var/lib/* | /var/log/* | *[[:space:]]*) die "nodes cannot use $dir" ;;
+    /run/* | /var/lib/* | /var/log/* | *[[:space:]]*) fail "nodes cannot use $dir" ;;
     esac
-    first_process "$state/hub.pid" >/dev/null && die "a cluster runs in $dir already"
+    first_process "$state/hub.pid" >/dev/null && fail "a cluster runs in $dir already"
     down
     mkdir -p "$tools" "$state"/{log,pki,home}
     install_tools
@@ -421,14 +423,14 @@ up() {
     make_image localhost/pause:1 --entrypoint /usr/bin/pause --user 65535:65535 "$tools/pause"
     make_cgroups
     spawn hub '' be-hub "$dir"
-    await 200 "the control plane" test -e "$state/hub.ready"
-    for number in $(seq "$NODES"); do inside "$self" start-node "$dir" "node$number"; done
+    await 200 "the control plane runs" test -e "$state/hub.ready"
+    for number in $(seq "$NODES"); do inside "$SCRIPT" start-node "$dir" "node$number"; done
     volumes | inside kubectl create -f - >/dev/null
     for number in $(seq "$NODES"); do
-        await 200 "node$number" \
+        await 200 "node$number is ready" \
             inside kubectl wait --for condition=Ready --timeout 20s "node/node$number"
     done
-    await 60 "the controllers" inside kubectl get serviceaccount default
+    await 60 "the controllers run" inside kubectl get serviceaccount default
     echo "Kubernetes $version with $NODES nodes is ready after $SECONDS s"
 }
 
@@ -437,41 +439,41 @@ down() {
     power_off hub
     if [ -f "$state/cgroups" ]; then
         while read -r _ group; do
-            [ ! -d "$group" ] || await 30 "the end of $group" find "$group" -depth -type d -delete
+            [ ! -d "$group" ] || await 30 "$group is deleted" find "$group" -depth -type d -delete
         done <"$state/cgroups"
     fi
     [ ! -d "$state/pki" ] || rm -rf --one-file-system "$state"
 }
 
-(($# >= 2)) || { sed -n '2,/^set /s/^# \?//p' "$self" >&2; exit 64; }
-((EUID == 0)) || die "run it as root"
+(($# >= 2)) || usage
+((EUID == 0)) || fail "this script needs root"
 action=$1 dir=$(realpath -m "$2")
 shift 2
-tools=$dir/tools state=$dir/cluster
+tools=$dir/tools state=$dir/cluster LOGS=$dir/cluster/log
 export PATH=$tools/bin:$PATH:/usr/sbin:/sbin
 # shellcheck source=/dev/null
 [ ! -f "$state/settings" ] || [ "$action" = up ] || . "$state/settings"
 
 case $action in
 up | down)
-    ! is_inside || die "$action does not work from inside the cluster"
+    ! is_inside || fail "$action does not work from inside the cluster"
     "$action"
     ;;
 run) inside "$@" ;;
 image)
     make_image "$@"
     if is_inside || first_process "$state/hub.pid" >/dev/null; then
-        inside "$self" import-image "$dir" "$archive"
+        inside "$SCRIPT" import-image "$dir" "$archive"
     fi
     ;;
-node) inside "$self" "${1:?stop or start}-node" "$dir" "${2:?the name of a node}" ;;
-# The rest is what the script asks of itself, inside the namespaces.
+node) inside "$SCRIPT" "${1:?stop or start}-node" "$dir" "${2:?the name of a node}" ;;
+# These actions are internal: the script calls itself with them inside the namespaces.
 be-hub | be-node | start-node | stop-node | import-image)
-    [ $$ = 1 ] || is_inside || die "$action is not for use from outside"
+    [ $$ = 1 ] || is_inside || fail "$action is not for use from outside"
     case $action in
     stop-node) power_off "$1" ;;
     *) "${action/-/_}" "$@" ;;
     esac
     ;;
-*) die "unknown command $action" ;;
+*) fail "unknown command $action" ;;
 esac

@@ -3,7 +3,7 @@
 
 readonly MEMBER_DOMAIN=paxos-etcd-headless.paxos.svc.cluster.local
 
-# certificate NAME [OPTION…]: writes NAME.crt and NAME.key.
+# certificate NAME [OPTION…]: writes NAME.crt and NAME.key. `signed` has our CA sign them.
 certificate() {
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 \
         -subj "/CN=$1" -keyout "$1.key" -out "$1.crt" "${@:2}" 2>/dev/null
@@ -13,7 +13,7 @@ server_certificate() {
     signed server -addext "subjectAltName=DNS:etcd.paxos.svc,DNS:*.$MEMBER_DOMAIN"
 }
 
-# revoke NAME: adds its certificate to the list in the Secret etcd-crl.
+# revoke NAME: adds NAME.crt to the revocation list in the Secret etcd-crl.
 revoke() {
     local ca=(openssl ca -config ca.conf -name ca -cert ca.crt -keyfile ca.key -md sha256)
     "${ca[@]}" -revoke "$1.crt"
@@ -26,14 +26,17 @@ apply_secret() {
         k apply --server-side --force-conflicts --filename -
 }
 
-# The client is a pod in another namespace, without any label of ours.
+# The client is a pod in another namespace, without any of the chart's labels.
 in_client() { kubectl --namespace default exec --stdin etcdctl -- "$@"; }
-anonymous() {
+etcdctl_without_cert() {
     in_client etcdctl --endpoints https://etcd.paxos.svc:2379 --cacert /ca.crt "$@" </dev/null
 }
-holder() { anonymous --cert "/$1.crt" --key "/$1.key" "${@:2}"; }
-answers() { says "$@" || fail "no \"$1\" from: ${*:2}"; }
+# etcdctl_as NAME ARGUMENT…: runs etcdctl with the client certificate NAME.crt.
+etcdctl_as() { etcdctl_without_cert --cert "/$1.crt" --key "/$1.key" "${@:2}"; }
+must_print() { prints "$@" || fail "no \"$1\" from: ${*:2}"; }
 
+# Starts the client pod with three certificates: `shop` names a user of the sidecars, `unlisted`
+# names no user, and `revoked` will be on the revocation list.
 start_etcd_client() {
     local name
     certificate ca
@@ -49,6 +52,7 @@ start_etcd_client() {
     tar -c ca.crt {shop,unlisted,revoked}.{crt,key} | in_client tar -x -C /
 }
 
+# Starts a real etcd with one key, and imports it with the manual's commands.
 import_one_key() (
     local url=http://127.0.0.1:2479
     rm -rf default.etcd
@@ -56,38 +60,38 @@ import_one_key() (
         --listen-peer-urls http://127.0.0.1:2480 2>etcd.log &
     trap 'kill $!' EXIT
     until_true "etcd serves" etcdctl --endpoints $url put /shop/old imported
-    operate "Reach the cluster with paxos-ctl"
-    install "etcd's API" 2
+    run_operations_guide "Reach the cluster with paxos-ctl"
+    run_install_guide "etcd's API" 2
 )
 
-# serves_certificate POD: the one in server.crt.
+# serves_certificate POD: succeeds if the pod presents the certificate in server.crt.
 serves_certificate() {
-    says "$(cat server.crt)" openssl s_client -cert shop.crt -key shop.key \
+    prints "$(cat server.crt)" openssl s_client -cert shop.crt -key shop.key \
         -connect "$(k get pod "$1" --output 'jsonpath={.status.podIP}'):2379" </dev/null
 }
 
 etcd_admits_only_users() {
-    holder shop put /shop/a by-certificate
-    answers by-certificate holder unlisted --user reports:first get /shop/a
-    refused "permission denied" holder shop put /other 1
-    refused "permission denied" holder unlisted --user reports:first put /shop/a 1
-    refused "permission denied" holder unlisted get /shop/a
-    refused "authentication failed" holder shop --user reports:wrong get /shop/a
-    refused "deadline exceeded" anonymous --command-timeout 2s get /shop/a
-    refused "deadline exceeded" holder revoked --command-timeout 2s get /shop/a
+    etcdctl_as shop put /shop/a by-certificate
+    must_print by-certificate etcdctl_as unlisted --user reports:first get /shop/a
+    refused "permission denied" etcdctl_as shop put /other 1
+    refused "permission denied" etcdctl_as unlisted --user reports:first put /shop/a 1
+    refused "permission denied" etcdctl_as unlisted get /shop/a
+    refused "authentication failed" etcdctl_as shop --user reports:wrong get /shop/a
+    refused "deadline exceeded" etcdctl_without_cert --command-timeout 2s get /shop/a
+    refused "deadline exceeded" etcdctl_as revoked --command-timeout 2s get /shop/a
 }
 
-etcd_outlasts_a_pod() {
+etcd_survives_a_deleted_pod() {
     local members number
-    until_true "all members are healthy" holder shop endpoint health --cluster
-    holder shop endpoint status --cluster
-    members=$(holder shop member list)
+    until_true "all members are healthy" etcdctl_as shop endpoint health --cluster
+    etcdctl_as shop endpoint status --cluster
+    members=$(etcdctl_as shop member list)
     [ "$(grep -c "$MEMBER_DOMAIN" <<<"$members")" = 3 ] || fail "not three members: $members"
     k delete pod paxos-etcd-0 --wait=false
-    for number in {1..20}; do holder shop put /shop/count "$number" >/dev/null; done
-    until_true "the member is back" holder shop endpoint health --cluster
-    holder shop endpoint health --cluster
-    [ "$(holder shop member list)" = "$members" ] || fail "the list of members has changed"
+    for number in {1..20}; do etcdctl_as shop put /shop/count "$number" >/dev/null; done
+    until_true "the member is back" etcdctl_as shop endpoint health --cluster
+    etcdctl_as shop endpoint health --cluster
+    [ "$(etcdctl_as shop member list)" = "$members" ] || fail "the list of members has changed"
 }
 
 etcd_loads_renewed_secrets() {
@@ -102,9 +106,10 @@ etcd_loads_renewed_secrets() {
         until_true "$pod has the new certificate" serves_certificate "$pod"
     done
     echo "all sidecars have the new certificate after $((SECONDS - began)) s"
-    until_true "the new password holds" holder shop --user reports:second endpoint health --cluster
-    refused "authentication failed" holder shop --user reports:first get /shop/a
-    refused "deadline exceeded" holder unlisted --command-timeout 2s get /shop/a
+    until_true "the new password works" \
+        etcdctl_as shop --user reports:second endpoint health --cluster
+    refused "authentication failed" etcdctl_as shop --user reports:first get /shop/a
+    refused "deadline exceeded" etcdctl_as unlisted --command-timeout 2s get /shop/a
     [ "$("${containers[@]}")" = "$before" ] || fail "a sidecar was restarted"
 }
 
@@ -114,20 +119,20 @@ stage_etcd() {
     revoke revoked
     helm install paxos k8s/chart -n paxos --wait \
         --set controller.enabled=true,etcd.awaitImport=true,etcd.clientCRL.secret=etcd-crl
-    install "etcd's API"
+    run_install_guide "etcd's API"
     [ "$(k get pdb paxos --output 'jsonpath={.status.expectedPods}')" = 3 ] ||
         fail "the nodes' disruption budget counts sidecars"
-    answers "no leader" holder shop get /shop/old
+    must_print "no leader" etcdctl_as shop get /shop/old
     import_one_key
-    until_true "the import is served" says imported holder shop get /shop/old
+    until_true "the import is served" prints imported etcdctl_as shop get /shop/old
     etcd_admits_only_users
-    etcd_outlasts_a_pod
+    etcd_survives_a_deleted_pod
     etcd_loads_renewed_secrets
-    # Passwords alone.
+    # Turn client certificates off, so that users log in only by password.
     helm upgrade paxos k8s/chart -n paxos --reuse-values --wait --set etcd.awaitImport=false \
         --set etcd.clientCA.secret=,etcd.clientCRL.secret=,etcd.users.shop=false
     k rollout status --timeout 4m statefulset/paxos-etcd
-    answers imported anonymous --user reports:second get /shop/old
-    refused "user name is empty" holder shop get /shop/old
+    must_print imported etcdctl_without_cert --user reports:second get /shop/old
+    refused "user name is empty" etcdctl_as shop get /shop/old
     kubectl --namespace default delete pod etcdctl --now
 }

@@ -1,25 +1,18 @@
 # shellcheck shell=bash
-# An application that writes through its sidecar, and the checks of what it wrote. Part of
+# Runs an application that writes through its sidecar, and checks its writes. Part of
 # scripts/kubernetes.
 
-# Seconds until what is waited for counts as failed.
-readonly PATIENCE=240
+readonly WAIT_SECONDS=240
 
-# Writes must go on this soon after a quorum of pods runs.
+# After an outage, writes must resume within this time of a quorum of pods starting.
 readonly RESUME_MS_MAX=3000
 
 k() { kubectl --namespace paxos "$@"; }
 
-# until_true WHAT COMMAND…
-until_true() {
-    local what=$1 end=$((SECONDS + PATIENCE))
-    shift
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < end)) || fail "gave up waiting until $what"
-        sleep 0.5
-    done
-}
+# until_true CONDITION COMMAND…
+until_true() { await $WAIT_SECONDS "$@"; }
 
+# Prints the objects and the end of each log, after a failure.
 show_state() {
     local pod
     k get pods,pvc,jobs --output wide || true
@@ -31,9 +24,9 @@ show_state() {
 
 in_sidecar() { k exec deployment/application --container paxos -- paxos "$@"; }
 
-# write_on PREFIX: creates PREFIX/1, PREFIX/2 and so on until the file "stop" is there, with the
-# sidecar's default deadline. Prints each key with its status and the time of the answer.
-write_on() {
+# write_continuously PREFIX: creates the keys PREFIX/1, PREFIX/2 and so on, until the file "stop"
+# exists. Prints each key, its HTTP status, and the time of the response in milliseconds.
+write_continuously() {
     local line
     # shellcheck disable=SC2016 # The pod's shell expands them.
     k exec deployment/application --container application -- sh -c '
@@ -50,25 +43,26 @@ write_on() {
 
 acknowledged() { grep -c ' 200 ' "$WORK/writes" || true; }
 has_more_than() { (($(acknowledged) > $1)); }
-writes_go_on() { until_true "the application writes" has_more_than $(($(acknowledged) + 1)); }
+await_more_writes() { until_true "the application writes" has_more_than $(($(acknowledged) + 1)); }
 
-# under_load FUNCTION: runs it while the application writes. No acknowledged write may be lost, and
-# none may fail, except before the time in milliseconds that the function puts into `outage_end`.
+# under_load FUNCTION: runs the function while the application writes. No acknowledged write may be
+# lost, and no write may fail. A function that causes an outage sets `outage_end` to the time in
+# milliseconds at which a quorum ran again. Writes may then fail until the first success after that.
 under_load() {
     local prefix=app/$1-$RANDOM writer lost outage_end=0
-    # The writer of a run that failed may still hold the file.
+    # The writer of an earlier, failed run may still have the file open.
     rm -f "$WORK/writes"
     touch "$WORK/writes"
-    write_on "$prefix" >>"$WORK/writes" &
+    write_continuously "$prefix" >>"$WORK/writes" &
     writer=$!
-    writes_go_on
+    await_more_writes
     "$1"
-    writes_go_on
+    await_more_writes
     k exec deployment/application --container application -- touch /run/paxos/stop
     wait "$writer"
     in_sidecar list "$prefix/" --keys-only | sort >"$WORK/stored"
     lost=$(awk '$2 == 200 { print $1 }' "$WORK/writes" | sort | comm -23 - "$WORK/stored")
-    [ -z "$lost" ] || fail "acknowledged and lost: $lost"
+    [ -z "$lost" ] || fail "acknowledged writes were lost: $lost"
     awk -v end="$outage_end" -v limit=$RESUME_MS_MAX '
         $2 != 200 { failed++; if (!end || resumed) { print "failed: " $0; bad = 1 }; next }
         before && $3 - before > pause { pause = $3 - before }

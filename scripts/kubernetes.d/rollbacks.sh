@@ -1,7 +1,8 @@
 # shellcheck shell=bash
-# The stages of scripts/kubernetes in which a rollback or a sync asks for fewer pods.
+# The stages of scripts/kubernetes in which a Helm rollback or a GitOps sync reduces the number of
+# pods. Deleting pods without first removing their members would lose the quorum.
 
-# A growth from one node to three times out, and is rolled back once a second node votes.
+# An upgrade from one node to three times out, and is rolled back after a second node has joined.
 stage_rollback() {
     empty_namespace
     helm install paxos k8s/chart -n paxos --set controller.enabled=true,replicas=1 --wait
@@ -10,18 +11,18 @@ stage_rollback() {
         fail "the growth did not time out"
     until_true "another node votes" has_more_voters
     helm rollback paxos 1 -n paxos --wait
-    is_alone_with_its_key
-    # A rollback that removes no pod does not need the nodes.
+    check_single_node
+    # A rollback that removes no pod must work even if the node cannot start.
     helm upgrade paxos k8s/chart -n paxos --reuse-values --set image.tag=missing --no-hooks
     helm rollback paxos 1 -n paxos &
-    until_true "the image is back" says ":$VERSION" \
+    until_true "the image is back" prints ":$VERSION" \
         k get statefulset paxos --output 'jsonpath={.spec.template.spec.containers[0].image}'
     k delete pod paxos-0 --ignore-not-found
     wait $!
-    has_voters 1
+    check_voters 1
 }
 
-# Helm rolls back by itself, as Flux does: the quota keeps the third pod from starting.
+# A quota keeps the third pod from starting, so Helm rolls back automatically, as under Flux.
 stage_atomic() {
     empty_namespace
     helm install paxos k8s/chart -n paxos --set controller.enabled=true,replicas=1 --wait
@@ -29,18 +30,19 @@ stage_atomic() {
     k create quota volumes --hard persistentvolumeclaims=2
     refused "rolled back" helm upgrade paxos k8s/chart -n paxos --reuse-values --set replicas=3 \
         --rollback-on-failure --timeout 45s
-    is_alone_with_its_key
+    check_single_node
 }
 
-is_alone_with_its_key() {
+# Only paxos-0 may remain. It must accept writes, and still have the key from before the growth.
+check_single_node() {
     k wait --for delete --timeout 2m pod/paxos-1 pod/paxos-2
-    has_voters 1
+    check_voters 1
     k exec paxos-0 -- paxos put afterwards kept
     [ "$(k exec paxos-0 -- paxos get before-growth)" = kept ] || fail "a key is lost"
 }
 
-# rendered HOOK VALUES: the objects of `helm template` that are hooks for HOOK, or with "none" the
-# others.
+# rendered HOOK VALUES: prints the chart's objects that are hooks of this type. If HOOK is "none",
+# it prints the objects that are not hooks.
 rendered() {
     helm template paxos k8s/chart -n paxos --set "$2" | awk -v wanted="$1" '
         function flush() { if (index(hook, wanted)) printf "%s", text; text = ""; hook = "none" }
@@ -54,8 +56,8 @@ has_ended() {
     k get job "$1" --output 'jsonpath={.status.conditions[*].type}' | grep -E 'Complete|Failed'
 }
 
-# sync_chart VALUES: as Argo CD does it: first the hooks for an upgrade, at the first sync too, and
-# the rest if they succeed.
+# sync_chart VALUES: applies the chart as Argo CD does. It runs the pre-upgrade hooks, even in the
+# first sync, and applies the other objects if the hooks succeed.
 sync_chart() {
     local hooks job
     hooks=$(rendered pre-upgrade "$1")
@@ -72,22 +74,23 @@ sync_chart() {
 stage_gitops() {
     empty_namespace
     sync_chart controller.enabled=true,replicas=3
-    has_voters 3
+    check_voters 3
     k exec paxos-0 -- paxos put before-growth kept
     # Without the controller, the same sync is refused.
     refused "remove members first" sync_chart replicas=1
-    has_voters 3
+    check_voters 3
     sync_chart controller.enabled=true,replicas=1
-    is_alone_with_its_key
+    check_single_node
 }
 
-# Without the controller, a rollback that would delete pods is refused, and another is not.
+# Without the controller, a rollback must be refused if it would delete pods, and allowed otherwise.
 stage_guard() {
     empty_namespace
     helm install paxos k8s/chart -n paxos --set replicas=1
     helm upgrade paxos k8s/chart -n paxos --set replicas=3
     refused "-guard-" helm rollback paxos 1 -n paxos
-    says 3 k get statefulset paxos --output 'jsonpath={.spec.replicas}' || fail "pods were deleted"
+    prints 3 k get statefulset paxos --output 'jsonpath={.spec.replicas}' ||
+        fail "pods were deleted"
     helm rollback paxos 2 -n paxos
 }
 

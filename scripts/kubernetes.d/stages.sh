@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# The stages of scripts/kubernetes.
+# The main stages of scripts/kubernetes. The function stage_NAME implements the stage NAME.
 
-# page FILE HEADING [N]: runs the Nth block of commands below a heading of a page in docs/.
-page() {
+# run_manual PAGE HEADING [N]: runs the Nth block of shell commands below a heading of docs/PAGE.md.
+run_manual() {
     local commands
     commands=$(awk -v heading="$2" -v wanted="${3:-1}" '
         /^```/ { inside = !inside; if ($0 == "```sh" && found) number++; next }
@@ -12,26 +12,25 @@ page() {
     PS4='$ ' timeout 900 bash -eux -o pipefail -c "$commands"
 }
 
-install() { page start/kubernetes "$@"; }
-operate() { page run/kubernetes-operations "$@"; }
+run_install_guide() { run_manual start/kubernetes "$@"; }
+run_operations_guide() { run_manual run/kubernetes-operations "$@"; }
 
-# refused TEXT COMMAND…: the command must fail, and say this.
+# refused TEXT COMMAND…: the command must fail, and print this text.
 refused() {
-    local said
-    ! said=$("${@:2}" 2>&1) || fail "not refused: ${*:2}"
-    printf '%s\n' "$said"
-    [[ $said == *"$1"* ]] || fail "the refusal lacks \"$1\""
+    local output
+    ! output=$("${@:2}" 2>&1) || fail "not refused: ${*:2}"
+    printf '%s\n' "$output"
+    [[ $output == *"$1"* ]] || fail "the refusal lacks \"$1\""
 }
 
-# Exit status 2 means degraded.
+# status_at POD: prints the node's status. Exit status 2 only means that the cluster is degraded.
 status_at() { k exec "$1" -- paxos status --output json || [ $? = 2 ]; }
 leader() { status_at paxos-0 | grep -o '"leader": *"[^"]*"' | head -n 1 | cut -d '"' -f 4; }
 machine_of() { k get pods "$@" --output 'jsonpath={.items[0].spec.nodeName}'; }
 is_healthy() { k exec "$1" -- paxos health; }
-says() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
 
-# has_voters N: all of them are healthy, and agree on that number.
-has_voters() {
+# check_voters N: waits until the first N nodes are healthy. Each must report exactly N voters.
+check_voters() {
     local number status
     for ((number = 0; number < $1; number++)); do
         until_true "paxos-$number is healthy" is_healthy "paxos-$number"
@@ -40,8 +39,8 @@ has_voters() {
     done
 }
 
-# The machine of the leader, or of another node if the application runs there too.
-victim() {
+# Prints the machine to disrupt: the leader's, or another node's if the application runs there.
+target_machine() {
     local own pod machine
     own=$(machine_of --selector app.kubernetes.io/name=application)
     for pod in "$(leader)" paxos-0 paxos-1 paxos-2; do
@@ -51,6 +50,7 @@ victim() {
     echo "$machine"
 }
 
+# Removes the previous installation, and creates an empty namespace for the next one.
 empty_namespace() {
     kubectl delete namespace paxos --ignore-not-found
     rm -rf keys inventory
@@ -62,10 +62,10 @@ empty_namespace() {
 
 stage_helm() {
     empty_namespace
-    install "Install with Helm"
-    install "An application with the sidecar" 1
-    install "An application with the sidecar" 3
-    operate "Reach the cluster with paxos-ctl"
+    run_install_guide "Install with Helm"
+    run_install_guide "An application with the sidecar" 1
+    run_install_guide "An application with the sidecar" 3
+    run_operations_guide "Reach the cluster with paxos-ctl"
     ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
     rm keys/kubernetes/peer-authority
     paxos-ctl status inventory/kubernetes.yaml
@@ -76,27 +76,29 @@ stage_helm() {
 
 stage_kustomize() {
     empty_namespace
-    install "Install with Kustomize"
-    install "An application with the sidecar" 2
-    install "An application with the sidecar" 3
-    install "Settings"
-    install "Probes"
-    ! paxos-ctl status inventory/kubernetes.yaml | grep "lacks the features" || fail "not raised"
+    run_install_guide "Install with Kustomize"
+    run_install_guide "An application with the sidecar" 2
+    run_install_guide "An application with the sidecar" 3
+    run_install_guide "Settings"
+    run_install_guide "Probes"
+    ! paxos-ctl status inventory/kubernetes.yaml | grep "lacks the features" ||
+        fail "the cluster version was not raised"
     ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
-    operate "Keys"
+    run_operations_guide "Keys"
 }
 
 stage_backups() {
-    operate "Backups" 1
-    operate "Backups" 2
+    run_operations_guide "Backups" 1
+    run_operations_guide "Backups" 2
     paxos snapshot info latest.snapshot
-    backups_outlast_renders
+    backups_survive_renders
 }
 
 backup_files() { k exec deployment/backup-reader -- ls /backups; }
 
-# As under GitOps: the manifests of the backups are rendered without a cluster, and applied.
-backups_outlast_renders() {
+# GitOps tools render the chart without access to the cluster, and apply the result. Doing that
+# repeatedly must not delete any backup.
+backups_survive_renders() {
     local before team
     helm upgrade paxos k8s/chart -n paxos --reuse-values --set backup.keep=1 --wait
     k create job --from cronjob/paxos-backup nightly
@@ -114,7 +116,8 @@ backups_outlast_renders() {
     done
     [ "$(backup_files | grep -cxFf <(echo "$before"))" = "$(wc -l <<<"$before")" ] ||
         fail "a render has deleted a backup: $(backup_files)"
-    [ "$(backup_files | grep -c '^first-')" = 2 ] || fail "not one for both: $(backup_files)"
+    [ "$(backup_files | grep -c '^first-')" = 2 ] ||
+        fail "expected one initial backup per render: $(backup_files)"
     k delete -f first.yaml -f k8s/tools/backup-reader.yaml
 }
 
@@ -122,13 +125,13 @@ restart() {
     k rollout restart statefulset/paxos
     k rollout status --timeout 4m statefulset/paxos
 }
-stage_helm_upgrade() { operate "Upgrade" 1; }
+stage_helm_upgrade() { run_operations_guide "Upgrade" 1; }
 stage_restart() { under_load restart; }
 
 rotate_keys() {
-    operate "Keys"
+    run_operations_guide "Keys"
     paxos-ctl keys rotate --ca peer inventory/kubernetes.yaml
-    has_voters 3
+    check_voters 3
 }
 
 # Rotates a pod's key and a CA. Then runs the daily renewal with a Secret that lacks the root key.
@@ -144,32 +147,35 @@ stage_rotation() {
 
 store_keys() { k patch secret paxos-keys --patch-file /dev/stdin <<<"data: {keys.json: $1}"; }
 
+# Evicts all pods from one machine.
 drain() {
     local machine
-    machine=$(victim)
+    machine=$(target_machine)
     kubectl drain "$machine" --delete-emptydir-data --timeout 4m
-    has_voters 3
+    check_voters 3
     kubectl uncordon "$machine"
-    # Each pod gets a machine of its own again.
+    # A restart spreads the pods over all machines again.
     restart
 }
 stage_drain() { under_load drain; }
 
+# Cuts the power of one machine, and boots it again.
 power() {
     local machine
-    machine=$(victim)
+    machine=$(target_machine)
     "$CLUSTER" node "$KUBERNETES_DIR" stop "$machine"
     sleep 15
-    writes_go_on
+    await_more_writes
     "$CLUSTER" node "$KUBERNETES_DIR" start "$machine"
-    has_voters 3
+    check_voters 3
 }
 stage_power() { under_load power; }
 
+# Deletes all pods at once. The outage ends when the second new pod writes its first log line.
 all_pods() {
     local pod
     k delete pods --selector app.kubernetes.io/name=paxos
-    has_voters 3
+    check_voters 3
     # shellcheck disable=SC2034 # For under_load.
     outage_end=$(for pod in paxos-0 paxos-1 paxos-2; do
         date +%s%3N --date "$(k logs --timestamps $pod | awk 'NR == 1 { print $1 }')"
@@ -177,23 +183,26 @@ all_pods() {
 }
 stage_all_pods() { under_load all_pods; }
 
+# When the kubelet applies fsGroup to a volume, the node's private key becomes readable by the
+# group. The node must correct that, and start.
 fs_group() {
     local volume
     volume=$(k get pvc data-paxos-1 --output 'jsonpath={.spec.volumeName}')
     chmod 00755 "$KUBERNETES_DIR/cluster/volumes/$volume"
     k delete pod paxos-1
-    has_voters 3
-    says "made the key private again" k logs paxos-1 || fail "the kubelet did not apply fsGroup"
+    check_voters 3
+    prints "made the key private again" k logs paxos-1 || fail "the kubelet did not apply fsGroup"
     paxos-ctl plan inventory/kubernetes.yaml
 }
 stage_fs_group() { under_load fs_group; }
 
+# Scaling the StatefulSet by hand must be harmless, and three mistakes must be refused.
 stage_scale() {
     k scale statefulset/paxos --replicas 4
-    until_true "paxos-3 waits" says "waiting to be added" k exec paxos-3 -- paxos status
+    until_true "paxos-3 waits" prints "waiting to be added" k exec paxos-3 -- paxos status
     [ "$(k get pdb paxos --output 'jsonpath={.status.disruptionsAllowed}')" = 1 ] ||
-        fail "a pod that waits blocks evictions"
-    operate "Grow and shrink with Helm" 3
+        fail "a pod that is not a member yet blocks evictions"
+    run_operations_guide "Grow and shrink with Helm" 3
     k wait --for delete --timeout 1m pod/paxos-3
     refused "log_levle" helm upgrade paxos k8s/chart -n paxos --reuse-values \
         --set settings.log_levle=debug
@@ -204,76 +213,81 @@ stage_scale() {
 }
 
 resize() {
-    operate "Grow and shrink with Helm" 1
-    has_voters 5
-    operate "Grow and shrink with Helm" 2
-    has_voters 3
+    run_operations_guide "Grow and shrink with Helm" 1
+    check_voters 5
+    run_operations_guide "Grow and shrink with Helm" 2
+    check_voters 3
 }
+
+# The ids of removed members cannot be reused, so growing a second time needs new ids.
 regrow() {
     local grow=(helm upgrade paxos k8s/chart -n paxos --reuse-values --set replicas=5 --wait)
     refused "add --set ids.paxos-3=10,ids.paxos-4=11" "${grow[@]}"
     "${grow[@]}" --set ids.paxos-3=10,ids.paxos-4=11
-    has_voters 5
-    operate "Grow and shrink with Helm" 2
-    has_voters 3
+    check_voters 5
+    run_operations_guide "Grow and shrink with Helm" 2
+    check_voters 3
 }
+
 stage_resize() {
     under_load resize
     under_load regrow
 }
 
 inventory_resize() {
-    operate "Grow and shrink with an inventory" 1
-    has_voters 5
-    operate "Grow and shrink with an inventory" 2
-    has_voters 3
+    run_operations_guide "Grow and shrink with an inventory" 1
+    check_voters 5
+    run_operations_guide "Grow and shrink with an inventory" 2
+    check_voters 3
 }
 stage_inventory_resize() { under_load inventory_resize; }
 
 lost_volume() {
-    operate "A volume is lost"
-    has_voters 3
-    says "lost with its log" paxos-ctl keys list inventory/kubernetes.yaml ||
+    run_operations_guide "A volume is lost"
+    check_voters 3
+    prints "lost with its log" paxos-ctl keys list inventory/kubernetes.yaml ||
         fail "the lost key was not revoked"
 }
 stage_lost_volume() { under_load lost_volume; }
 
+# If the Secret with the CAs is lost, the chart must not create new CAs.
 stage_lost_secret() {
     k delete secret paxos-keys
     helm upgrade paxos k8s/chart -n paxos --reuse-values --no-hooks
-    until_true "the Job refuses" says "creating the cluster again" \
+    until_true "the Job refuses" prints "creating the cluster again" \
         k logs --selector app.kubernetes.io/name=paxos-job --tail 20
     ! k get secret paxos-keys 2>/dev/null || fail "new keys were made"
-    operate "The Secret with the CAs is lost" 2
+    run_operations_guide "The Secret with the CAs is lost" 2
     paxos snapshot info latest.snapshot
-    operate "The Secret with the CAs is lost" 1
+    run_operations_guide "The Secret with the CAs is lost" 1
     helm upgrade paxos k8s/chart -n paxos --reuse-values --wait
-    has_voters 3
+    check_voters 3
 }
 
 stage_restore() {
     k exec paxos-0 -- paxos put app/before-restore kept
-    until_true "paxos-0 has it" says kept k exec paxos-0 -- paxos get app/before-restore
+    until_true "paxos-0 has it" prints kept k exec paxos-0 -- paxos get app/before-restore
     k scale statefulset/paxos --replicas 1
     k wait --for delete --timeout 1m pod/paxos-1 pod/paxos-2
-    operate "Restore, or a lost quorum" 1
-    operate "Restore, or a lost quorum" 2
-    has_voters 3
-    until_true "the application reads restored data" says kept in_sidecar get app/before-restore
+    run_operations_guide "Restore, or a lost quorum" 1
+    run_operations_guide "Restore, or a lost quorum" 2
+    check_voters 3
+    until_true "the application reads restored data" prints kept in_sidecar get app/before-restore
 }
 
-# This Kubernetes cannot expand volumes, so only the StatefulSet's part runs.
+# This Kubernetes cannot expand volumes, so only the commands that change the StatefulSet are run.
 volume_size() {
-    operate "Grow the volumes" 2
-    has_voters 3
+    run_operations_guide "Grow the volumes" 2
+    check_voters 3
 }
 stage_volume_size() { under_load volume_size; }
 
 stage_uninstall() {
-    operate "Uninstall"
-    install "Install with Helm"
+    run_operations_guide "Uninstall"
+    run_install_guide "Install with Helm"
 }
 
+# Commands for a second cluster of the same name must not use the keys of the first.
 stage_second_cluster() {
     kubectl create namespace second
     sed 's/namespace: paxos/namespace: second/' inventory/kubernetes.yaml >inventory/second.yaml
@@ -284,7 +298,7 @@ stage_second_cluster() {
     kubectl delete namespace second
 }
 
-# With two machines, the third pod must not be scheduled.
+# The production overlay allows one pod per machine, so with two machines one pod must stay pending.
 stage_production() {
     local placed
     kubectl create namespace production
@@ -293,7 +307,7 @@ stage_production() {
         sed -e "s/cpu: \"1\"/cpu: 10m/; s/4Gi/128Mi/" \
             -e 's/^      serviceAccountName:.*/&\n      nodeSelector: {pool: two}/' |
         kubectl apply --namespace production --filename -
-    until_true "a pod cannot be scheduled" says "topology spread" \
+    until_true "a pod cannot be scheduled" prints "topology spread" \
         kubectl describe pods --namespace production
     placed=$(kubectl get pods --namespace production --output 'jsonpath={..spec.nodeName}')
     [ "$(wc -w <<<"$placed")" -le 2 ] || fail "the pods are on $placed"
@@ -301,14 +315,16 @@ stage_production() {
 }
 
 upgrade() {
-    operate "Upgrade" 2
+    run_operations_guide "Upgrade" 2
     paxos-ctl status inventory/kubernetes.yaml || [ $? = 2 ]
-    has_voters 3
-    says "lacks the features" paxos-ctl status inventory/kubernetes.yaml || fail "status is silent"
-    operate "Upgrade" 3
-    has_voters 3
+    check_voters 3
+    prints "lacks the features" paxos-ctl status inventory/kubernetes.yaml ||
+        fail "status does not report the old cluster version"
+    run_operations_guide "Upgrade" 3
+    check_voters 3
 }
 
+# Installs an earlier release from its own manifests, and upgrades it under load.
 stage_upgrade() {
     empty_namespace
     node_image old "${OLD_PAXOS:?}"

@@ -1,13 +1,18 @@
 #!/usr/bin/env bash
-# store.sh PAXOS PAXOS_CTL: three nodes and a sidecar in the current folder, as the store of the
-# control plane of cluster.sh. The rights are those that docs/use/etcd.md names.
-set -euo pipefail
+# Usage: store.sh PAXOS PAXOS_CTL
+#
+# Replaces etcd as the store of the Kubernetes control plane that cluster.sh starts. It runs three
+# nodes and a sidecar in ./store, with the permissions that the manual gives for Kubernetes.
 
-export PAXOS_KEYS_DIR=$PWD/store/keys PAXOS_INVENTORY=$PWD/store/inventory.yaml
+set -euo pipefail
+# shellcheck source=scripts/fixtures/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../fixtures/cluster.sh"
+
+PAXOS=$1 PAXOS_CTL=$2
 mkdir store
-"$2" init --local >"$PAXOS_INVENTORY"
-"$2" deploy --yes
-"$2" keys issue apiserver --role write:/registry/,write-prefix:compact_rev_key,compact
-"$2" ssh-config --person apiserver >"$PAXOS_KEYS_DIR/apiserver.config"
-exec "$1" sidecar --ssh-config "$PAXOS_KEYS_DIR/apiserver.config" --socket off --api-socket off \
+enter_cluster_folder store
+deploy_local_cluster
+paxos-ctl keys issue apiserver --role write:/registry/,write-prefix:compact_rev_key,compact
+paxos-ctl ssh-config --person apiserver >keys/apiserver.config
+exec paxos sidecar --ssh-config "$PWD/keys/apiserver.config" --socket off --api-socket off \
     --etcd-listen 127.0.0.1:2379 --etcd-auth none

@@ -1,21 +1,25 @@
 # shellcheck shell=bash
-# Fetches packages of Debian without installing them. The caller defines `lacking` and `say`.
+# Downloads and unpacks Debian packages without installing them.
 
-# enter_sid FOLDER: goes there, and fetches the lists that `sid` needs.
+# shellcheck source=scripts/sourced.d/reporting.sh
+. "$(dirname "${BASH_SOURCE[0]}")/reporting.sh"
+
+# enter_sid FOLDER: changes to the folder, and downloads the package lists of Debian unstable (sid)
+# into it. The machine's own lists are not changed.
 enter_sid() {
     local mirror
-    command -v apt-get >/dev/null || lacking "it needs Debian's apt-get"
+    command -v apt-get >/dev/null || cannot_run "this script needs Debian's apt-get"
     # shellcheck disable=SC2016 # apt fills this in
     mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' |
-        grep '/debian/$' | sed -n 1p) || lacking "apt knows no mirror of Debian"
+        grep '/debian/$' | sed -n 1p) || cannot_run "apt knows no mirror of Debian"
     mkdir -p "$1/lists/partial"
     cd "$1" || exit
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >sid.list
     : >status
-    sid update >&2 || lacking "cannot read the list of Debian's sid"
+    sid update >&2 || cannot_run "cannot download the package lists of Debian's sid"
 }
 
-# sid ARGUMENT…: apt-get with the lists in the current folder.
+# sid ARGUMENT…: runs apt-get with the package lists that enter_sid put into the current folder.
 sid() {
     apt-get -q -o "Dir::Etc::SourceList=$PWD/sid.list" -o Dir::Etc::SourceParts=- \
         -o "Dir::State::Lists=$PWD/lists" -o "Dir::State::Status=$PWD/status" \
@@ -27,7 +31,7 @@ fetch_go() (
     enter_sid "$1"
     mapfile -t packages < <(sid install --simulate --no-install-recommends \
         golang-go golang-etcd-server-dev | awk '/^Inst golang/ { print $2 }')
-    sid download "${packages[@]}" >&2 || lacking "cannot download Go from Debian's sid"
+    sid download "${packages[@]}" >&2 || cannot_run "cannot download Go from Debian's sid"
     for package in *.deb; do dpkg -x "$package" .; done
     rm -r ./*.deb lists
     touch fetched
@@ -40,18 +44,19 @@ need_go() {
     export GO111MODULE=off CGO_ENABLED=0
 }
 
-# Debian's package starts a server when it is installed; unpacked it does not.
+# Puts prometheus and promtool on the PATH. Debian's package is only unpacked, because installing it
+# would start a server.
 need_prometheus() {
     local folder=$PWD/target/monitoring
     export PATH="$PATH:$folder/prometheus/usr/bin"
     command -v prometheus >/dev/null && command -v promtool >/dev/null && return
     command -v apt-get >/dev/null ||
-        lacking "prometheus and promtool are missing; install Prometheus"
+        cannot_run "prometheus and promtool are missing; install Prometheus"
     say "fetching Debian's Prometheus"
     mkdir -p "$folder/package"
     download() { (cd "$folder/package" && apt-get download -q prometheus >&2); }
-    # A new machine has no lists of packages yet.
+    # A new machine has no package lists yet.
     download || { apt-get update -q >&2 && download; } ||
-        lacking "the package cannot be downloaded; install Prometheus"
+        cannot_run "the package cannot be downloaded; install Prometheus"
     dpkg -x "$folder"/package/prometheus_*.deb "$folder/prometheus"
 }

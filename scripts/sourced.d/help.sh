@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# A script sources this before it does anything else, even before it changes folder. If one of its
-# arguments is --help or -h, this prints the script's header comment and ends the script.
+# Handles --help and -h: prints the calling script's header comment, and exits. Source this file
+# before doing anything else, and before changing directory.
 
 exit_after_help() {
     local word

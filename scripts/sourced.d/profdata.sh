@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# For the scripts that build with a profile of runs.
+# For the scripts that build with profile-guided optimisation.
 
-# Prints the path of an llvm-profdata that can read what rustc's programs write: one of the same
-# major version of LLVM. Exit status 69 if there is none.
+# Prints the path of an llvm-profdata with the same major LLVM version as rustc, because other
+# versions cannot read the profiles. Downloads one if necessary, and returns 69 if that fails.
 find_profdata() {
     local major fetched found
     major=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Draws the table beside etcd and ZooKeeper in docs/internals/benchmarks.md as a bar chart.
+"""Draws a bar chart of the comparison with etcd and ZooKeeper in docs/internals/benchmarks.md.
 
     scripts/chart.py            writes docs/images/peers.svg
-    scripts/chart.py --check    exit status 1 if that file does not show the table
+    scripts/chart.py --check    exits with 1 if that file does not match the table
 """
 
 import argparse
@@ -12,29 +12,33 @@ from pathlib import Path
 from typing import List, Tuple
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
+# Only the rows that end with this text are drawn.
 SUFFIX = ", per second"
 COLOURS = ["#1a7f64", "#8c959f", "#c4cad1"]
-LEFT, BAR_MAX, BAR, GAP, TOP = 270, 340, 14, 14, 44
+# In pixels: the margins, the longest bar, the thickness of a bar, and the gap between workloads.
+LEFT, TOP, BAR_MAX, BAR, GAP = 270, 44, 340, 14, 14
 
+# A workload's name, and each system's result as a number and as the text of its table cell.
 Row = Tuple[str, List[Tuple[int, str]]]
 
 
 def read_table() -> Tuple[List[str], List[Row]]:
-    """The names of the three systems, and their requests per second for each kind of work."""
+    """Returns the names of the three systems, and their requests per second for each workload."""
     page = (DOCS / "internals" / "benchmarks.md").read_text("utf-8")
     section = page.split("## Beside etcd and ZooKeeper")[1]
     lines = section[section.index("\n|") + 1 :].split("\n\n")[0].splitlines()
     head, _, *body = [[cell.strip() for cell in line.split("|")[1:5]] for line in lines]
     rows = [
-        (work[: -len(SUFFIX)], [(int(cell.split()[0].replace(",", "")), cell) for cell in cells])
-        for work, *cells in body
-        if work.endswith(SUFFIX)
+        (workload[: -len(SUFFIX)],
+         [(int(cell.split()[0].replace(",", "")), cell) for cell in cells])
+        for workload, *cells in body
+        if workload.endswith(SUFFIX)
     ]
     return ["paxos", *head[2:]], rows
 
 
 def draw(names: List[str], rows: List[Row]) -> str:
-    """All bars have one scale."""
+    """Returns the chart as SVG. All bars have the same scale."""
     width, step = LEFT + BAR_MAX + 180, BAR * len(names) + GAP
     scale = BAR_MAX / max(max(figures)[0] for _, figures in rows)
     parts = [
@@ -43,15 +47,15 @@ def draw(names: List[str], rows: List[Row]) -> str:
         '<rect width="100%" height="100%" fill="white"/>',
         '<text x="12" y="24" font-weight="bold">Requests per second, three nodes</text>',
     ]
-    for place, (name, colour) in enumerate(zip(names, COLOURS)):
-        x = LEFT + 120 * place
+    for index, (name, colour) in enumerate(zip(names, COLOURS)):
+        x = LEFT + 120 * index
         parts.append(f'<rect x="{x}" y="14" width="12" height="12" fill="{colour}"/>')
         parts.append(f'<text x="{x + 17}" y="24">{escape(name)}</text>')
-    for number, (work, figures) in enumerate(rows):
+    for number, (workload, figures) in enumerate(rows):
         top = TOP + step * number
-        parts.append(f'<text x="12" y="{top + 25}">{escape(work)}</text>')
-        for place, ((figure, cell), colour) in enumerate(zip(figures, COLOURS)):
-            y, length = top + BAR * place, round(figure * scale)
+        parts.append(f'<text x="12" y="{top + 25}">{escape(workload)}</text>')
+        for index, ((figure, cell), colour) in enumerate(zip(figures, COLOURS)):
+            y, length = top + BAR * index, round(figure * scale)
             size = f'width="{length}" height="{BAR - 2}"'
             parts.append(f'<rect x="{LEFT}" y="{y}" {size} fill="{colour}"/>')
             parts.append(f'<text x="{LEFT + length + 5}" y="{y + 10}">{cell}</text>')

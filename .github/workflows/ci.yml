@@ -10,7 +10,7 @@ on:
 permissions:
   contents: read
 
-# A new push to a pull request ends the run of the one before.
+# A new push to a pull request cancels the run of the previous push.
 concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
@@ -34,7 +34,7 @@ jobs:
           - instructions cost
 
     # The checks fetch etcd from a Debian mirror, and create network namespaces and mounts as root.
-    # The test clusters keep their data and programs in /dev/shm. scripts/instructions has records
+    # The test clusters keep their data and programs in /dev/shm. scripts/instructions has baselines
     # for exactly this compiler: the first release of the version that Cargo.toml names.
     container:
       image: rust:1.95.0-bookworm

@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# For scripts/release: what a .deb has beside the files of the archive.
+# Builds the .deb, and the metadata that it adds to the archive's files. Part of scripts/release.
 
 maintainer() { git log -1 --format='%an <%ae>'; }
 
-# library_packages PROGRAM: the packages that a dynamically linked program needs, with versions.
+# library_packages PROGRAM: prints the packages and versions that a dynamically linked binary needs.
 library_packages() (
     command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps is missing; install dpkg-dev"
-    # It runs only in a source package.
+    # dpkg-shlibdeps works only inside a source package, so create an empty one.
     folder=$(mktemp -d)
     trap 'rm -r "$folder"' EXIT
     cd "$folder" || exit
@@ -60,7 +60,7 @@ paxos-ssh ($VERSION) unstable; urgency=medium
 END
 }
 
-# pack_deb ROOT ARCHITECTURE static|dynamic: ROOT has the files below usr.
+# pack_deb ROOT ARCHITECTURE static|dynamic: builds the package from the files in ROOT/usr.
 pack_deb() {
     local documents=$1/usr/share/doc/paxos-ssh
     deb_copyright >"$documents/copyright"

@@ -1,10 +1,12 @@
 # shellcheck shell=bash
-# For scripts/release: refuses programs that would not run where they are packed.
+# Rejects binaries that would not run on the systems that their package is for. Part of
+# scripts/release.
 
 declare -rA ELF_MACHINE=([x86_64]='Advanced Micro Devices X86-64' [aarch64]=AArch64)
 readonly BUILD_STATIC='scripts/release without --programs builds static ones'
 
-# The lines in which a program describes itself; see docs/internals/formats.md.
+# description FILE: prints the version and features that are embedded in a binary; see
+# docs/internals/formats.md.
 description() { grep -aoE 'paxos-(build|supports)/1 [a-z0-9 .=-]+;' "$1" | sort -u | xargs; }
 
 is_dynamic() { [[ $(readelf --program-headers --dynamic "$1") =~ INTERP|\(NEEDED\) ]]; }
@@ -13,7 +15,7 @@ check_architecture() {
     local file=$1 architecture=${1##*/paxos-linux-} machine
     [ -n "${ELF_MACHINE[${architecture:-none}]:-}" ] ||
         fail "$file is named for neither x86_64 nor aarch64; rename it, or move it away"
-    # readelf only warns of a file that is cut short.
+    # For a truncated file, readelf prints a warning but does not fail.
     [ -z "$(readelf --file-header --segments --sections "$file" 2>&1 >/dev/null)" ] ||
         fail "$file is not a complete Linux program; copy the built paxos there"
     machine=$(readelf --file-header "$file" | sed -n 's/^ *Machine: *//p')
@@ -40,7 +42,7 @@ check_linking() {
         fail "$1 is dynamically linked, but the image has no C library and hosts may have" \
             "another; $BUILD_STATIC, and --dynamic packs this one for systems like this machine"
     elif ! grep -qa GLIBC_TUNABLES "$1"; then
-        fail "$1 has another C library than glibc, whose notice is packed; $BUILD_STATIC"
+        fail "$1 does not use glibc, but the licence notices are for glibc; $BUILD_STATIC"
     fi
 }
 
@@ -63,7 +65,7 @@ check_programs() {
         fail "$ours does not run as paxos on this machine; $BUILD_STATIC"
 }
 
-# copy_programs FROM TO: the copies have no symbols, as Debian requires.
+# copy_programs FROM TO: copies the binaries and strips their symbols, as Debian requires.
 copy_programs() {
     local file strip
     install -D -t "$2" "$1"/paxos-linux-*

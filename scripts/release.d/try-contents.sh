@@ -1,20 +1,21 @@
 # shellcheck shell=bash
-# For scripts/try-release: checks which files the packages have, and runs lintian.
+# Checks that the packages contain the right files, and runs lintian. Part of scripts/try-release.
 
-# has FOLDER FILE...
-has() {
+# require_files FOLDER FILE...: each file must exist in the folder, and must not be empty.
+require_files() {
     local file
     for file in "${@:2}"; do
         [ -s "$1/$file" ] || fail "${1#"$WORK"/} lacks $file"
     done
 }
 
-# check_notices PREFIX
+# check_notices PREFIX: the licence notices must cover the linked libraries. A static binary also
+# contains the C and GCC runtime libraries.
 check_notices() {
     local text notices=share/doc/paxos-ssh/THIRD-PARTY-NOTICES
     local texts=('Component: russh ' 'Component: tokio ' 'Component: Rust standard library'
         '--- aws-lc/LICENSE' '--- c_src/mimalloc/')
-    has "$1" share/doc/paxos-ssh/LICENSE $notices
+    require_files "$1" share/doc/paxos-ssh/LICENSE $notices
     if [[ $(readelf --program-headers "$1/bin/paxos") != *INTERP* ]]; then
         texts+=('Component: GNU C Library' 'GNU LESSER GENERAL PUBLIC LICENSE'
             'Component: GCC runtime library' 'GCC RUNTIME LIBRARY EXCEPTION')
@@ -24,7 +25,7 @@ check_notices() {
     done
 }
 
-# check_links FOLDER: each relative link of its pages leads to a file.
+# check_links FOLDER: each relative link in the folder's Markdown pages must lead to a file.
 check_links() {
     local page link
     while IFS=: read -r page link; do
@@ -34,13 +35,13 @@ check_links() {
     done < <(grep -roE --include='*.md' '\]\([^)# ]+' "$1")
 }
 
-# check_installed PREFIX: what both the archive and the .deb have.
+# check_installed PREFIX: checks the files that are in both the archive and the .deb.
 check_installed() {
     local documents=$1/share/doc/paxos-ssh
-    has "$1" bin/paxos{,-ctl} share/man/man1/paxos{,-ctl}.1.gz \
+    require_files "$1" bin/paxos{,-ctl} share/man/man1/paxos{,-ctl}.1.gz \
         share/bash-completion/completions/paxos{,-ctl}
-    has "$documents" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md k8s/monitoring/rules.yaml \
-        k8s/monitoring/dashboards/overview.json inventory/{local,three-hosts}.yaml
+    require_files "$documents" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md \
+        k8s/monitoring/{rules.yaml,dashboards/overview.json} inventory/{local,three-hosts}.yaml
     check_notices "$1"
     check_links "$documents"
 }

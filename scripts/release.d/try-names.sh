@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# For scripts/try-release: the packaged program looks up names on systems other than the one that
-# built it. A static glibc crashes if it loads the name service modules of another release.
+# Checks that the packaged binary can resolve host names on systems other than the one that built
+# it. A statically linked glibc crashes if it loads the name service (NSS) modules of another glibc
+# version. Part of scripts/try-release.
 
 readonly RELEASES=(bullseye bookworm trixie)
 readonly HOSTS_LINE='hosts: files mdns4_minimal [NOTFOUND=return] resolve [!UNAVAIL=return] dns'
@@ -8,7 +9,7 @@ readonly LISTED=listed.example LISTED_ADDRESS=127.0.0.7 OWN_NAME=own-name
 # No node listens, so a refused connection shows that the name was resolved.
 readonly RESOLVED='Connection refused' UNRESOLVED='cannot resolve' UNREACHABLE_STATUS=69
 
-# root_with_modules RELEASE: only unpacked, because no service has to run.
+# root_with_modules RELEASE: unpacks a root file system of this Debian release, with NSS modules.
 root_with_modules() {
     local mirror
     mirror=$(grep -v '^ *#' "$(apt_sources)" | grep -oE '[a-z+]+://[^ ]+' | sed -n 1p)
@@ -18,7 +19,7 @@ root_with_modules() {
     echo "$HOSTS_LINE myhostname" >"$WORK/$1/etc/nsswitch.conf"
 }
 
-# Credentials of no cluster: the client reads them before it connects.
+# Creates dummy credentials, because the client reads them before it connects.
 make_credentials() {
     mkdir "$WORK/keys"
     ssh-keygen -q -t ed25519 -N '' -f "$WORK/keys/ca"
@@ -27,7 +28,8 @@ make_credentials() {
     echo "@cert-authority *.main.paxos $(cat "$WORK/keys/ca.pub")" >"$WORK/keys/known_hosts"
 }
 
-# look_up ROOT NAME PATTERN: prints the verdict, and fails unless the message matches.
+# look_up ROOT NAME PATTERN: has `paxos` connect to NAME from inside the root file system. Its error
+# message must match the pattern.
 look_up() {
     local message status=0
     cat >"$WORK/$1/keys/ssh_config" <<END
@@ -50,6 +52,7 @@ END
     fi
 }
 
+# in_root ROOT: checks four kinds of name in one root file system. Runs in new namespaces.
 in_root() {
     local root=$WORK/$1 own=$RESOLVED status=0 device
     echo $OWN_NAME >/proc/sys/kernel/hostname
@@ -65,7 +68,7 @@ in_root() {
     echo "$LISTED_ADDRESS $LISTED" >"$root/etc/hosts"
     echo 'nameserver 127.0.0.1' >"$root/etc/resolv.conf"
     if [ "$1" = image ]; then
-        # Nothing there knows the name.
+        # The image has no NSS module that resolves the machine's own name.
         own="$RESOLVED|$UNRESOLVED"
     else
         chroot "$root" getent hosts $OWN_NAME >/dev/null || fail "myhostname does not work in $1"

@@ -1,17 +1,19 @@
 # shellcheck shell=bash
-# Accounts of a host use its node through the host's own sshd. Part of scripts/testbed.
+# Checks the permissions of Unix accounts that log in through a host's own sshd and use its node.
+# Part of scripts/testbed, which defines `quietly STATUS COMMAND…`: the command must exit with this
+# status, and its output is saved in $PLACE/operator/said. Status 77 means "permission denied".
 
-# The columns of tests/golden/rights.txt; account uN has the Nth.
+# The permissions in the columns of tests/golden/rights.txt. The account uN gets those of column N.
 readonly ACCOUNT_RIGHTS=(read write:app/ compact backup admin)
 
-# login ACCOUNT HOST WORDS…: from the bastion, without an ssh_config.
+# login ACCOUNT HOST COMMAND…: runs the command over ssh from the bastion, without an ssh_config.
 login() {
     inside bastion ssh -F /dev/null -i "$PLACE/operator/key" -o BatchMode=yes -o LogLevel=error \
         -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null "$1@$(address "$2")" "${@:3}"
 }
 
-# told STATUS TEXT COMMAND…: it ends with this status, and says this.
-told() {
+# expect_output STATUS TEXT COMMAND…: the command must exit with this status, and print this text.
+expect_output() {
     quietly "$1" "${@:3}"
     grep -qF -- "$2" "$PLACE/operator/said" || fail "no \"$2\" in: $(cat "$PLACE/operator/said")"
 }
@@ -32,25 +34,27 @@ make_accounts() {
     done
 }
 
-# with_accounts ENTRIES: writes the inventory of three hosts.
+# with_accounts ENTRIES: writes an inventory of three hosts, with these entries in paxos_accounts.
 with_accounts() {
     inventory | sed "/h[4-7]: /d; /ansible_become/a\\    paxos_accounts: {$1}" \
         >"$PLACE/operator/inventory.yaml"
 }
 
+# An account that the inventory does not list may query the cluster's status, and nothing else.
 accounts_without_an_entry() {
     local words host
-    for host in h1 h2 h3; do told 0 healthy login alice $host paxos status; done
+    for host in h1 h2 h3; do expect_output 0 healthy login alice $host paxos status; done
     for words in health members leader; do quietly 0 login alice h1 paxos $words; done
-    told 77 'paxos_accounts: {"alice": write}' login alice h1 paxos put k v
+    expect_output 77 'paxos_accounts: {"alice": write}' login alice h1 paxos put k v
     for words in metrics trust 'config show' 'get k' 'lock k' 'watch k' batch 'snapshot info'; do
-        told 77 '@h1 (alice) may not' login alice h1 paxos "$words" </dev/null
+        expect_output 77 '@h1 (alice) may not' login alice h1 paxos "$words" </dev/null
     done
-    told 77 sudo login alice h1 paxos --socket /var/lib/paxos/testbed/paxos.sock status
-    # A claim adds no right.
+    expect_output 77 sudo login alice h1 paxos --socket /var/lib/paxos/testbed/paxos.sock status
+    # Claiming to be another user in the environment must not add any permission.
     quietly 77 login alice h1 env LOGNAME=ops SUDO_USER=ops paxos get k
 }
 
+# Each account tries every command in tests/golden/rights.txt, where + is allowed and - is denied.
 accounts_against_the_table() {
     local column entries=''
     for column in "${!ACCOUNT_RIGHTS[@]}"; do
@@ -70,7 +74,8 @@ accounts_against_the_table() {
     done
 }
 
-# Sixteen watches are all that one account may have. They end when it loses its right.
+# An account may run 16 commands at once, and reaching that limit must not block other accounts.
+# Its running commands must end when it loses its permissions.
 accounts_at_their_limit() {
     local watches tries=0
     # shellcheck disable=SC2016 # The host's shell expands it.
@@ -81,18 +86,18 @@ accounts_at_their_limit() {
         ((++tries < PATIENCE)) || fail "the watches do not begin: $(cat "$PLACE/operator/watches")"
         sleep 0.1
     done
-    told 75 'allows 16 per account' login alice h1 paxos status
+    expect_output 75 'allows 16 per account' login alice h1 paxos status
     quietly 0 login ops h1 sudo paxos status
     quietly 0 login u0 h1 paxos status
     with_accounts '"*": none'
     quietly 0 ctl deploy --yes
-    timeout 30 tail --pid $watches -f /dev/null || fail "the watches outlast their right"
+    timeout 30 tail --pid $watches -f /dev/null || fail "the watches continue without permission"
     [ "$(grep -c 'may not' "$PLACE/operator/watches")" = 16 ] ||
-        fail "the watches said: $(cat "$PLACE/operator/watches")"
+        fail "the watches printed: $(cat "$PLACE/operator/watches")"
     quietly 77 login alice h1 paxos status
 }
 
-# The program itself goes through the bastion, whose block stands in the same file.
+# `paxos -F` must follow a ProxyJump to a bastion that is defined in the same ssh_config.
 through_proxy_jump() {
     local config=$PLACE/operator/jump_config
     sed -n '/^Host h1$/,/^$/{s/ProxyCommand .*/ProxyJump bastion/; p}' "$KEYS/ssh_config" >"$config"
@@ -101,12 +106,12 @@ through_proxy_jump() {
     operator ssh -F "$PLACE/operator/ssh_config" -G bastion |
         grep -E '^(hostname|user|identityfile|userknownhostsfile) ' >>"$config"
     ln -s "$PAXOS_CTL" "$PLACE/operator/paxos"
-    told 0 healthy operator "$PLACE/operator/paxos" -F "$config" status
-    told 0 'no changes' operator "$PLACE/operator/paxos" -F "$config" history k
+    expect_output 0 healthy operator "$PLACE/operator/paxos" -F "$config" status
+    expect_output 0 'no changes' operator "$PLACE/operator/paxos" -F "$config" history k
 }
 
 accounts() {
-    say "deploy three nodes; an account without an entry may only look"
+    say "deploy three nodes; an account without an entry may only query the status"
     make_accounts
     with_accounts ''
     quietly 0 ctl deploy --yes
@@ -114,25 +119,25 @@ accounts() {
     accounts_without_an_entry
     through_proxy_jump
 
-    say "accounts have the rights of the table"
+    say "accounts have the permissions that tests/golden/rights.txt lists"
     accounts_against_the_table
 
-    say "one line gives a group rights, and the history names the account"
+    say "one entry gives a group permissions, and the history shows which account wrote"
     with_accounts '"%staf2": write'
-    told 1 'has no group "staf2"' ctl plan
+    expect_output 1 'has no group "staf2"' ctl plan
     with_accounts '"%staff2": write'
     quietly 0 ctl deploy --yes
-    told 0 'nothing to do' ctl deploy --yes
+    expect_output 0 'nothing to do' ctl deploy --yes
     quietly 0 login alice h2 paxos put k v
     quietly 0 login ops h3 sudo paxos put k w
-    told 0 "unix:$(login alice h2 id -u)@h2 (alice)" login alice h1 paxos history k
-    told 0 'local (ops)' login alice h1 paxos history k
+    expect_output 0 "unix:$(login alice h2 id -u)@h2 (alice)" login alice h1 paxos history k
+    expect_output 0 'local (ops)' login alice h1 paxos history k
     cat "$PLACE/operator/said" >&2
 
     say "one account at its limit does not block others"
     accounts_at_their_limit
 
-    say "a node that is down is an outage, and destroy leaves nothing"
+    say "a stopped node is reported as unavailable, and destroy removes the accounts' directory"
     quietly 0 ctl stop h1 --yes
     quietly 69 login alice h1 paxos status
     quietly 0 ctl destroy --confirm testbed

@@ -1,13 +1,14 @@
 # shellcheck shell=bash
-# gunicorn under `paxos elect` on three hosts, with the unit of docs/use/coordination.md: reloaded
-# on all of them, stopped, and cut off. Part of scripts/testbed.
+# Runs gunicorn under `paxos elect` on three hosts, with the manual's example systemd unit. Only one
+# host may serve at a time, while the unit is reloaded, stopped, and cut off from the other nodes.
+# Part of scripts/testbed, which defines `on HOST SCRIPT` to run a script as root on a host.
 
 readonly SERVICE_PORT=8000
 
-# How long a step may take, in seconds: several times the lease of a lock.
-readonly SERVICE_PATIENCE=60
+# The timeout of each step, in seconds. It is several times the TTL of a lock.
+readonly SERVICE_TIMEOUT=60
 
-# A request for /slow is in flight for as long as its file is there.
+# The web application. A request for /slow stays in flight until /srv/in-flight is deleted.
 readonly APPLICATION='
 import pathlib, time
 
@@ -21,41 +22,42 @@ def application(request, respond):
     return [b"served"]
 '
 
-# The first unit in the manual.
+# Prints the first systemd unit on the manual's page about coordination.
 manual_unit() { sed -n '/^\[Service\]/,$ { /^```/q; p; }' docs/use/coordination.md; }
 
-# soon WHAT COMMAND…: waits until it succeeds.
-soon() {
-    local end=$((SECONDS + SERVICE_PATIENCE))
+# wait_until CONDITION COMMAND…: repeats the command until it succeeds.
+wait_until() {
+    local end=$((SECONDS + SERVICE_TIMEOUT))
     until "${@:2}"; do
-        [ $SECONDS -lt $end ] || fail "waited in vain until $1"
+        [ $SECONDS -lt $end ] || fail "timed out while waiting until $1"
         sleep 0.1
     done
 }
 
-# answers HOST [PATH]: its gunicorn serves a request from the bastion.
-answers() {
-    [ "$(inside bastion curl --silent --noproxy '*' --max-time $SERVICE_PATIENCE \
+# serves HOST [PATH]: succeeds if the host's gunicorn serves a request from the bastion.
+serves() {
+    [ "$(inside bastion curl --silent --noproxy '*' --max-time $SERVICE_TIMEOUT \
         "http://$(address "$1"):$SERVICE_PORT/${2:-}")" = served ]
 }
 
 has_waiters() { [ "$(on h3 'paxos lock --show services/app' | grep -c ^waiter)" = "$1" ]; }
 
-# only_active HOST: waits until it serves; no other does by then.
+# only_active HOST: waits until this host serves. No other host may serve at that point.
 only_active() {
     local name
-    soon "$1 serves" answers "$1"
+    wait_until "$1 serves" serves "$1"
     for name in $HOSTS; do
-        [ "$name" = "$1" ] || ! answers "$name" || fail "$name serves beside $1"
+        [ "$name" = "$1" ] || ! serves "$name" || fail "both $name and $1 serve"
     done
 }
 
-# during_request HOST COMMAND…: a request that is in flight there all the while gets its answer.
+# during_request HOST COMMAND…: runs the command while a request to the host is in flight. The
+# request must still get its response.
 during_request() {
     local mark=$PLACE/machines/$1/root/srv/in-flight request
-    answers "$1" slow &
+    serves "$1" slow &
     request=$!
-    soon "the request reaches $1" test -e "$mark"
+    wait_until "the request reaches $1" test -e "$mark"
     "${@:2}"
     rm "$mark"
     wait $request || fail "a request to $1 was cut off"
@@ -64,23 +66,25 @@ during_request() {
 reload_all() {
     local name
     for name in $HOSTS; do on "$name" 'systemctl reload app'; done
-    # The one old worker is busy, so this answer is a new one's.
+    # The only old worker is busy with the slow request, so a response proves that a new one runs.
     only_active h1
 }
 
 stop_active() {
     on h1 'systemctl stop --no-block app'
-    soon "gunicorn stops" grep -q 'Handling signal: term' "$PLACE/machines/h1/root/srv/app.log"
+    wait_until "gunicorn stops" \
+        grep -q 'Handling signal: term' "$PLACE/machines/h1/root/srv/app.log"
     has_waiters 2 || fail "the lock was passed on while a request was in flight"
 }
 
-# between_hosts add|delete: what cuts h2 off from the other nodes, but not from the bastion.
-between_hosts() {
+# partition_routes add|delete: adds or deletes routes that cut h2 off from the other nodes. The
+# bastion can still reach h2.
+partition_routes() {
     local name
     for name in h1 h3; do ip -n "$NAMES-h2" route "$1" blackhole "$(address $name)"; done
 }
 
-app_is() { [ "$(on "$1" 'systemctl show -P ActiveState app')" = "$2" ]; }
+app_has_state() { [ "$(on "$1" 'systemctl show -P ActiveState app')" = "$2" ]; }
 
 app_processes() {
     local name
@@ -95,29 +99,29 @@ service() {
     for name in $HOSTS; do
         root=$PLACE/machines/$name/root
         printf '%s' "$APPLICATION" >"$root/srv/app.py"
-        # Each asks the node of its own host.
+        # Without PAXOS_SSH_CONFIG, each unit uses the node on its own host.
         manual_unit | sed -e /PAXOS_SSH_CONFIG/d -e "s|\./serve|$serve|" \
             >"$root/etc/systemd/system/app.service"
         on "$name" 'systemctl daemon-reload; systemctl start app'
         only_active h1
-        soon "$name has its place" has_waiters $((waiters++))
+        wait_until "$name holds or waits for the lock" has_waiters $((waiters++))
     done
-    say "a reload on all hosts cuts off no request, and ends no standby"
+    say "a reload on all hosts cuts off no request, and restarts no standby"
     before=$(app_processes)
     during_request h1 reload_all
-    [ "$(app_processes)" = "$before" ] || fail "of $before came $(app_processes)"
+    [ "$(app_processes)" = "$before" ] || fail "the processes changed: $(app_processes)"
     say "a stop cuts off no request, and then the next host serves"
     during_request h1 stop_active
     only_active h2
-    soon "the unit of h1 has stopped without a failure" app_is h1 inactive
+    wait_until "the unit of h1 has stopped without a failure" app_has_state h1 inactive
     say "a host that loses the lock stops serving, and later waits again"
-    between_hosts add
+    partition_routes add
     only_active h3
-    between_hosts delete
-    soon "h2 waits again" has_waiters 1
+    partition_routes delete
+    wait_until "h2 waits again" has_waiters 1
     on h3 'systemctl stop app'
     only_active h2
     for name in $HOSTS; do on "$name" 'systemctl stop app; rm /etc/systemd/system/app.service'; done
     quietly 0 ctl destroy --confirm testbed
-    say "all held for a service"
+    say "all checks of the service passed"
 }

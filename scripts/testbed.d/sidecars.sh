@@ -1,11 +1,14 @@
 # shellcheck shell=bash
-# Sidecars on hosts, from the first deployment to the cluster's end: beside a node (h1), without
-# root (h2), and on a host that has no node and serves etcd's port to one group (h3). Part of
-# scripts/testbed.
+# Checks sidecars on hosts, from their first deployment until the cluster is destroyed. The sidecar
+# on h1 shares its host with a node, the one on h2 is installed without root, and the one on h3
+# serves etcd's API to one Unix group.
+#
+# Part of scripts/testbed, which defines `expect STATUS COMMAND…` (the command must exit with this
+# status), `at HOST COMMAND` (run as the account `ops`) and `on HOST SCRIPT` (run as root).
 
 readonly SIDECAR_UNIT=paxos-sidecar@testbed.service
 
-# sidecar_inventory HOST…: one node, and the sidecars of these hosts.
+# sidecar_inventory HOST…: prints an inventory with one node, and sidecars on these hosts.
 sidecar_inventory() {
     local name more
     printf 'all:\n  vars:\n    paxos_cluster: testbed\n    ansible_become: true\n'
@@ -22,7 +25,8 @@ sidecar_inventory() {
     done
 }
 
-# through_sidecar HOST WORDS…: the account `ops` there runs `paxos WORDS…`. On h1 only root may.
+# through_sidecar HOST ARGUMENT…: runs `paxos` through the host's sidecar, as the account `ops`. On
+# h1 it uses sudo, because only root may use that sidecar.
 through_sidecar() {
     local sudo='' program=/opt/paxos-sidecar/testbed sockets=/run/paxos-sidecar/testbed
     [ "$1" != h1 ] || sudo=sudo
@@ -30,7 +34,7 @@ through_sidecar() {
     at "$1" "$sudo $program/paxos --socket $sockets/paxos.sock ${*:2}"
 }
 
-# sidecars_serve VERSION HOST…: each is ready within a few seconds, with this version, and writes.
+# sidecars_serve VERSION HOST…: each sidecar must become ready with this version, and accept a write.
 sidecars_serve() {
     local name tries=0 status=$PLACE/operator/status.txt
     for name in "${@:2}"; do
@@ -43,7 +47,7 @@ sidecars_serve() {
     done
 }
 
-# sidecar_is_private: on h3 its key is for itself, and its token and sockets for the group `ops`.
+# On h3, only the sidecar may read its key, and only the group `ops` may use its token and sockets.
 sidecar_is_private() {
     # shellcheck disable=SC2016
     on h3 '
@@ -59,7 +63,7 @@ sidecar_is_private() {
     ' || fail "the sidecar of h3 is open to the wrong users"
 }
 
-# sidecar_is_a_unit: that of h3 is confined, and comes back after a crash and with its host.
+# The systemd unit on h3 must be sandboxed, and must restart after a crash and after a reboot.
 sidecar_is_a_unit() {
     # shellcheck disable=SC2016
     on h3 '
@@ -72,7 +76,7 @@ sidecar_is_a_unit() {
     sidecars_serve "$FIRST" h3
     log_out h3
     kill -KILL "$(cat "$PLACE/machines/h3/pid")"
-    say "a host is down: nodes are deployed, and its sidecar is reported"
+    say "while a sidecar's host is down, deploy fails but still starts the node"
     expect 0 ctl stop h1
     expect 1 ctl deploy --yes
     expect 0 node h1 paxos get /service/h3
@@ -81,8 +85,8 @@ sidecar_is_a_unit() {
     sidecars_serve "$FIRST" h1 h3
 }
 
-# standby_unit_stops_cleanly: the unit of docs/use/coordination.md on h1 and h3, through their
-# sidecars. Both a waiter and the active one are inactive after `systemctl stop`, not failed.
+# Runs the manual's example unit for `paxos elect` on h1 and h3, through their sidecars. After
+# `systemctl stop`, both the active unit and the standby must be in state "inactive", not "failed".
 standby_unit_stops_cleanly() {
     local unit name
     unit=$(manual_unit | sed \
@@ -104,7 +108,7 @@ standby_unit_stops_cleanly() {
                 sleep 0.1
             done
             exit 1
-        ' "$unit" $name || fail "the unit of the manual does not start on $name"
+        ' "$unit" $name || fail "the manual's unit does not start on $name"
     done
     # shellcheck disable=SC2016
     for name in h3 h1; do
@@ -112,11 +116,12 @@ standby_unit_stops_cleanly() {
             systemctl stop app
             [ "$(systemctl show -P ActiveState app)" = inactive ]
             rm /etc/systemd/system/app.service
-        ' || fail "the unit of the manual is left failed on $name"
+        ' || fail "the manual's unit did not stop cleanly on $name"
     done
     expect 0 through_sidecar h1 lock /service/app --wait 0s -- true
 }
 
+# no_sidecar_left HOST: no file, unit or process of a sidecar may remain.
 no_sidecar_left() {
     # shellcheck disable=SC2016
     on "$1" '
@@ -150,7 +155,7 @@ sidecars() {
     sidecars_serve "$FIRST" h1 h2 h3
     expect 0 ctl upgrade --binary "$PLACE/operator/second" --yes
     sidecars_serve "$SECOND" h1 h2 h3
-    say "a host leaves the group, and keeps its node"
+    say "removing the sidecar of h1 from the inventory leaves its node running"
     sidecar_inventory h2 h3 >"$INVENTORY"
     expect 0 ctl deploy --yes
     no_sidecar_left h1
@@ -160,5 +165,5 @@ sidecars() {
     say "destroy removes the sidecars"
     expect 0 ctl destroy --confirm testbed
     for name in h2 h3; do no_sidecar_left "$name"; done
-    say "all held for sidecars"
+    say "all checks of sidecars passed"
 }

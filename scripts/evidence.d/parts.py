@@ -48,7 +48,9 @@ def programs() -> str:
 
 
 def with_built_programs(*command: str) -> list[str]:
-    return ["env", f"PAXOS_CTL={programs()}/paxos-ctl", *command]
+    """Uses variables, because the older scripts do not have --programs."""
+    folder = os.path.abspath(programs())
+    return ["env", f"PAXOS={folder}/paxos", f"PAXOS_CTL={folder}/paxos-ctl", *command]
 
 
 class Part:
@@ -434,17 +436,56 @@ class Upgrade(WithOldRelease):
 
 class MixedPrograms(WithOldRelease):
     name, title = "mixed-programs", f"[old and new clients, sidecars and nodes]({RELEASES_SECTION})"
-    patterns = {"combinations": r"^all held: (\d+) combinations"}
+    patterns = {"combinations": r"^passed: (\d+) combinations"}
     summary = "{combinations:,} combinations work"
 
 
 class MixedControllers(WithOldRelease):
     name, title = "mixed-controllers", f"[old and new controllers]({RELEASES_SECTION})"
-    patterns = {"deployments": r"^all held: (\d+) deployments"}
+    patterns = {"deployments": r"^passed: (\d+) deployments"}
     summary = "{deployments:,} interrupted deployments resumed"
 
+
+# Scripts that only pass or fail, with the arguments of each run.
+PLAIN_CHECKS = {
+    "ansible": [""],
+    "fuzz": ["--minutes 1"],
+    "locks": [""],
+    "slow-disk": [""],
+    "history-load": [""],
+    "worst-client.py": ["flood", "flood --only writes --rate", "delete"],
+    "verify-roles": [""],
+    "sites": ["move", "stay"],
+    "testbed": ["run", "members", "backup", "sidecars", "systemd run"],
+    "monitoring": ["alerts"],
+    "etcd-clients": ["all"],
+    "etcd-move": [""],
+    "kubernetes": ["all"],
+}
+
+
+class PlainCheck(Part):
+    """Runs a script of PLAIN_CHECKS, and reports only whether each run has passed."""
+
+    piece_size = 1
+    patterns: dict[str, str] = {}
+    summary = "passed"
+
+    def __init__(self, options: Namespace, script: str) -> None:
+        self.name, self.title = script.split(".")[0], f"`scripts/{script}`"
+        self.runs = [f"{script} {arguments}".strip() for arguments in PLAIN_CHECKS[script]]
+        # These two scripts pass on the exit status of `paxos`, where 69 means no quorum.
+        self.may_skip = script not in ("history-load", "verify-roles")
+        super().__init__(options, first_seed=0, goal=len(self.runs))
+
     def command(self, piece: Piece) -> list[str]:
-        return [f"scripts/{self.name}", self.old_programs[piece.offset], f"{programs()}/paxos-ctl"]
+        return with_built_programs(*f"scripts/{self.runs[piece.offset]}".split())
+
+    def subject(self, piece: Piece) -> str:
+        return f"`{self.runs[piece.offset]}`"
+
+    def extent(self, done: list[Piece]) -> str:
+        return ", ".join(map(self.subject, done))
 
 
 def all_parts(options: Namespace, first_seed: int) -> list[Part]:
@@ -457,4 +498,5 @@ def all_parts(options: Namespace, first_seed: int) -> list[Part]:
         Operations: options.sequences, Differential: options.requests, EtcdTests: 1,
         Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),
     }
-    return [part(options, first_seed, goal) for part, goal in goals.items()]
+    return [*(part(options, first_seed, goal) for part, goal in goals.items()),
+            *(PlainCheck(options, script) for script in PLAIN_CHECKS)]

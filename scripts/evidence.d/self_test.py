@@ -10,15 +10,16 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from parts import RELEASES
+from parts import PLAIN_CHECKS, RELEASES
 from table import BEGIN, END, PAGE
 
 HERE = Path(__file__).resolve().parent
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
             "scripts/etcd-tests", "scripts/operations", "scripts/instructions", ".ci/run",
-            "target/cargo", "target/sim/planted/paxos-sim"]
-ROWS = 16
+            "target/cargo", "target/sim/planted/paxos-sim",
+            *(f"scripts/{script}" for script in PLAIN_CHECKS)]
+ROWS = 16 + len(PLAIN_CHECKS)
 
 
 class EvidenceTest(unittest.TestCase):
@@ -130,6 +131,11 @@ class EvidenceTest(unittest.TestCase):
         self.assertIn("FAILED**: `a.go:TestB` |", self.page_after("etcd-tests", 1, "etcd", fault))
         page = self.page_after("etcd-tests --retry")
         self.assertRegex(page, "9 passed; .* 3 failed, 2 skipped .* 4 were left out")
+
+    def test_a_plain_check_shows_which_run_failed(self) -> None:
+        page = self.page_after("sites", 1, "sites stay", "exit 1")
+        self.assertIn("FAILED**: `sites stay` exit status 1. The other runs: passed", page)
+        self.assertIn("`sites move`, `sites stay` | passed", self.page_after("sites --retry"))
 
     def test_a_kill_loses_only_one_piece(self) -> None:
         self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Takes the place of every program in the self-test. A call that contains $WHEN runs $THEN first.
+# A fake for every program that scripts/evidence runs in its self-test. It records the call, and
+# prints typical output. To inject a failure, a call that contains $WHEN first runs the code $THEN.
 
 call="${0##*/} $*"
 echo "$call" >>"$HOME/target/calls"
@@ -20,8 +21,8 @@ sim*)
     ;;
 "cargo build"*) install -D src/lib.rs "$CARGO_TARGET_DIR/release/paxos-ctl" ;;
 upgrade*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "all held: 40 writes, 0 raises" ;;
-mixed-programs*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "all held: 12 combinations" ;;
-mixed-controllers*) [[ -x $1 && -n $2 ]] && echo "all held: 7 deployments resumed" ;;
+mixed-programs*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 12 combinations" ;;
+mixed-controllers*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 7 deployments resumed" ;;
 cargo*) echo "learning: 600 states, 900 transitions, 9 moves deep, of 7 states of nodes" ;;
 soak*)
     printf '%s\n' "faults: 5" "writes: 11 acknowledged (3 of them" "lost: 0, applied twice: 0," \
@@ -38,5 +39,5 @@ nemesis*--generated*)
     ;;
 nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;
 etcd-tests*) echo "etcd 3.5.0: 9 passed, 3 failed as listed, 2 skipped, 4 left out," ;;
-etcd*) echo "seed $2: $1 requests without a difference: {" ;;
+etcd-differential*) echo "seed $2: $1 requests without a difference: {" ;;
 esac

@@ -21,14 +21,14 @@ use paxos_ssh::internal::controller::loops::Kind;
 use paxos_ssh::wire::words::request::Consistency;
 use std::time::{Duration, Instant};
 use support::Cluster;
-use support::failover::Pauses;
-use support::workload::Workload;
+use support::failover::{self, Pauses};
+use support::workload::{self, Workload};
 
 fn main() {
     let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 5));
     let text = std::env::var("PAXOS_BENCH_CLIENTS").unwrap_or_else(|_| "1,64,256".to_owned());
     let sizes: Vec<usize> = text.split(',').map(|n| n.parse().expect("a number")).collect();
-    let cluster = Cluster::found();
+    let cluster = Cluster::start();
     println!("three nodes in {}", cluster.path("").display());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     runtime.expect("threads can be started").block_on(throughput(&cluster, &sizes, length));

@@ -120,7 +120,7 @@ fn public_key(number: u64) -> String {
 
 /// Measures the cost of `paxos-ctl plan` for a first deployment.
 fn plan(inventory: &str) -> Cost {
-    let cluster = Cluster::planned(Vec::new());
+    let cluster = Cluster::undeployed(Vec::new());
     std::fs::write(cluster.path("inventory.yaml"), inventory).expect("the directory is writable");
     let mut child = cluster.ctl_command(&["plan"]).stdout(Stdio::null()).spawn().expect("it runs");
     // Memory must be sampled while the process runs. Its CPU time is readable until it is reaped.
@@ -137,8 +137,8 @@ fn plan(inventory: &str) -> Cost {
 /// Measures a node's cost from startup until each tenant has written under its own prefix and the
 /// command `report` has listed them. Tenants open their channels as a sidecar's users do.
 async fn serve(variables: &str, tenants: u64, puts: u64, report: &str) -> Cost {
-    let cluster = Cluster::planned(vec![NODE]);
-    cluster.found_by(&one_node(variables));
+    let cluster = Cluster::undeployed(vec![NODE]);
+    cluster.deploy_inventory(&one_node(variables));
     let open = &connect(&cluster, CHANNELS, To::All, Consistency::Linearizable).await;
     let write = |tenant: u64| async move {
         let connection = &open[tenant as usize % CHANNELS].connection;
@@ -152,7 +152,7 @@ async fn serve(variables: &str, tenants: u64, puts: u64, report: &str) -> Cost {
         futures::future::try_join_all(calls).await.expect("the puts are within the limits");
     };
     futures::stream::iter(0..tenants).for_each_concurrent(CHANNELS, write).await;
-    let listed = cluster.ask(NODE, report).expect(0).out();
+    let listed = cluster.paxos(NODE, report).expect(0).stdout();
     assert!(report != "users" || listed.contains("via:operator/t"), "other tenants:\n{listed}");
     let pids = pids(&cluster);
     let kibibytes = of_process(pids[0], "status", "VmHWM:").expect("it runs");

@@ -30,7 +30,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use support::{ALL_ROLES, Cluster, Guarded, NODES, Quorums};
+use support::{ALL_ROLES, ChildGuard, Cluster, NODES, Quorums};
 use support::{free_port, inventory, poll_until, poll_within, run};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
@@ -88,7 +88,7 @@ impl Work {
 /// A node or a sidecar under callgrind.
 struct Counted {
     name: &'static str,
-    process: Guarded,
+    process: ChildGuard,
     log: PathBuf,
     profile: PathBuf,
     dumps: u32,
@@ -111,7 +111,7 @@ impl Counted {
         let mut command = under_callgrind(cluster, "paxos", &profile);
         add(&mut command);
         command.stdin(Stdio::null()).stderr(fs::File::create(&log).expect("the directory is ours"));
-        let process = Guarded(command.spawn().expect("valgrind is installed"));
+        let process = ChildGuard(command.spawn().expect("valgrind is installed"));
         Counted { name, process, log, profile, dumps: 0, zeroed: Instant::now() }
     }
 
@@ -311,14 +311,16 @@ async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
 fn found() -> Cluster {
     let (nodes, ports) = (NODES.map(|node| (node, ALL_ROLES)), NODES.map(|_| free_port()));
     let vars = format!("vars:\n    paxos_settings: {{log_segment: {LOG_SEGMENT}}}");
-    let cluster = Cluster::planned(NODES.to_vec());
-    cluster.found_by(&inventory(&nodes, &ports, Quorums::Majority).replacen("vars:", &vars, 1));
+    let cluster = Cluster::undeployed(NODES.to_vec());
+    cluster.deploy_inventory(
+        &inventory(&nodes, &ports, Quorums::Majority).replacen("vars:", &vars, 1),
+    );
     cluster
 }
 
 fn main() {
     // They have their own cluster, so that their writes do not fill the log segment.
-    count_commands(&Cluster::found());
+    count_commands(&Cluster::start());
     let cluster = found();
     let runtime = Runtime::new().expect("threads can be started");
     let open = |consistency| runtime.block_on(connect(&cluster, CLIENTS, To::All, consistency));

@@ -71,7 +71,7 @@ async fn row(what: &str, cluster: &Cluster, clients: Vec<NodeClient>, keys: u64)
 }
 
 async fn values() {
-    let cluster = Cluster::found();
+    let cluster = Cluster::start();
     for kibibytes in [1, 16, 256, 1024] {
         let mut open = clients(&cluster, CLIENTS / 4, To::All).await;
         open.iter_mut().for_each(|client| client.value = vec![b'v'; kibibytes << 10].into());
@@ -98,14 +98,14 @@ fn of_process(pid: u32, file: &str, name: &str) -> u64 {
 async fn nodes() {
     let all = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"].map(|name| (name, ALL_ROLES));
     for count in [3, 5, 7] {
-        let cluster = Cluster::found_with(&all[..count], Quorums::Majority);
+        let cluster = Cluster::start_with(&all[..count], Quorums::Majority);
         let open = clients(&cluster, CLIENTS, To::All).await;
         row(&format!("{count} nodes"), &cluster, open, KEYS).await;
     }
 }
 
 async fn keys() {
-    let cluster = Cluster::found();
+    let cluster = Cluster::start();
     let (mut written, mut keys) = (0, 1000);
     while keys <= from_environment("PAXOS_BENCH_KEYS", 1_000_000) {
         fill_keys(window(&cluster, WINDOW_MAX).await, written, keys).await;
@@ -119,8 +119,8 @@ async fn keys() {
 fn found_with(variables: impl Fn() -> String) -> Cluster {
     let host = |(id, node)| format!("    {node}: {{paxos_id: {id}, {}}}\n", variables());
     let hosts: String = (1..).zip(NODES).map(host).collect();
-    let cluster = Cluster::planned(NODES.to_vec());
-    cluster.found_by(&(inventory(&[], &[], Quorums::Majority) + &hosts));
+    let cluster = Cluster::undeployed(NODES.to_vec());
+    cluster.deploy_inventory(&(inventory(&[], &[], Quorums::Majority) + &hosts));
     cluster
 }
 

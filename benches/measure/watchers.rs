@@ -5,7 +5,7 @@ use paxos_ssh::client::{Client, KeyRange, Op, Txn, Watch};
 use paxos_ssh::internal::controller::loops::{self, Kind};
 use paxos_ssh::wire::error::Failure;
 use std::sync::Arc;
-use support::{Cluster, RUN_LIMIT};
+use support::{COMMAND_TIMEOUT, Cluster};
 use tokio::sync::Barrier;
 use tokio::time::timeout;
 
@@ -35,7 +35,7 @@ pub async fn open(cluster: &Cluster, count: usize) -> Vec<Watcher> {
 
 impl loops::Client for Watcher {
     async fn request(&mut self, _: Kind, _: u64) -> Result<(), Failure> {
-        let read = timeout(RUN_LIMIT, Box::pin(self.read_page())).await;
+        let read = timeout(COMMAND_TIMEOUT, Box::pin(self.read_page())).await;
         read.expect("no event is lost, and no other watcher has failed");
         Ok(())
     }

@@ -21,7 +21,7 @@ fn in_turns<T, F>(run: u64, [this, earlier]: [T; 2], step: impl Fn(T) -> F) -> [
 }
 
 fn keys(run: u64, programs: [&Path; 2], length: Duration) -> [[f64; LINES.len()]; 2] {
-    let clusters = in_turns(run, programs, Cluster::found_of);
+    let clusters = in_turns(run, programs, Cluster::start_with_program);
     let runtime = Runtime::new().expect("threads can be started");
     in_turns(run, clusters.each_ref(), |cluster| {
         let clients = connect(cluster, FILLING, To::All, Consistency::Linearizable);
@@ -43,11 +43,11 @@ fn keys(run: u64, programs: [&Path; 2], length: Duration) -> [[f64; LINES.len()]
 pub fn run(earlier: &Path, runs: u64, length: Duration, is_wanted: impl Fn(&str) -> bool) {
     let programs = [paxos_ctl(), earlier];
     if is_wanted("coordination") {
-        let measure = |program| coordination::ours(&Cluster::found_of(program), length);
+        let measure = |program| coordination::ours(&Cluster::start_with_program(program), length);
         compare(COLUMN, runs, coordination::ROWS, |run| in_turns(run, programs, measure));
     }
     if is_wanted("etcd") {
-        let measure = |program| etcd_api::ours(&Cluster::found_of(program), None, length);
+        let measure = |program| etcd_api::ours(&Cluster::start_with_program(program), None, length);
         compare(COLUMN, runs, etcd_api::ROWS, |run| in_turns(run, programs, measure));
     }
     if is_wanted("keys") {

@@ -131,17 +131,17 @@ fn main() {
         (PathBuf::from(variable("PAXOS_BENCH_ETCD")), variable("PAXOS_BENCH_ZOOKEEPER"));
     // These parts need a new cluster for each run, because they measure memory or kill a node.
     if is_wanted("coordination") {
-        let measure = |_| coordination::run(&Cluster::found(), &program, length);
+        let measure = |_| coordination::run(&Cluster::start(), &program, length);
         compare("etcd", runs, coordination::ROWS, measure);
     }
     if is_wanted("etcd") {
-        let measure = |_| etcd_api::run(&Cluster::found(), &program, length);
+        let measure = |_| etcd_api::run(&Cluster::start(), &program, length);
         compare("etcd", runs, etcd_api::ROWS, measure);
     }
     if !is_wanted("keys") {
         return;
     }
-    let cluster = Cluster::found();
+    let cluster = Cluster::start();
     let etcd = etcd::start(&cluster, &program, None);
     let zookeeper = zookeeper::start(&cluster, &class_path);
     let bench = Bench { etcd, zookeeper, floor: floor::start(&cluster), cluster, length };

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use support::{Guarded, pause, poll_until};
+use support::{ChildGuard, pause, poll_until};
 
 /// The timeout for all nodes of a system to start, generous for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -16,7 +16,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 /// One node.
 pub struct Member {
-    process: Guarded,
+    process: ChildGuard,
     /// The client port.
     port: u16,
     /// The port for status requests.
@@ -41,7 +41,7 @@ pub fn member(mut command: Command, log: &Path, port: u16) -> Member {
     let errors = output.try_clone().expect("a file can be opened twice");
     command.stdin(Stdio::null()).stdout(output).stderr(errors);
     let process = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    Member { process: Guarded(process), port, state_port: port, log: log.to_owned() }
+    Member { process: ChildGuard(process), port, state_port: port, log: log.to_owned() }
 }
 
 impl Peer {

@@ -7,7 +7,7 @@ use paxos_ssh::internal::client::Submit;
 use paxos_ssh::internal::wire::ClientRequest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use support::{Cluster, PATIENCE};
+use support::{Cluster, WAIT_TIMEOUT};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
@@ -57,7 +57,7 @@ impl Load {
         let put = ClientRequest::put(key, value);
         let begun = Instant::now();
         async move {
-            client.submit(put, PATIENCE).await.expect("the write is acknowledged");
+            client.submit(put, WAIT_TIMEOUT).await.expect("the write is acknowledged");
             begun.elapsed()
         }
     }

@@ -106,7 +106,7 @@ fn main() {
 
 /// Creates the cluster and the relay. Also returns the follower's HTTP port.
 fn found(keys: u64) -> (Cluster, Arc<Relay>, u16) {
-    let cluster = Cluster::planned(NODES.to_vec());
+    let cluster = Cluster::undeployed(NODES.to_vec());
     let [first, second, outer, inner, http] = [(); 5].map(|()| free_port());
     let relay = Relay::start(outer, inner, Duration::ZERO);
     let text = format!(
@@ -124,7 +124,7 @@ fn found(keys: u64) -> (Cluster, Arc<Relay>, u16) {
         "  vars:\n    paxos_settings: {{store_bytes_max: {}GiB}}\n",
         keys.div_ceil(1_000_000)
     );
-    cluster.found_by(&text.replacen("  vars:\n", &limit, 1));
+    cluster.deploy_inventory(&text.replacen("  vars:\n", &limit, 1));
     cluster.ssh(LEADER, &format!("paxos leader transfer {LEADER}")).expect(0);
     (cluster, relay, http)
 }
@@ -158,7 +158,7 @@ fn restart(cluster: &Cluster, http: u16) -> Duration {
     cluster.ssh(FOLLOWER, &get).expect(0);
     cluster.kill(FOLLOWER);
     let (begun, get) = (Instant::now(), format!("{get} --consistency local"));
-    cluster.start(FOLLOWER);
+    cluster.start_node(FOLLOWER);
     wait_for_probe(http, "startupz");
     cluster.ssh(FOLLOWER, &get).expect(0);
     begun.elapsed()
@@ -190,7 +190,7 @@ fn catch_up(
         files.filter(|file| file.extension().is_some_and(|kind| kind == "snapshot")).max()
     };
     let (begun, own) = (Instant::now(), newest());
-    cluster.start(FOLLOWER);
+    cluster.start_node(FOLLOWER);
     load.pace(|| folder.join("snapshot-received").exists());
     let (mut made, mut carried) = (0, relay.bytes());
     let sent = load.pace(|| {
@@ -212,7 +212,7 @@ fn catch_up(
     // A linearizable read waits until the node has applied all that was acknowledged.
     cluster.ssh(FOLLOWER, &format!("paxos get {} --timeout 20s", key(0))).expect(0);
     println!("caught up after {:.1?}, its transfer cut {made} times", begun.elapsed());
-    let metrics = cluster.ssh(FOLLOWER, "paxos metrics").out();
+    let metrics = cluster.ssh(FOLLOWER, "paxos metrics").stdout();
     for name in ["paxos_snapshot_bytes", "paxos_snapshot_received", "paxos_snapshots_installed"] {
         println!("  {}", metrics.lines().find(|line| line.starts_with(name)).expect("a metric"));
     }

@@ -7,7 +7,7 @@ use std::process::{ChildStdin, ChildStdout, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
-use support::{Cluster, Guarded};
+use support::{ChildGuard, Cluster};
 
 /// Keys that are in use at one time.
 const KEYS: usize = 4;
@@ -204,7 +204,7 @@ fn judge(operation: &mut Operation, answer: &serde_json::Value) -> Known {
 
 /// A long-running `ssh NODE paxos batch`.
 struct Session {
-    _ssh: Guarded,
+    _ssh: ChildGuard,
     lines: Option<(ChildStdin, Lines<BufReader<ChildStdout>>)>,
 }
 
@@ -213,7 +213,7 @@ impl Session {
         let mut command = cluster.ssh_with(&cluster.ssh_config());
         command.args(["-o", "ConnectTimeout=10", node, "paxos", "batch", "--timeout", TIMEOUT]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut ssh = Guarded(command.spawn().expect("ssh starts"));
+        let mut ssh = ChildGuard(command.spawn().expect("ssh starts"));
         let stdin = ssh.0.stdin.take().expect("it was piped");
         let stdout = ssh.0.stdout.take().expect("it was piped");
         Session { _ssh: ssh, lines: Some((stdin, BufReader::new(stdout).lines())) }

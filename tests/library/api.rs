@@ -19,7 +19,7 @@ use paxos_ssh::wire::words::request::Consistency;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
-use support::fake_node::{Fake, Mood};
+use support::fake_node::{Behaviour, FakeNode};
 use tokio::task::JoinHandle;
 
 /// The exit code and output of a command.
@@ -49,14 +49,18 @@ fn person(rights: &[&str], force_command: Option<&str>) -> Principal {
     }
 }
 
-fn open(fake: &Fake, principal: Principal, request: ExecRequest) -> (Attachment, JoinHandle<()>) {
+fn open(
+    fake: &FakeNode,
+    principal: Principal,
+    request: ExecRequest,
+) -> (Attachment, JoinHandle<()>) {
     let source = SocketAddr::from(([127, 0, 0, 1], 40_000));
     let (session, far) = ExecSession::detached(principal, source, request);
     let api = fake.api();
     (far, tokio::spawn(async move { api.serve(session).await }))
 }
 
-fn open_command(fake: &Fake, command: &str) -> (Attachment, JoinHandle<()>) {
+fn open_command(fake: &FakeNode, command: &str) -> (Attachment, JoinHandle<()>) {
     open(fake, person(&["admin"], None), ExecRequest::Exec(command.as_bytes().to_vec()))
 }
 
@@ -76,18 +80,18 @@ async fn collect(far: &mut Attachment) -> Got {
     got
 }
 
-async fn ask_as(fake: &Fake, principal: Principal, request: ExecRequest, stdin: &[u8]) -> Got {
+async fn ask_as(fake: &FakeNode, principal: Principal, request: ExecRequest, stdin: &[u8]) -> Got {
     let (mut far, _serving) = open(fake, principal, request);
     far.push(stdin).await;
     far.end();
     collect(&mut far).await
 }
 
-async fn ask(fake: &Fake, command: &str) -> Got {
+async fn ask(fake: &FakeNode, command: &str) -> Got {
     ask_with(fake, command, b"").await
 }
 
-async fn ask_with(fake: &Fake, command: &str, stdin: &[u8]) -> Got {
+async fn ask_with(fake: &FakeNode, command: &str, stdin: &[u8]) -> Got {
     let request = ExecRequest::Exec(command.as_bytes().to_vec());
     ask_as(fake, person(&["admin"], None), request, stdin).await
 }
@@ -102,7 +106,7 @@ fn failed(exit: u32, err: &str) -> Got {
 
 #[tokio::test]
 async fn put_get_delete_for_people() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     assert_eq!(ask(&fake, "paxos put k v").await, said("revision 1\n"));
     assert_eq!(ask(&fake, "paxos get k").await, said("v\n"));
     assert_eq!(ask(&fake, "paxos get --raw k").await, said("v"));
@@ -117,7 +121,7 @@ async fn put_get_delete_for_people() {
 
 #[tokio::test]
 async fn put_get_delete_for_programs() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let got = ask(&fake, "paxos put k v -o json").await;
     assert_eq!(got, said("{\"ok\":true,\"key\":\"k\",\"revision\":1}\n"));
     let got = ask(&fake, "paxos --json get k").await;
@@ -149,7 +153,7 @@ async fn put_get_delete_for_programs() {
 
 #[tokio::test]
 async fn conditions_are_negative_answers() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     assert_eq!(ask(&fake, "paxos put k 1 --if-value 0").await.exit, 3);
     assert_eq!(ask(&fake, "paxos put k 1 --if-absent").await.exit, 0);
     let got = ask(&fake, "paxos put k 2 --if-absent").await;
@@ -174,7 +178,7 @@ async fn conditions_are_negative_answers() {
 
 #[tokio::test]
 async fn standard_input_keeps_every_byte() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let bytes: Vec<u8> = (0..=255).chain(*b"{\"a\": 1}\r\n\n").collect();
     assert_eq!(ask_with(&fake, "paxos put k -", &bytes).await, said("revision 1\n"));
     assert_eq!(fake.value(b"k").unwrap(), bytes);
@@ -185,7 +189,7 @@ async fn standard_input_keeps_every_byte() {
 
 #[tokio::test]
 async fn a_value_at_the_limit_passes_and_one_above_is_too_large() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     // The fake node has the old size limit. `tests/clusters` tests the limit of cluster version 4.
     let value = vec![7; (3 << 19) + 1];
     assert_eq!(ask_with(&fake, "paxos put k -", &value[..1 << 20]).await.exit, 0);
@@ -201,7 +205,7 @@ async fn a_value_at_the_limit_passes_and_one_above_is_too_large() {
 
 #[tokio::test]
 async fn lists_for_people() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     for (key, value) in [("/a/1", "x"), ("/a/2", "tab\there\x1b[2J"), ("/b", "z")] {
         fake.set(key.as_bytes(), value.as_bytes());
     }
@@ -219,7 +223,7 @@ async fn lists_for_people() {
 
 #[tokio::test]
 async fn long_lists_are_streamed_whole() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     for number in 0..3000 {
         fake.set(format!("k{number:05}").as_bytes(), &[b'v'; 300]);
     }
@@ -232,7 +236,7 @@ async fn long_lists_are_streamed_whole() {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_is_waited_for_and_one_that_leaves_is_not() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     for number in 0..3000 {
         fake.set(format!("k{number:05}").as_bytes(), &[b'v'; 1000]);
     }
@@ -249,7 +253,7 @@ async fn a_client_that_does_not_read_is_waited_for_and_one_that_leaves_is_not() 
 
 #[tokio::test]
 async fn an_interrupt_ends_a_waiting_request_with_130() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (mut far, _serving) = open_command(&fake, "paxos put held v");
     while fake.proposed() == 0 {
         tokio::task::yield_now().await;
@@ -260,14 +264,14 @@ async fn an_interrupt_ends_a_waiting_request_with_130() {
 
 #[tokio::test]
 async fn the_node_s_refusals_have_their_codes() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     fake.set(b"k", b"v");
     for (mood, code, exit) in [
-        (Mood::NoQuorum, "no_quorum", 69),
-        (Mood::Unknown, "unknown_outcome", 74),
-        (Mood::Busy, "busy", 75),
+        (Behaviour::NoQuorum, "no_quorum", 69),
+        (Behaviour::Unknown, "unknown_outcome", 74),
+        (Behaviour::Busy, "busy", 75),
     ] {
-        fake.mood(mood);
+        fake.set_behaviour(mood);
         for command in ["paxos put k v", "paxos get k", "paxos list", "paxos leader resign"] {
             let got = ask(&fake, &format!("{command} -o json")).await;
             assert_eq!((got.exit, &got.json()["error"]["code"]), (exit, &json!(code)), "{command}");
@@ -281,15 +285,15 @@ async fn the_node_s_refusals_have_their_codes() {
 /// A node that never responds must not keep a client waiting forever.
 #[tokio::test]
 async fn a_silent_node_is_given_up_after_the_deadline() {
-    let fake = Fake::new();
-    fake.mood(Mood::Silent);
+    let fake = FakeNode::new();
+    fake.set_behaviour(Behaviour::Silent);
     assert_eq!(ask(&fake, "paxos put k v --timeout 10ms").await.exit, 74);
     assert_eq!(ask(&fake, "paxos get k --timeout 10ms").await.exit, 69);
 }
 
 #[tokio::test]
 async fn request_ids_reach_the_node() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     assert_eq!(ask(&fake, "paxos put k 1 --request-id r1").await, said("revision 1\n"));
     assert_eq!(ask(&fake, "paxos put k 2").await, said("revision 2\n"));
     assert_eq!(ask(&fake, "paxos put k 1 --request-id r1").await, said("revision 1\n"));
@@ -298,7 +302,7 @@ async fn request_ids_reach_the_node() {
 
 #[tokio::test]
 async fn a_request_id_serves_one_request() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     assert_eq!(ask(&fake, "paxos put k 1 --request-id r1").await, said("revision 1\n"));
     let other = ask(&fake, "paxos put k 2 --request-id r1 -o json").await;
     assert_eq!(other.exit, 64);
@@ -310,7 +314,7 @@ async fn a_request_id_serves_one_request() {
 
 #[tokio::test]
 async fn rights_are_checked_before_anything_is_proposed() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     fake.set(b"/app1/k", b"v");
     fake.set(b"/app10/k", b"secret");
     let app = || person(&["write:/app1/"], None);
@@ -357,7 +361,7 @@ async fn rights_are_checked_before_anything_is_proposed() {
 
 #[tokio::test]
 async fn a_forced_command_takes_the_place_of_any_other() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     fake.set(b"k", b"v");
     for request in [
         ExecRequest::Exec(b"paxos put k w".to_vec()),
@@ -372,7 +376,7 @@ async fn a_forced_command_takes_the_place_of_any_other() {
 
 #[tokio::test]
 async fn no_command_and_unknown_subsystems_are_usage_errors() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let admin = || person(&["admin"], None);
     let got = ask_as(&fake, admin(), ExecRequest::Shell, b"").await;
     assert_eq!(
@@ -401,7 +405,7 @@ async fn no_command_and_unknown_subsystems_are_usage_errors() {
 
 #[tokio::test]
 async fn status_in_both_forms() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let got = ask(&fake, "paxos status -o json").await;
     let report = got.json();
     assert_eq!(
@@ -476,7 +480,7 @@ async fn status_in_both_forms() {
 
 #[tokio::test]
 async fn exit_statuses_tell_the_health() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     for (health, word, status, serving) in [
         (Health::Healthy, "healthy", 0, 0),
         (Health::Degraded, "degraded", 2, 0),
@@ -495,7 +499,7 @@ async fn exit_statuses_tell_the_health() {
 
 #[tokio::test]
 async fn leaders() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     assert_eq!(ask(&fake, "paxos leader").await, said("node1\n"));
     let got = ask(&fake, "paxos leader --json").await;
     assert_eq!(got.json(), json!({"ok": true, "leader": "node1", "id": "1"}));
@@ -518,7 +522,7 @@ async fn leaders() {
 
 #[tokio::test]
 async fn an_admin_can_change_the_members() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let got = ask(&fake, "paxos members remove node3").await;
     assert_eq!(got, said("configuration 2\nrestart node4 so that it starts storing data\n"));
     let got = ask(&fake, "paxos members remove node3 -o json").await;
@@ -526,15 +530,16 @@ async fn an_admin_can_change_the_members() {
     let request = ExecRequest::Exec(b"paxos members remove node3".to_vec());
     assert_eq!(ask_as(&fake, person(&["write"], None), request, b"").await.exit, 77);
     assert_eq!(fake.changes().len(), 2);
-    for (mood, exit) in [(Mood::NoQuorum, 69), (Mood::Unknown, 74), (Mood::Busy, 75)] {
-        fake.mood(mood);
+    for (mood, exit) in [(Behaviour::NoQuorum, 69), (Behaviour::Unknown, 74), (Behaviour::Busy, 75)]
+    {
+        fake.set_behaviour(mood);
         assert_eq!(ask(&fake, "paxos members replace node3").await.exit, exit);
     }
 }
 
 #[tokio::test]
 async fn a_node_without_a_store_has_nothing_to_copy() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let got = ask(&fake, "paxos snapshot save").await;
     assert_eq!((got.exit, got.out.len()), (3, 0), "{}", got.err);
     assert!(got.err.contains("node1 stores no data"), "{}", got.err);
@@ -542,7 +547,7 @@ async fn a_node_without_a_store_has_nothing_to_copy() {
     assert_eq!(ask(&fake, "paxos snapshot info /etc/hostname").await.exit, 64);
     let request = ExecRequest::Exec(b"paxos snapshot save".to_vec());
     assert_eq!(ask_as(&fake, person(&["read"], None), request, b"").await.exit, 77);
-    fake.mood(Mood::NoQuorum);
+    fake.set_behaviour(Behaviour::NoQuorum);
     let got = ask(&fake, "paxos snapshot save").await;
     assert!(got.exit == 69 && got.err.contains("--consistency local"), "{}", got.err);
 }
@@ -552,7 +557,7 @@ async fn metrics_logs_version_help() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("paxos.log");
     std::fs::write(&log, "one\ntwo\nthree\n").unwrap();
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let api = fake.api_with_log(log);
     let ask = |command: &'static str| {
         let api = api.clone();
@@ -589,7 +594,7 @@ fn lines(got: &Got) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_batch_answers_every_line_in_order() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let input =
         b"put k v\n\n# a comment\n@r get k\n  get missing\nget\n@s put k 'two words'\nget k\n\
           put k -\nleader\nlist --keys-only";
@@ -612,7 +617,7 @@ async fn a_batch_answers_every_line_in_order() {
 #[tokio::test]
 async fn a_batch_is_the_same_however_its_file_was_saved() {
     let text = "# Städte\nput a Köln\n\nput b 2\nget a\n";
-    let clean = ask_with(&Fake::new(), "paxos batch", text.as_bytes()).await;
+    let clean = ask_with(&FakeNode::new(), "paxos batch", text.as_bytes()).await;
     assert!(clean.text().contains("Köln"), "{}", clean.text());
     let marked = format!("\u{feff}{text}");
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
@@ -628,7 +633,7 @@ async fn a_batch_is_the_same_however_its_file_was_saved() {
         utf16(text),
     ];
     for file in files {
-        let got = ask_with(&Fake::new(), "paxos batch", &file).await;
+        let got = ask_with(&FakeNode::new(), "paxos batch", &file).await;
         assert_eq!((got.exit, got.text()), (0, clean.text()), "{file:02X?}");
     }
 }
@@ -636,7 +641,7 @@ async fn a_batch_is_the_same_however_its_file_was_saved() {
 #[tokio::test]
 async fn a_line_in_a_code_page_is_refused_in_text_and_else_taken_as_bytes() {
     let input = b"\xEF\xBB\xBF# St\xE4dte\r\nput a 1\r\nput b K\xF6ln\r\nget a\r\n";
-    let got = ask_with(&Fake::new(), "paxos batch", input).await;
+    let got = ask_with(&FakeNode::new(), "paxos batch", input).await;
     let answers = lines(&got);
     assert_eq!(answers.len(), 3, "a comment may hold anything");
     assert_eq!(answers[1]["error"]["code"], "usage");
@@ -645,16 +650,16 @@ async fn a_line_in_a_code_page_is_refused_in_text_and_else_taken_as_bytes() {
     assert!(message.contains("byte-order mark"), "{message}");
     assert_eq!((&answers[0]["ok"], &answers[2]["ok"]), (&json!(true), &json!(true)));
     for bytes in [&b"put a 1\nput b \xF6\xFF\n"[..], b"put a 1\r\nput b \xF6\xFF\r\n"] {
-        let fake = Fake::new();
+        let fake = FakeNode::new();
         let sent = ask_with(&fake, "paxos batch", bytes).await;
         assert!(lines(&sent).iter().all(|answer| answer["ok"] == json!(true)), "{}", sent.text());
         assert_eq!(fake.value(b"b").as_deref(), Some(&b"\xF6\xFF"[..]));
     }
-    let raw = ask_with(&Fake::new(), "paxos batch --raw", input).await;
+    let raw = ask_with(&FakeNode::new(), "paxos batch --raw", input).await;
     assert!(lines(&raw).iter().all(|answer| answer["ok"] == json!(true)), "{}", raw.text());
 
     for input in [&b"put a 1\rput b 2\r"[..], b"# two requests\rput a 1\rput b 2\r"] {
-        let got = ask_with(&Fake::new(), "paxos batch", input).await;
+        let got = ask_with(&FakeNode::new(), "paxos batch", input).await;
         let hint = lines(&got)[0]["error"]["hint"].as_str().unwrap().to_owned();
         assert!(hint.contains("line endings"), "{hint}");
     }
@@ -662,7 +667,7 @@ async fn a_line_in_a_code_page_is_refused_in_text_and_else_taken_as_bytes() {
 
 #[tokio::test]
 async fn a_window_runs_lines_at_once_and_keeps_the_order() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (mut far, _serving) = open_command(&fake, "paxos batch --window 3");
     far.push(b"put held 1\nput b 2\nput c 3\nput d 4\n").await;
     far.end();
@@ -677,22 +682,22 @@ async fn a_window_runs_lines_at_once_and_keeps_the_order() {
     let got = collect(&mut far).await;
     let keys: Vec<Value> = lines(&got).iter().map(|answer| answer["key"].clone()).collect();
     assert_eq!(keys, ["held", "b", "c", "d"]);
-    assert_eq!(fake.running_most(), 3);
+    assert_eq!(fake.peak_running(), 3);
 }
 
 #[tokio::test]
 async fn without_a_window_each_line_sees_the_one_before() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let input: String = (1..=200).map(|n| format!("put k {n} --if-revision {}\n", n - 1)).collect();
     let got = ask_with(&fake, "paxos batch", input.as_bytes()).await;
     assert!(lines(&got).iter().all(|answer| answer["ok"] == json!(true)));
-    assert_eq!(fake.running_most(), 1);
+    assert_eq!(fake.peak_running(), 1);
 }
 
 /// In interactive use, each response must arrive before the next line is sent.
 #[tokio::test]
 async fn a_batch_answers_while_its_input_is_open() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (mut far, _serving) = open_command(&fake, "paxos batch --window 16");
     for number in 1..=3 {
         far.push(format!("put k {number}\n").as_bytes()).await;
@@ -707,7 +712,7 @@ async fn a_batch_answers_while_its_input_is_open() {
 
 #[tokio::test]
 async fn a_line_that_is_too_long_is_answered_and_the_next_one_too() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let mut input = b"put a 1\n@long put b ".to_vec();
     input.resize(input.len() + (3 << 20), b'x');
     input.extend_from_slice(b"\nput c 3\n");
@@ -725,7 +730,7 @@ async fn a_line_that_is_too_long_is_answered_and_the_next_one_too() {
 
 #[tokio::test]
 async fn a_batch_of_many_lines_and_a_slow_reader() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (mut far, serving) = open_command(&fake, "paxos batch --window 64");
     let input: String = (0..20_000).map(|n| format!("put k{n} {n}\n")).collect();
     let (input_end, mut output) = far.streams();
@@ -794,7 +799,7 @@ fn rpc_subsystem() -> ExecRequest {
 
 #[tokio::test]
 async fn programs_have_many_requests_under_way() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (mut far, _serving) = open(&fake, person(&["admin"], None), rpc_subsystem());
     let mut input = Vec::new();
     input.extend_from_slice(&rpc_put(1, "held"));
@@ -825,7 +830,7 @@ async fn programs_have_many_requests_under_way() {
     ids.sort_unstable();
     assert_eq!(ids, (2..=5000).collect::<Vec<_>>(), "all but the one that is held");
     assert!(answers.iter().all(|(_, answer)| matches!(answer, Ok(Response::Written { .. }))));
-    assert!((2..=1024).contains(&fake.running_most()), "{}", fake.running_most());
+    assert!((2..=1024).contains(&fake.peak_running()), "{}", fake.peak_running());
     fake.gate.add_permits(1);
     far.push(&rpc_get(6000, "k7")).await;
     far.end();
@@ -838,7 +843,7 @@ async fn programs_have_many_requests_under_way() {
 
 #[tokio::test]
 async fn programs_get_failures_as_answers() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let mut input = rpc_put(1, "").to_vec();
     input.extend_from_slice(&rpc_get(2, "missing"));
     input.extend_from_slice(&rpc_get(3, &"k".repeat(5000)));
@@ -854,7 +859,7 @@ async fn programs_get_failures_as_answers() {
 
 #[tokio::test]
 async fn a_malformed_stream_ends_with_65() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     for garbage in
         [&b"GET / HTTP/1.1\r\n"[..], b"\0\0\0\x05\x01\x02abc", b"\0\0\0\x05\x01\x03\x01\x01\xc1"]
     {
@@ -886,7 +891,7 @@ fn line(first: u64) -> String {
 
 #[tokio::test]
 async fn the_protocol_is_shown_line_by_line() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     assert_eq!(ask(&fake, "paxos logs --protocol").await, said(""));
     (1..=7).for_each(|first| fake.record(recorded(first)));
     fake.forget(1);
@@ -907,7 +912,7 @@ async fn the_protocol_is_shown_line_by_line() {
     assert_eq!(answers[0]["events"].as_array().map(Vec::len), Some(2), "{answers:?}");
     assert_eq!(answers[1]["error"]["code"], "usage");
     assert_eq!(ask(&fake, "paxos logs --protocol --node node2").await.exit, 64);
-    fake.mood(Mood::Busy);
+    fake.set_behaviour(Behaviour::Busy);
     assert_eq!(ask(&fake, "paxos logs --protocol").await.exit, 75);
 }
 
@@ -928,7 +933,7 @@ async fn read_until(far: &mut Attachment, expected: &str) {
 
 #[tokio::test]
 async fn following_continues_until_an_interrupt() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     (1..=3).for_each(|first| fake.record(recorded(first)));
     let (mut far, _serving) = open_command(&fake, "paxos logs --protocol -f --lines 1");
     read_until(&mut far, &line(3)).await;
@@ -940,7 +945,7 @@ async fn following_continues_until_an_interrupt() {
 
 #[tokio::test]
 async fn a_slow_reader_is_told_what_it_lost() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     fake.record(recorded(1));
     let (mut far, _serving) = open_command(&fake, "paxos logs --protocol -f");
     read_until(&mut far, &line(1)).await;
@@ -957,7 +962,7 @@ async fn a_log_file_is_followed() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("paxos.log");
     std::fs::write(&log, "one\ntwo\n").unwrap();
-    let api = Fake::new().api_with_log(log.clone());
+    let api = FakeNode::new().api_with_log(log.clone());
     let source = SocketAddr::from(([127, 0, 0, 1], 1));
     let request = ExecRequest::Exec(b"paxos logs -f --lines 1 --grep T".to_vec());
     let (session, mut far) = ExecSession::detached(person(&["admin"], None), source, request);
@@ -972,7 +977,7 @@ async fn a_log_file_is_followed() {
 
 #[tokio::test]
 async fn a_slot_is_traced() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let event = |node: &str, at: u64, event, what, peer: &str| ProtocolEvent {
         at: Moment(at),
         node: node.to_owned(),

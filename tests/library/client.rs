@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use support::fake_node::{Fake, Mood};
+use support::fake_node::{Behaviour, FakeNode};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +42,7 @@ impl Receives for From {
 }
 
 /// Opens a channel to a fake node. Cancelling `cut` breaks the channel.
-fn connect(fake: &Fake, cut: CancellationToken) -> RpcClient {
+fn connect(fake: &FakeNode, cut: CancellationToken) -> RpcClient {
     connect_to(&fake.api(), cut)
 }
 
@@ -87,14 +87,14 @@ pub(crate) fn connect_to(api: &impl Sessions, cut: CancellationToken) -> RpcClie
 #[derive(Clone)]
 pub(crate) struct Node {
     name: &'static str,
-    fake: Fake,
+    fake: FakeNode,
     is_down: Arc<AtomicBool>,
     opened: Arc<AtomicUsize>,
     cut: Arc<std::sync::Mutex<CancellationToken>>,
 }
 
 impl Node {
-    pub(crate) fn new(name: &'static str, fake: &Fake) -> Node {
+    pub(crate) fn new(name: &'static str, fake: &FakeNode) -> Node {
         let (is_down, opened, cut) = Default::default();
         Node { name, fake: fake.clone(), is_down, opened, cut }
     }
@@ -136,7 +136,7 @@ fn get(key: &str) -> ClientRequest {
 
 #[tokio::test]
 async fn many_calls_share_a_channel() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let client = connect(&fake, CancellationToken::new());
     let calls = (0..3000).map(|n| {
         let client = client.clone();
@@ -153,7 +153,7 @@ async fn many_calls_share_a_channel() {
 
 #[tokio::test]
 async fn a_broken_channel_ends_every_call_and_takes_no_more() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let cut = CancellationToken::new();
     let client = connect(&fake, cut.clone());
     let waiting = {
@@ -171,8 +171,8 @@ async fn a_broken_channel_ends_every_call_and_takes_no_more() {
 
 #[tokio::test]
 async fn a_silent_node_is_given_up() {
-    let fake = Fake::new();
-    fake.mood(Mood::Silent);
+    let fake = FakeNode::new();
+    fake.set_behaviour(Behaviour::Silent);
     let client = connect(&fake, CancellationToken::new());
     let call = client.submit(put("k", "v", None), Duration::from_millis(1)).await;
     assert!(matches!(call, Err(RpcError::Lost(_))), "{call:?}");
@@ -180,7 +180,7 @@ async fn a_silent_node_is_given_up() {
 
 #[tokio::test]
 async fn calls_go_on_at_another_node() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (one, two) = (Node::new("one", &fake), Node::new("two", &fake));
     let cluster = Cluster::new(vec![one.clone(), two.clone()]);
     cluster.submit(put("k", "1", None), TIMEOUT).await.unwrap();
@@ -196,7 +196,7 @@ async fn calls_go_on_at_another_node() {
 
 #[tokio::test]
 async fn a_write_that_may_have_been_applied_is_not_sent_again() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (one, two) = (Node::new("one", &fake), Node::new("two", &fake));
     let cluster = Arc::new(Cluster::new(vec![one.clone(), two]));
     let writing = {
@@ -214,7 +214,7 @@ async fn a_write_that_may_have_been_applied_is_not_sent_again() {
 
 #[tokio::test]
 async fn a_write_with_a_request_id_is_sent_again_and_applied_once() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (one, two) = (Node::new("one", &fake), Node::new("two", &fake));
     let cluster = Arc::new(Cluster::new(vec![one.clone(), two]));
     let writing = {
@@ -231,8 +231,8 @@ async fn a_write_with_a_request_id_is_sent_again_and_applied_once() {
 
 #[tokio::test]
 async fn a_call_that_was_not_applied_is_retried_until_the_deadline() {
-    let fake = Fake::new();
-    fake.mood(Mood::NoQuorum);
+    let fake = FakeNode::new();
+    fake.set_behaviour(Behaviour::NoQuorum);
     let cluster = Arc::new(Cluster::new(vec![Node::new("one", &fake), Node::new("two", &fake)]));
     let failure =
         cluster.submit(put("k", "v", None), Duration::from_millis(300)).await.unwrap_err();
@@ -246,13 +246,13 @@ async fn a_call_that_was_not_applied_is_retried_until_the_deadline() {
     while fake.proposed() == before {
         tokio::task::yield_now().await;
     }
-    fake.mood(Mood::Well);
+    fake.set_behaviour(Behaviour::Healthy);
     assert!(writing.await.unwrap().is_ok());
 }
 
 #[tokio::test]
 async fn with_every_node_gone_nothing_was_applied() {
-    let fake = Fake::new();
+    let fake = FakeNode::new();
     let (one, two) = (Node::new("one", &fake), Node::new("two", &fake));
     one.stop();
     two.stop();
@@ -336,7 +336,7 @@ impl Opens for Distant {
 /// This happens to a watch in a `select!`, which is not polled while another branch makes a call.
 #[tokio::test]
 async fn calls_that_are_not_polled_while_they_connect_hold_up_no_other() {
-    let node = Node::new("one", &Fake::new());
+    let node = Node::new("one", &FakeNode::new());
     let cluster = Cluster::new(vec![Distant(node.clone())]);
     let mut parked = [(); 2].map(|()| Box::pin(cluster.submit(get("key"), TIMEOUT)));
     for call in &mut parked {
@@ -352,7 +352,7 @@ async fn calls_that_are_not_polled_while_they_connect_hold_up_no_other() {
 /// Starts more than twice as many calls as the channel's queue holds.
 #[tokio::test]
 async fn calls_that_are_not_polled_while_they_queue_hold_up_no_other() {
-    let client = connect(&Fake::new(), CancellationToken::new());
+    let client = connect(&FakeNode::new(), CancellationToken::new());
     let mut parked: Vec<_> =
         (0..3000).map(|_| Box::pin(client.submit(get("key"), TIMEOUT))).collect();
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
 use std::time::Instant;
-use support::workload::{Stored, Told, Write, lies, value_of};
+use support::workload::{Outcome, Stored, Write, contradictions, value_of};
 use support::{OccupiedPort, PortAllocator};
 
 /// A local node serves HTTP this far above its SSH port.
@@ -28,34 +28,34 @@ fn a_released_port_refuses_connections_even_if_a_child_has_inherited_the_socket(
 }
 
 #[test]
-fn each_kind_of_lie_is_found() {
+fn each_kind_of_contradiction_is_found() {
     let now = Instant::now();
-    let write = |key: &str, told| Write { key: key.into(), begun: now, ended: now, told };
+    let write = |key: &str, outcome| Write { key: key.into(), begun: now, ended: now, outcome };
     let entry = |key: &str, revision, version| {
         let stored = Stored { value: Some(value_of(key)), revision, version };
         (key.to_owned(), stored)
     };
     let history = [
-        write("a", Told::Done(7)),
-        write("b", Told::Unknown),
-        write("c", Told::Unknown),
-        write("d", Told::NotApplied),
+        write("a", Outcome::Applied(7)),
+        write("b", Outcome::Unknown),
+        write("c", Outcome::Unknown),
+        write("d", Outcome::NotApplied),
     ];
-    let truth = BTreeMap::from([entry("a", 7, 1), entry("c", 8, 1)]);
-    assert_eq!(lies(&history, &truth), Vec::<String>::new());
+    let consistent = BTreeMap::from([entry("a", 7, 1), entry("c", 8, 1)]);
+    assert_eq!(contradictions(&history, &consistent), Vec::<String>::new());
     let with = |key, revision, version| {
-        let mut changed = truth.clone();
+        let mut changed = consistent.clone();
         changed.extend([entry(key, revision, version)]);
-        lies(&history, &changed).len()
+        contradictions(&history, &changed).len()
     };
     assert_eq!(with("a", 7, 2), 1, "applied twice");
-    assert_eq!(with("a", 9, 1), 1, "another revision than was told");
-    assert_eq!(with("d", 9, 1), 1, "applied, and told that it was not");
+    assert_eq!(with("a", 9, 1), 1, "another revision than was reported");
+    assert_eq!(with("d", 9, 1), 1, "applied, but reported as not applied");
     assert_eq!(with("e", 9, 1), 1, "never written");
-    let mut lost = truth.clone();
+    let mut lost = consistent.clone();
     lost.remove("a");
-    assert_eq!(lies(&history, &lost).len(), 1, "acknowledged, and lost");
-    let mut changed = truth.clone();
+    assert_eq!(contradictions(&history, &lost).len(), 1, "acknowledged, and lost");
+    let mut changed = consistent.clone();
     changed.extend([("a".to_owned(), Stored { value: None, revision: 7, version: 1 })]);
-    assert_eq!(lies(&history, &changed).len(), 1, "another value");
+    assert_eq!(contradictions(&history, &changed).len(), 1, "another value");
 }

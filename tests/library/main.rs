@@ -32,7 +32,7 @@ mod released_v0_5;
 mod settings;
 mod storage;
 mod stored_node;
-mod verdicts;
+mod verify;
 
 // The tests of earlier releases are never edited, and import these fixtures under these names.
 use support::{disk as disk_fixture, skip};

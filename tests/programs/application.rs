@@ -72,10 +72,10 @@ fn the_program_in_the_manual_builds_and_runs_outside_the_workspace() {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("application");
     cargo(folder.path(), &["build", "--target-dir", target.to_str().unwrap()]);
 
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     fs::create_dir(folder.path().join("keys")).unwrap();
     symlink(cluster.path("keys"), folder.path().join("keys/local")).unwrap();
     let mut program = Command::new(target.join("debug/application"));
     program.current_dir(folder.path()).env_remove("SSH_AUTH_SOCK");
-    assert_eq!(run(&mut program, b"").expect(0).out(), "hello\n");
+    assert_eq!(run(&mut program, b"").expect(0).stdout(), "hello\n");
 }

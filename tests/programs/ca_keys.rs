@@ -11,8 +11,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use support::terminal::AtTerminal;
-use support::{Guarded, poll_until, run};
+use support::terminal::TerminalProcess;
+use support::{ChildGuard, poll_until, run};
 
 const PASSPHRASE: &str = "correct horse";
 
@@ -57,7 +57,7 @@ impl Scene {
     /// Runs `paxos-ctl keys` without a terminal, checks the exit code, and returns the output.
     #[track_caller]
     fn ctl(&self, words: &[&str], environment: &[(&str, &Path)], code: i32) -> String {
-        run(&mut self.command(&["--wait"], words, environment), b"").expect(code).said()
+        run(&mut self.command(&["--wait"], words, environment), b"").expect(code).output()
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -108,7 +108,7 @@ impl Scene {
 
 /// An `ssh-agent` that is killed when this value is dropped.
 struct Agent {
-    _child: Guarded,
+    _child: ChildGuard,
     socket: PathBuf,
 }
 
@@ -118,7 +118,7 @@ impl Agent {
         let mut command = Command::new("ssh-agent");
         command.arg("-D").arg("-a").arg(&socket).stdout(std::process::Stdio::null());
         command.env("SSH_ASKPASS", "/bin/false").env("SSH_ASKPASS_REQUIRE", "force");
-        let agent = Agent { _child: Guarded(command.spawn().unwrap()), socket };
+        let agent = Agent { _child: ChildGuard(command.spawn().unwrap()), socket };
         poll_until("the agent listens", || UnixStream::connect(&agent.socket).ok());
         agent
     }
@@ -333,14 +333,14 @@ fn a_passphrase_is_typed_on_a_terminal_that_does_not_show_it() {
     let scene = Scene::made();
     scene.protect("operator-authority");
     let typed = |words: &[&str], keys: &[&[u8]]| {
-        let mut shown = AtTerminal::start(scene.command(&["--ctty"], words, &[]));
+        let mut shown = TerminalProcess::start(scene.command(&["--ctty"], words, &[]));
         for keys in keys {
             shown.until_shown("Passphrase of ");
             shown.until_mode(LocalModes::ECHO, false);
             shown.press(keys);
         }
         shown.until_mode(LocalModes::ECHO, true);
-        shown.end()
+        shown.finish()
     };
     let line = format!("{PASSPHRASE}\n");
     let issue = ["issue", "alice", "--role", "read"];
@@ -458,9 +458,9 @@ fn the_output_of_a_failed_passphrase_program_is_ignored() {
 }
 
 /// A terminal that prompts for the passphrase of the operator CA.
-fn asked(scene: &Scene) -> (AtTerminal, String) {
+fn asked(scene: &Scene) -> (TerminalProcess, String) {
     let words = ["issue", "alice", "--role", "read"];
-    let shown = AtTerminal::start(scene.command(&["--ctty"], &words, &[]));
+    let shown = TerminalProcess::start(scene.command(&["--ctty"], &words, &[]));
     shown.until_shown("Passphrase of ");
     shown.until_mode(LocalModes::ECHO, false);
     let is_it = |pid: &String| {
@@ -487,7 +487,7 @@ fn a_terminal_gets_its_echo_back_whatever_ends_the_program() {
         shown.press(b"half\x13");
         send(signal, &pid);
         shown.until_mode(LocalModes::ECHO, true);
-        let (code, screen, said) = shown.end();
+        let (code, screen, said) = shown.finish();
         assert_eq!(code, Some(130), "{signal}: {screen}{said}");
         assert!(!screen.contains("half"), "{signal}: {screen:?}");
     }
@@ -507,7 +507,7 @@ fn a_program_that_was_stopped_asks_anew_and_shows_nothing() {
     send("CONT", &pid);
     shown.until_mode(LocalModes::ECHO, false);
     shown.press(format!("wrong\x15{PASSPHRASE}é\x7f\n").as_bytes());
-    let (code, screen, said) = shown.end();
+    let (code, screen, said) = shown.finish();
     assert_eq!(code, Some(0), "{screen}{said}");
     assert!(!screen.contains(PASSPHRASE) && !screen.contains("wrong"), "{screen:?}");
     assert_eq!(screen.matches("Passphrase of ").count(), 2, "{screen:?}");
@@ -525,7 +525,7 @@ fn an_overlong_passphrase_is_refused_and_discarded() {
         });
         shown.press(format!("{PASSPHRASE}{}\n", "a".repeat(1200)).as_bytes());
     }
-    let (code, screen, said) = shown.end();
+    let (code, screen, said) = shown.finish();
     assert_eq!(code, Some(78), "{screen}{said}");
     assert!(
         said.contains("3 incorrect passphrase attempts") && !screen.contains("aaa"),

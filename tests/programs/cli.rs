@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use support::fake_node::{Fake, Mood};
+use support::fake_node::{Behaviour, FakeNode};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 /// The timeout for each step, long enough for the slowest machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A fake node with its own socket.
 struct Node {
-    fake: Fake,
+    fake: FakeNode,
     directory: TempDir,
     _runtime: Runtime,
 }
@@ -28,7 +28,7 @@ struct Node {
 impl Node {
     fn start() -> Node {
         let directory = tempfile::tempdir().unwrap();
-        let fake = Fake::new();
+        let fake = FakeNode::new();
         let log = directory.path().join("paxos.log");
         std::fs::write(&log, "first\nlast\n").unwrap();
         let api = Arc::new(fake.api_with_log(log));
@@ -65,7 +65,7 @@ impl Node {
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
     while !holds() {
-        assert!(started.elapsed() < PATIENCE, "{what} did not happen");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{what} did not happen");
         std::thread::yield_now();
     }
 }
@@ -238,8 +238,9 @@ fn the_node_of_this_machine_is_found_by_itself() {
 #[test]
 fn exit_statuses_of_the_node_are_passed_on() {
     let node = Node::start();
-    for (mood, exit) in [(Mood::NoQuorum, 69), (Mood::Unknown, 74), (Mood::Busy, 75)] {
-        node.fake.mood(mood);
+    for (mood, exit) in [(Behaviour::NoQuorum, 69), (Behaviour::Unknown, 74), (Behaviour::Busy, 75)]
+    {
+        node.fake.set_behaviour(mood);
         assert_eq!(code(&node.run(&["put", "k", "v"])), exit);
     }
 }
@@ -247,11 +248,11 @@ fn exit_statuses_of_the_node_are_passed_on() {
 #[test]
 fn a_silent_node_is_given_up() {
     let node = Node::start();
-    node.fake.mood(Mood::Silent);
+    node.fake.set_behaviour(Behaviour::Silent);
     let started = Instant::now();
     assert_eq!(code(&node.run(&["put", "k", "v", "--timeout", "50ms"])), 74);
     assert_eq!(code(&node.run(&["get", "k", "--timeout", "50ms"])), 69);
-    assert!(started.elapsed() < PATIENCE);
+    assert!(started.elapsed() < WAIT_TIMEOUT);
 }
 
 #[test]

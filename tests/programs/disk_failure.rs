@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
-use support::disk::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use support::disk::{Faults, SMALL, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
 use support::skip::skip;
 
 const SIGABRT: i32 = 6;
@@ -61,15 +61,15 @@ fn broken_disk_child() {
         SMALL,
         faulty(disk.clone()),
         metrics,
-        beat_of(&Watchdog::default(), PATIENCE),
+        beat_of(&Watchdog::default(), WAIT_TIMEOUT),
         on_event,
     )
     .unwrap();
     log.append(vec![genesis()]);
-    assert!(matches!(events.recv_timeout(PATIENCE), Ok(LogEvent::Durable { .. })));
+    assert!(matches!(events.recv_timeout(WAIT_TIMEOUT), Ok(LogEvent::Durable { .. })));
     disk.broken.store(true, Ordering::SeqCst);
     log.append(vec![Record::Promised(Ballot::ZERO)]);
-    match events.recv_timeout(PATIENCE) {
+    match events.recv_timeout(WAIT_TIMEOUT) {
         Ok(event) => println!("reported {event:?}"),
         Err(error) => println!("lived on: {error}"),
     }
@@ -98,7 +98,7 @@ fn a_failed_sync_or_write_ends_the_process() {
             SMALL,
             files,
             metrics,
-            beat_of(&Watchdog::default(), PATIENCE),
+            beat_of(&Watchdog::default(), WAIT_TIMEOUT),
             |_| {},
         )
         .unwrap();

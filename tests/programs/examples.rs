@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use support::skip::skip;
-use support::{ALL_ROLES, Cluster, Quorums, Ran, free_port, poll_until, run};
+use support::{ALL_ROLES, Cluster, CommandOutput, Quorums, free_port, poll_until, run};
 
 #[path = "../../examples/counter.rs"]
 mod counter;
@@ -71,7 +71,7 @@ fn has_python() -> bool {
 }
 
 fn one_node() -> Cluster {
-    Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
+    Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority)
 }
 
 /// Creates a directory with the cluster's keys at the path used in the README's quick start.
@@ -83,7 +83,7 @@ fn clone_of(cluster: &Cluster) -> PathBuf {
 }
 
 #[track_caller]
-fn example(mut command: Command, clone: &Path) -> Ran {
+fn example(mut command: Command, clone: &Path) -> CommandOutput {
     run(command.current_dir(clone).env_remove("SSH_AUTH_SOCK"), b"").expect(0)
 }
 
@@ -96,9 +96,9 @@ fn the_examples_do_what_they_say() {
         languages.push(python);
     }
     for language in &languages {
-        let said = example(language("put_get"), &clone).out();
+        let said = example(language("put_get"), &clone).stdout();
         assert!(said.contains("hello\n"), "{said}");
-        let said = example(language("list"), &clone).out();
+        let said = example(language("list"), &clone).stdout();
         assert!(said.contains(FRUIT), "{said}");
     }
     // Increment the counter from concurrent processes in both languages.

@@ -10,14 +10,14 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use support::skip::skip;
-use support::{Guarded, poll_until};
+use support::{ChildGuard, poll_until};
 use tempfile::TempDir;
 
 const PAXOS: &str = env!("CARGO_BIN_EXE_paxos");
 
 /// One node of three, with its output in `paxos.log`.
 struct Node {
-    process: Option<Guarded>,
+    process: Option<ChildGuard>,
     directory: PathBuf,
     _folder: TempDir,
 }
@@ -38,7 +38,7 @@ impl Node {
         let mut command = Command::new(words[0]);
         command.args(&words[1..]).current_dir(&self.directory).stdin(Stdio::null());
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        self.process = Some(Guarded(command.spawn().unwrap()));
+        self.process = Some(ChildGuard(command.spawn().unwrap()));
         self.wait_ready()
     }
 

@@ -19,7 +19,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 /// A generous timeout. Each step normally takes less than a second.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn paxos() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
@@ -113,7 +113,7 @@ fn a_node_is_ready_when_it_listens_and_says_when_it_stops() {
 /// A socket that a node reports to.
 fn socket(path: &Path) -> UnixDatagram {
     let socket = UnixDatagram::bind(path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     socket
 }
 

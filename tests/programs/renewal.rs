@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
-use support::{CLUSTER, Cluster, NODES, Ran, paxos_ctl, poll_until, run};
+use support::{CLUSTER, Cluster, CommandOutput, NODES, paxos_ctl, poll_until, run};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -39,7 +39,7 @@ impl Scene {
     }
 
     /// `paxos-ctl keys WORDS…`.
-    fn keys(&self, words: &[&str]) -> Ran {
+    fn keys(&self, words: &[&str]) -> CommandOutput {
         let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_paxos-ctl")), "keys");
         run(command.arg("keys").args(words), b"")
     }
@@ -73,7 +73,7 @@ fn the_last_line_gives_a_script_the_result() {
     );
     assert_eq!(left(&told).as_secs() / (24 * 3600), 19, "{told}");
     assert_eq!(renew("app,short").expect(0).json()["renewed"], json!(["short"]));
-    let text = scene.keys(&["renew", "--person", "app"]).expect(0).out();
+    let text = scene.keys(&["renew", "--person", "app"]).expect(0).stdout();
     assert!(text.contains("no certificate is due") && text.contains("the next one is"), "{text}");
 
     scene.keys(&["revoke", "short"]).expect(0);
@@ -84,25 +84,25 @@ fn the_last_line_gives_a_script_the_result() {
     assert_eq!(told["error"]["code"], "bad_settings");
     assert!(told["error"]["hint"].as_str().unwrap().contains("keys renew"), "{told}");
     assert_eq!(left(&told), Duration::ZERO);
-    let text = scene.keys(&["renew", "--person", "short"]).expect(78).said();
+    let text = scene.keys(&["renew", "--person", "short"]).expect(78).output();
     assert!(text.contains("the certificate of short is revoked"), "{text}");
     scene.keys(&["renew", "--person", "nobody"]).expect(3);
     scene.keys(&["renew", "--secret", "app"]).expect(64);
     let audited = scene.keys(&["renew", "--yes"]).expect(0);
-    assert!(!audited.out().is_empty());
+    assert!(!audited.stdout().is_empty());
 }
 
 #[test]
 fn a_schedule_is_printed_or_installed() {
     let scene = Scene::new();
     scene.keys(&["issue", "app", "--role", "write"]).expect(0);
-    let printed = scene.keys(&["schedule", "--secret", "app=shop/client"]).expect(0).out();
+    let printed = scene.keys(&["schedule", "--secret", "app=shop/client"]).expect(0).stdout();
     for part in ["# paxos-renew-c.service\n", "# paxos-renew-c.timer\n", "--secret=app=shop/client"]
     {
         assert!(printed.contains(part), "{part}: {printed}");
     }
     let folder = scene.folder.path().display().to_string();
-    let said = scene.keys(&["schedule", "--into", &folder]).expect(0).out();
+    let said = scene.keys(&["schedule", "--into", &folder]).expect(0).stdout();
     assert!(said.contains("systemctl enable --now paxos-renew-c.timer"), "{said}");
     let service = fs::read_to_string(scene.path("paxos-renew-c.service")).unwrap();
     // The unit's command works from any directory.
@@ -145,7 +145,7 @@ fn remaining(cluster: &Cluster, node: &str) -> Option<i64> {
 #[test]
 #[ignore = "slow, so .ci/run runs it; see the other tests of renewal"]
 fn certificates_that_end_soon_are_renewed_and_no_write_fails() {
-    let cluster = Cluster::found();
+    let cluster = Cluster::start();
     let pids = || NODES.map(|node| cluster.pid(node));
     let before = pids();
     let end = SystemTime::now() + SHORT_LIFE;
@@ -162,8 +162,8 @@ fn certificates_that_end_soon_are_renewed_and_no_write_fails() {
                 writes += 1;
                 let node = NODES[writes % NODES.len()];
                 let put = cluster.ssh(node, &format!("paxos put /writes {writes}"));
-                if put.exit() != 0 {
-                    return Err(format!("write {writes} at {node}: {}", put.said()));
+                if put.code() != 0 {
+                    return Err(format!("write {writes} at {node}: {}", put.output()));
                 }
             }
             Ok(writes)

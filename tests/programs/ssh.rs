@@ -35,7 +35,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use support::fake_node::{Fake, Mood};
+use support::fake_node::{Behaviour, FakeNode};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ impl PeerEvents for NoPeers {
 
 /// Two nodes with a server each and one store behind both, and a directory with an ssh_config.
 struct World {
-    fake: Fake,
+    fake: FakeNode,
     directory: TempDir,
     operator: PrivateKey,
     host_certificates: Vec<Certificate>,
@@ -83,7 +83,7 @@ impl World {
         };
         let trust = Arc::new(LiveTrust::new(Trust::from_bundle(bundle, Vec::new())));
         let runtime = Runtime::new().unwrap();
-        let fake = Fake::new();
+        let fake = FakeNode::new();
         let (mut addresses, mut host_certificates) = (Vec::new(), Vec::new());
         for id in 1..=2 {
             let keys = node_keys(id, &host, &peer);
@@ -195,9 +195,9 @@ fn verbs_go_over_ssh() {
     let get = world.run(&["get", "missing", "-o", "json"], b"");
     assert_eq!(code(&get), 3);
     assert!(text(&get.stdout).starts_with("{\"ok\":false,\"error\":{\"code\":\"not_found\""));
-    world.fake.mood(Mood::NoQuorum);
+    world.fake.set_behaviour(Behaviour::NoQuorum);
     assert_eq!(code(&world.run(&["put", "k", "v"], b"")), 69);
-    world.fake.mood(Mood::Unknown);
+    world.fake.set_behaviour(Behaviour::Unknown);
     assert_eq!(code(&world.run(&["put", "k", "v"], b"")), 74);
 }
 

@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// A generous timeout. Each step normally takes less than a second.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a supervisor for a shell script that appends its PID to `starts` each time it runs.
 fn supervise(starts: &Path, script: &str) -> Child {
@@ -28,7 +28,7 @@ fn started(starts: &Path) -> Vec<u32> {
 
 /// Calls `look` until it returns a value.
 fn wait<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(found) = look() {
             return found;

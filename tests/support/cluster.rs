@@ -8,8 +8,8 @@
 
 use crate::inventory::{ALL_ROLES, Quorums, inventory};
 use crate::ports::free_port;
-use crate::process::{Guarded, Ran, paxos_ctl, run};
-use crate::wait::{PATIENCE, pause, poll_until};
+use crate::process::{ChildGuard, CommandOutput, paxos_ctl, run};
+use crate::wait::{WAIT_TIMEOUT, pause, poll_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,10 +18,10 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::Instant;
 
-/// The nodes of the cluster that [`Cluster::found`] makes, each with all roles.
+/// The nodes of the cluster that [`Cluster::start`] creates, each with all roles.
 pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
-/// The name of every cluster here.
+/// The name of every test cluster.
 pub const CLUSTER: &str = "probe";
 
 /// Returns the parent directory for clusters: `/dev/shm`, unless it is too small or `TMPDIR` is
@@ -29,12 +29,12 @@ pub const CLUSTER: &str = "probe";
 /// a leader steps down. Benchmarks do not use `/dev/shm`, because they also measure the disk.
 fn folder() -> PathBuf {
     const MEMORY: &str = "/dev/shm";
-    let is_fit = rustix::fs::statvfs(MEMORY).is_ok_and(|it| {
-        let has_room = it.f_bavail * it.f_frsize >= 4 << 30;
-        has_room && !it.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
+    let is_usable = rustix::fs::statvfs(MEMORY).is_ok_and(|it| {
+        let has_space = it.f_bavail * it.f_frsize >= 4 << 30;
+        has_space && !it.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
     });
     let is_benchmark = std::env::args().any(|word| word == "--bench");
-    if is_fit && !is_benchmark && std::env::var_os("TMPDIR").is_none() {
+    if is_usable && !is_benchmark && std::env::var_os("TMPDIR").is_none() {
         MEMORY.into()
     } else {
         std::env::temp_dir()
@@ -48,38 +48,38 @@ pub struct Cluster {
     pub program: PathBuf,
     /// The node names in order of ID, starting at ID 1.
     pub nodes: Vec<&'static str>,
-    /// Nodes that were started by [`Cluster::start`].
-    started: Mutex<BTreeMap<&'static str, Guarded>>,
+    /// Nodes that were started by [`Cluster::start_node`].
+    started: Mutex<BTreeMap<&'static str, ChildGuard>>,
     /// Whether the directory stays behind when a test fails.
     keep: bool,
 }
 
 impl Cluster {
     /// Creates a cluster of three nodes with all roles, and waits until they are healthy.
-    pub fn found() -> Cluster {
-        Cluster::found_with(&NODES.map(|node| (node, ALL_ROLES)), Quorums::Majority)
+    pub fn start() -> Cluster {
+        Cluster::start_with(&NODES.map(|node| (node, ALL_ROLES)), Quorums::Majority)
     }
 
-    /// Like `found`, but uses another build of `paxos-ctl`.
-    pub fn found_of(program: &Path) -> Cluster {
-        let mut cluster = Cluster::planned(NODES.to_vec());
+    /// Like `start`, but uses another build of `paxos-ctl`.
+    pub fn start_with_program(program: &Path) -> Cluster {
+        let mut cluster = Cluster::undeployed(NODES.to_vec());
         cluster.program = program.to_owned();
         let (nodes, ports) = (NODES.map(|node| (node, ALL_ROLES)), NODES.map(|_| free_port()));
-        cluster.found_by(&inventory(&nodes, &ports, Quorums::Majority));
+        cluster.deploy_inventory(&inventory(&nodes, &ports, Quorums::Majority));
         cluster
     }
 
     /// Creates a cluster and waits until it is healthy. Each node is given as its name and its
     /// space-separated roles, which are empty for a client-only node.
-    pub fn found_with(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
-        let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
+    pub fn start_with(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
+        let cluster = Cluster::undeployed(nodes.iter().map(|(name, _)| *name).collect());
         let ports: Vec<u16> = nodes.iter().map(|_| free_port()).collect();
-        cluster.found_by(&inventory(nodes, &ports, quorums));
+        cluster.deploy_inventory(&inventory(nodes, &ports, quorums));
         cluster
     }
 
     /// Creates the directory for a cluster of these nodes, without deploying anything.
-    pub fn planned(nodes: Vec<&'static str>) -> Cluster {
+    pub fn undeployed(nodes: Vec<&'static str>) -> Cluster {
         let root = tempfile::Builder::new().prefix("paxos-").tempdir_in(folder());
         let root = root.expect("a directory");
         let program = paxos_ctl().to_owned();
@@ -89,7 +89,7 @@ impl Cluster {
     /// Deploys this inventory and waits until all nodes are healthy. The inventory must use the
     /// cluster name `CLUSTER`.
     #[track_caller]
-    pub fn found_by(&self, inventory: &str) {
+    pub fn deploy_inventory(&self, inventory: &str) {
         fs::write(self.path("inventory.yaml"), inventory).expect("the directory is writable");
         self.deploy().expect(0);
         let config = self.ctl(&["ssh-config"]).expect(0);
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Keeps the directory and prints its path if the test fails.
-    pub fn keep_when_it_fails(&mut self) {
+    pub fn keep_on_failure(&mut self) {
         self.keep = true;
     }
 
@@ -122,54 +122,54 @@ impl Cluster {
         self.path("state").join("paxos").join(CLUSTER)
     }
 
-    /// `paxos-ctl WORD INVENTORY --keys-dir … REST`.
+    /// `paxos-ctl SUBCOMMAND INVENTORY --keys-dir … REST`.
     #[track_caller]
-    pub fn ctl(&self, words: &[&str]) -> Ran {
-        run(&mut self.ctl_command(words), b"")
+    pub fn ctl(&self, args: &[&str]) -> CommandOutput {
+        run(&mut self.ctl_command(args), b"")
     }
 
     /// Builds the command that `ctl` runs, without starting it.
-    pub fn ctl_command(&self, words: &[&str]) -> Command {
-        let mut command = clean(Command::new(&self.program));
+    pub fn ctl_command(&self, args: &[&str]) -> Command {
+        let mut command = without_user_settings(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state"));
-        command.arg(words[0]).arg(self.path("inventory.yaml"));
-        command.arg("--keys-dir").arg(self.path("keys")).args(&words[1..]);
+        command.arg(args[0]).arg(self.path("inventory.yaml"));
+        command.arg("--keys-dir").arg(self.path("keys")).args(&args[1..]);
         command
     }
 
-    /// `paxos-ctl keys WORDS…`.
+    /// `paxos-ctl keys ARGS…`.
     #[track_caller]
-    pub fn keys(&self, words: &[&str]) -> Ran {
-        let mut command = clean(Command::new(&self.program));
+    pub fn keys(&self, args: &[&str]) -> CommandOutput {
+        let mut command = without_user_settings(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state"));
         command.env("PAXOS_INVENTORY", self.path("inventory.yaml"));
-        command.arg("--keys-dir").arg(self.path("keys")).arg("keys").args(words);
+        command.arg("--keys-dir").arg(self.path("keys")).arg("keys").args(args);
         run(&mut command, b"")
     }
 
     /// Runs `paxos-ctl deploy`, which applies the inventory and starts stopped nodes.
     #[track_caller]
-    pub fn deploy(&self) -> Ran {
+    pub fn deploy(&self) -> CommandOutput {
         self.ctl(&["deploy", "--yes"])
     }
 
-    /// `ssh -F … -o BatchMode=yes`, still without a host.
+    /// `ssh -F … -o BatchMode=yes`, to which the caller adds the host.
     pub fn ssh_with(&self, config: &Path) -> Command {
-        let mut command = clean(Command::new("ssh"));
+        let mut command = without_user_settings(Command::new("ssh"));
         command.arg("-F").arg(config).args(["-o", "BatchMode=yes"]);
         command
     }
 
-    /// `ssh -F … -o BatchMode=yes NODE WORDS…` with this standard input.
+    /// `ssh -F … -o BatchMode=yes NODE ARGS…` with this standard input.
     #[track_caller]
-    pub fn ssh_input(&self, node: &str, words: &str, input: &[u8]) -> Ran {
-        run(self.ssh_with(&self.ssh_config()).arg(node).args(words.split(' ')), input)
+    pub fn ssh_input(&self, node: &str, args: &str, input: &[u8]) -> CommandOutput {
+        run(self.ssh_with(&self.ssh_config()).arg(node).args(args.split(' ')), input)
     }
 
-    /// `ssh -F … -o BatchMode=yes NODE WORDS…`.
+    /// `ssh -F … -o BatchMode=yes NODE ARGS…`.
     #[track_caller]
-    pub fn ssh(&self, node: &str, words: &str) -> Ran {
-        self.ssh_input(node, words, b"")
+    pub fn ssh(&self, node: &str, args: &str) -> CommandOutput {
+        self.ssh_input(node, args, b"")
     }
 
     /// Returns the node's `paxos status`, or `None` if the node does not respond.
@@ -180,7 +180,7 @@ impl Cluster {
     /// Waits until a node reports that it is the leader, and returns its name.
     #[track_caller]
     pub fn leader(&self) -> &'static str {
-        poll_until("somebody leads", || {
+        poll_until("a node is the leader", || {
             self.nodes
                 .iter()
                 .copied()
@@ -201,10 +201,10 @@ impl Cluster {
 
     /// Returns the PID from the node's PID file, if that process is running this cluster's binary.
     pub fn pid(&self, node: &str) -> Option<u32> {
-        self.noted_pid(node).filter(|pid| self.is_ours(*pid))
+        self.recorded_pid(node).filter(|pid| self.is_ours(*pid))
     }
 
-    fn noted_pid(&self, node: &str) -> Option<u32> {
+    fn recorded_pid(&self, node: &str) -> Option<u32> {
         let text = fs::read_to_string(self.directory(node).join("paxos.pid")).ok()?;
         text.trim().parse().ok()
     }
@@ -219,7 +219,7 @@ impl Cluster {
     /// Sends the node's process a signal. Panics if it does not run.
     #[track_caller]
     pub fn signal(&self, node: &str, signal: Signal) {
-        let pid = self.pid(node).unwrap_or_else(|| panic!("{node} does not run"));
+        let pid = self.pid(node).unwrap_or_else(|| panic!("{node} is not running"));
         send(pid, signal);
     }
 
@@ -227,33 +227,33 @@ impl Cluster {
     #[track_caller]
     pub fn kill(&self, node: &str) {
         self.signal(node, Signal::KILL);
-        self.wait_gone(node);
+        self.wait_for_exit(node);
     }
 
     /// Waits until the node's process has exited and released its locks and ports. Checking
     /// `/proc/PID/exe` is not enough, because that link disappears slightly earlier.
     #[track_caller]
-    pub fn wait_gone(&self, node: &str) {
-        poll_until(&format!("{node} is gone"), || {
-            let noted = self.noted_pid(node);
-            (self.pid(node).is_none() && !noted.is_some_and(is_ending)).then_some(())
+    pub fn wait_for_exit(&self, node: &str) {
+        poll_until(&format!("{node} has exited"), || {
+            let recorded = self.recorded_pid(node);
+            (self.pid(node).is_none() && !recorded.is_some_and(is_exiting)).then_some(())
         });
     }
 
     /// Starts a deployed node directly, without `paxos-ctl`. Does not wait until it is ready.
     #[track_caller]
-    pub fn start(&self, node: &'static str) {
-        assert_eq!(self.pid(node), None, "{node} runs already");
+    pub fn start_node(&self, node: &'static str) {
+        assert_eq!(self.pid(node), None, "{node} is already running");
         let directory = self.directory(node);
         let log = fs::OpenOptions::new().append(true).open(directory.join("paxos.log"));
-        let mut command = clean(Command::new(directory.join("paxos")));
+        let mut command = without_user_settings(Command::new(directory.join("paxos")));
         command.arg("node").arg("--config").arg(directory.join("config.yaml"));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("it has a log"));
-        let child = Guarded(command.spawn().expect("it was started from here before"));
+        let child = ChildGuard(command.spawn().expect("it was started from here before"));
         let pid = child.0.id().to_string();
         fs::write(directory.join("paxos.pid"), pid).expect("the directory is writable");
         // Replacing the entry reaps the node's previous process, if there was one.
-        self.started.lock().expect("nothing panics under it").insert(node, child);
+        self.started.lock().expect("the lock is not poisoned").insert(node, child);
     }
 
     /// Changes the text of the inventory.
@@ -264,39 +264,39 @@ impl Cluster {
     }
 
     /// Kills a node and deletes its data directory.
-    pub fn lose(&self, node: &str) {
+    pub fn destroy_node(&self, node: &str) {
         self.kill(node);
         fs::remove_dir_all(self.directory(node)).expect("the directory is ours");
     }
 
     /// Finds the last `paxos-ctl VERB` command in `text` and runs it with `--yes`.
     #[track_caller]
-    pub fn run_printed(&self, text: &str, verb: &str) -> Ran {
+    pub fn run_suggested(&self, text: &str, verb: &str) -> CommandOutput {
         let at = text.rfind(&format!("paxos-ctl {verb} "));
-        let at = at.unwrap_or_else(|| panic!("no {verb} is named: {text}"));
+        let at = at.unwrap_or_else(|| panic!("the output suggests no `paxos-ctl {verb}`: {text}"));
         let line = text[at..].lines().next().unwrap_or_default();
-        let mut command = clean(Command::new(&self.program));
+        let mut command = without_user_settings(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state")).current_dir(self.path(""));
         run(command.args(line.split(' ').skip(1)).arg("--yes"), b"")
     }
 
-    /// Runs `paxos WORDS…` on a node, using the `ssh_config` that `paxos-ctl` wrote most recently.
+    /// Runs `paxos ARGS…` on a node, using the `ssh_config` that `paxos-ctl` wrote most recently.
     #[track_caller]
-    pub fn ask(&self, node: &str, words: &str) -> Ran {
+    pub fn paxos(&self, node: &str, args: &str) -> CommandOutput {
         let mut command = self.ssh_with(&self.path("keys/ssh_config"));
-        run(command.args([node, "paxos"]).args(words.split(' ')), b"")
+        run(command.args([node, "paxos"]).args(args.split(' ')), b"")
     }
 
     /// Kills all of the cluster's processes and waits until they have closed their files.
-    pub fn end(&self) {
+    pub fn kill_all(&self) {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let ours: Vec<u32> = pids.filter(|pid| self.is_ours(*pid)).collect();
         for pid in &ours {
             send(*pid, Signal::KILL);
         }
-        let deadline = Instant::now() + PATIENCE;
-        let is_there = |pid: &u32| self.is_ours(*pid) || is_ending(*pid);
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let is_there = |pid: &u32| self.is_ours(*pid) || is_exiting(*pid);
         while ours.iter().any(is_there) && Instant::now() < deadline {
             pause();
         }
@@ -311,10 +311,10 @@ impl Drop for Cluster {
                 let log = log.unwrap_or_default();
                 let skipped = log.lines().count().saturating_sub(40);
                 let last: Vec<&str> = log.lines().skip(skipped).collect();
-                eprintln!("--- the last of {node}'s log\n{}", last.join("\n"));
+                eprintln!("--- the end of {node}'s log\n{}", last.join("\n"));
             }
         }
-        self.end();
+        self.kill_all();
         if self.keep && std::thread::panicking() {
             self.root.disable_cleanup(true);
             eprintln!("--- everything is kept in {}", self.root.path().display());
@@ -324,7 +324,7 @@ impl Drop for Cluster {
 
 /// Returns whether a process is exiting but may still hold files. Its main thread can be a zombie
 /// while another thread is still waiting for the disk.
-fn is_ending(pid: u32) -> bool {
+fn is_exiting(pid: u32) -> bool {
     let has_executable = fs::read_link(format!("/proc/{pid}/exe")).is_ok();
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     // The state follows the command name, which is in parentheses and may contain spaces.
@@ -341,7 +341,7 @@ fn send(pid: u32, signal: Signal) {
 }
 
 /// Removes the variables that would make our programs or ssh read the user's own settings.
-fn clean(mut command: Command) -> Command {
+fn without_user_settings(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if ["PAXOS_", "SSH_"].iter().any(|start| text.starts_with(start)) {

@@ -20,7 +20,7 @@ use std::time::Duration;
 pub const SMALL: LogSettings = LogSettings { segment_bytes: 32 * 1024 };
 
 /// Far beyond what any test waits for; only a hang reaches it.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the cluster and node that own the test logs.
 pub fn owner() -> LogOwner {
@@ -77,14 +77,15 @@ impl Barrier {
         let mut state = self.state.lock().unwrap();
         state.waiting += 1;
         self.changed.notify_all();
-        let waited = self.changed.wait_timeout_while(state, PATIENCE, |state| state.closed);
+        let waited = self.changed.wait_timeout_while(state, WAIT_TIMEOUT, |state| state.closed);
         waited.unwrap().0.waiting -= 1;
     }
 
     /// Returns once a thread waits here.
     pub fn wait_for_one(&self) {
         let state = self.state.lock().unwrap();
-        let waited = self.changed.wait_timeout_while(state, PATIENCE, |state| state.waiting == 0);
+        let waited =
+            self.changed.wait_timeout_while(state, WAIT_TIMEOUT, |state| state.waiting == 0);
         assert!(!waited.unwrap().1.timed_out(), "no thread comes");
     }
 }

@@ -66,7 +66,7 @@ pub fn stop_leader(cluster: &Cluster, work: &Workload) -> Duration {
     let leader = cluster.leader();
     let begun = Instant::now();
     cluster.signal(leader, Signal::TERM);
-    cluster.wait_gone(leader);
+    cluster.wait_for_exit(leader);
     // A gap that is still open ends with the next acknowledgement.
     work.next_acknowledged(Instant::now());
     let gap = work.longest_gap(begun, Instant::now());

@@ -39,10 +39,10 @@ use tokio::sync::Semaphore;
 
 /// How the fake node responds to requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Mood {
+pub enum Behaviour {
     /// Serves every request.
     #[default]
-    Well,
+    Healthy,
     /// Reports that it has no quorum.
     NoQuorum,
     /// Reports that the outcome of a write is unknown.
@@ -55,7 +55,7 @@ pub enum Mood {
 
 /// The fake node. Clones share their state.
 #[derive(Clone)]
-pub struct Fake {
+pub struct FakeNode {
     inner: Arc<Mutex<Inner>>,
     /// Writes to keys that start with `held` wait for a permit.
     pub gate: Arc<Semaphore>,
@@ -66,10 +66,10 @@ struct Inner {
     keys: BTreeMap<Bytes, Record>,
     revision: u64,
     outcomes: BTreeMap<(String, String), (Operation, Outcome)>,
-    mood: Mood,
+    behaviour: Behaviour,
     health: Option<Health>,
     running: usize,
-    running_most: usize,
+    peak_running: usize,
     proposed: usize,
     transfers: Vec<Option<NodeId>>,
     changes: Vec<MemberChange>,
@@ -108,26 +108,26 @@ impl Reads for View {
     }
 }
 
-impl Fake {
+impl FakeNode {
     /// Creates a healthy node without keys.
     #[expect(clippy::new_without_default, reason = "no test needs `Default`")]
-    pub fn new() -> Fake {
-        Fake { inner: Arc::default(), gate: Arc::new(Semaphore::new(0)) }
+    pub fn new() -> FakeNode {
+        FakeNode { inner: Arc::default(), gate: Arc::new(Semaphore::new(0)) }
     }
 
     /// Returns the real client API on top of this node.
-    pub fn api(&self) -> Api<Fake> {
+    pub fn api(&self) -> Api<FakeNode> {
         self.api_with_log(PathBuf::from("/nonexistent/paxos.log"))
     }
 
     /// Like `api`, with the log file that `paxos logs` reads.
-    pub fn api_with_log(&self, log: PathBuf) -> Api<Fake> {
+    pub fn api_with_log(&self, log: PathBuf) -> Api<FakeNode> {
         Api::new(self.clone(), Arc::new(Metrics::new("local", "node1")), log)
     }
 
     /// Sets how the node responds from now on.
-    pub fn mood(&self, mood: Mood) {
-        self.inner.lock().unwrap().mood = mood;
+    pub fn set_behaviour(&self, behaviour: Behaviour) {
+        self.inner.lock().unwrap().behaviour = behaviour;
     }
 
     /// Sets the health that the node reports.
@@ -177,8 +177,8 @@ impl Fake {
     }
 
     /// Returns the peak number of concurrent writes.
-    pub fn running_most(&self) -> usize {
-        self.inner.lock().unwrap().running_most
+    pub fn peak_running(&self) -> usize {
+        self.inner.lock().unwrap().peak_running
     }
 
     /// Returns the targets of the leadership transfers that were requested.
@@ -201,7 +201,7 @@ impl Fake {
             let mut inner = self.inner.lock().unwrap();
             inner.proposed += 1;
             inner.running += 1;
-            inner.running_most = inner.running_most.max(inner.running);
+            inner.peak_running = inner.peak_running.max(inner.running);
         }
         let held = match &operation {
             Operation::Request(Request::Put { key, .. }) => key.starts_with(b"held"),
@@ -227,13 +227,15 @@ impl Fake {
     }
 
     async fn refuse(&self) -> Result<(), RequestError> {
-        let mood = self.inner.lock().unwrap().mood;
-        match mood {
-            Mood::Well => Ok(()),
-            Mood::NoQuorum => Err(RequestError::NoQuorum("1 of 3 acceptors answer".into())),
-            Mood::Unknown => Err(RequestError::UnknownOutcome("time ran out under way".into())),
-            Mood::Busy => Err(RequestError::Busy("4096 writes wait already".into())),
-            Mood::Silent => std::future::pending().await,
+        let behaviour = self.inner.lock().unwrap().behaviour;
+        match behaviour {
+            Behaviour::Healthy => Ok(()),
+            Behaviour::NoQuorum => Err(RequestError::NoQuorum("1 of 3 acceptors answer".into())),
+            Behaviour::Unknown => {
+                Err(RequestError::UnknownOutcome("time ran out under way".into()))
+            }
+            Behaviour::Busy => Err(RequestError::Busy("4096 writes wait already".into())),
+            Behaviour::Silent => std::future::pending().await,
         }
     }
 }
@@ -294,7 +296,7 @@ impl Inner {
     }
 }
 
-impl Backend for Fake {
+impl Backend for FakeNode {
     type View = View;
 
     async fn replicate(

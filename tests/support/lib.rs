@@ -21,5 +21,5 @@ pub mod workload;
 pub use cluster::{CLUSTER, Cluster, NODES};
 pub use inventory::{ALL_ROLES, Quorums, inventory};
 pub use ports::{OccupiedPort, PortAllocator, free_port};
-pub use process::{Guarded, RUN_LIMIT, Ran, paxos_ctl, run};
-pub use wait::{PATIENCE, pause, poll_until, poll_within};
+pub use process::{COMMAND_TIMEOUT, ChildGuard, CommandOutput, paxos_ctl, run};
+pub use wait::{WAIT_TIMEOUT, pause, poll_until, poll_within};

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 /// The timeout for a whole command. `paxos-ctl` allows a minute for each node that it restarts, and
 /// it copies and hashes binaries while other tests compete for the CPUs.
-pub const RUN_LIMIT: Duration = Duration::from_secs(180);
+pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The result of a finished command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     /// How the process ended.
     pub status: ExitStatus,
     /// Standard output.
@@ -25,26 +25,26 @@ pub struct Ran {
     pub took: Duration,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Returns the exit code, or -1 if a signal killed the process.
-    pub fn exit(&self) -> i32 {
+    pub fn code(&self) -> i32 {
         self.status.code().unwrap_or(-1)
     }
 
     /// Standard output as text.
-    pub fn out(&self) -> String {
+    pub fn stdout(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
     /// Standard output followed by standard error, as text.
-    pub fn said(&self) -> String {
-        format!("{}{}", self.out(), String::from_utf8_lossy(&self.stderr))
+    pub fn output(&self) -> String {
+        format!("{}{}", self.stdout(), String::from_utf8_lossy(&self.stderr))
     }
 
     /// Panics unless the command exited with this code.
     #[track_caller]
-    pub fn expect(self, exit: i32) -> Ran {
-        assert_eq!(self.exit(), exit, "{}", self.said());
+    pub fn expect(self, code: i32) -> CommandOutput {
+        assert_eq!(self.code(), code, "{}", self.output());
         self
     }
 
@@ -56,10 +56,12 @@ impl Ran {
             return value;
         }
         let mut events = self.events();
-        let answer = events.pop().unwrap_or_else(|| panic!("nothing came: {}", self.said()));
-        let strangers = events.iter().filter(|event| !event["event"].is_string());
-        assert_eq!(strangers.count(), 0, "these are no events: {}", self.said());
-        answer
+        let result = events
+            .pop()
+            .unwrap_or_else(|| panic!("the command printed nothing: {}", self.output()));
+        let other_lines = events.iter().filter(|event| !event["event"].is_string());
+        assert_eq!(other_lines.count(), 0, "expected only progress events: {}", self.output());
+        result
     }
 
     /// Parses standard output as one JSON object per line.
@@ -67,20 +69,20 @@ impl Ran {
     pub fn events(&self) -> Vec<serde_json::Value> {
         let parse = |line: &str| match serde_json::from_str(line) {
             Ok(value) => value,
-            Err(error) => panic!("this is no JSON ({error}): {}", self.said()),
+            Err(error) => panic!("invalid JSON ({error}): {}", self.output()),
         };
-        self.out().lines().map(parse).collect()
+        self.stdout().lines().map(parse).collect()
     }
 }
 
-/// Runs a command to completion with this standard input. Kills it after [`RUN_LIMIT`].
+/// Runs a command to completion with this standard input. Kills it after [`COMMAND_TIMEOUT`].
 #[track_caller]
-pub fn run(command: &mut Command, input: &[u8]) -> Ran {
-    let begun = Instant::now();
+pub fn run(command: &mut Command, input: &[u8]) -> CommandOutput {
+    let started = Instant::now();
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = match command.spawn() {
-        Ok(child) => Guarded(child),
-        Err(error) => panic!("{command:?} does not start: {error}"),
+        Ok(child) => ChildGuard(child),
+        Err(error) => panic!("{command:?} cannot be started: {error}"),
     };
     let mut stdin = child.0.stdin.take().expect("it was piped");
     let mut stdout = child.0.stdout.take().expect("it was piped");
@@ -95,37 +97,39 @@ pub fn run(command: &mut Command, input: &[u8]) -> Ran {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
     });
-    let status = poll_within(RUN_LIMIT, &format!("{command:?} ends"), || {
+    let status = poll_within(COMMAND_TIMEOUT, &format!("{command:?} exits"), || {
         child.0.try_wait().expect("a child can be waited for")
     });
-    let took = begun.elapsed();
+    let took = started.elapsed();
     // The command may exit without reading all of its input.
     let _broken_pipe = writer.join().expect("writing does not panic");
     let stdout = reads.join().expect("reading does not panic");
     let stderr = errors.join().expect("reading does not panic");
-    Ran { status, stdout, stderr, took }
+    CommandOutput { status, stdout, stderr, took }
 }
 
 /// A child process that is killed when this value is dropped.
-pub struct Guarded(pub Child);
+pub struct ChildGuard(pub Child);
 
-impl Guarded {
+impl ChildGuard {
     /// Waits until this `paxos-ctl` has begun a step, and panics if it exits first. Earlier steps
-    /// may copy binaries, so the timeout is `RUN_LIMIT`.
+    /// may copy binaries, so the timeout is `COMMAND_TIMEOUT`.
     pub fn wait_for_step(&mut self, step: &str, mut has_begun: impl FnMut() -> bool) {
-        poll_within(RUN_LIMIT, &format!("the controller begins \"{step}\""), || {
+        poll_within(COMMAND_TIMEOUT, &format!("the controller begins \"{step}\""), || {
             match (self.0.try_wait().expect("it is our child"), has_begun()) {
-                (Some(status), false) => panic!("the controller ended before \"{step}\": {status}"),
+                (Some(status), false) => {
+                    panic!("the controller exited before \"{step}\": {status}")
+                }
                 (_, has_begun) => has_begun.then_some(()),
             }
         });
     }
 }
 
-impl Drop for Guarded {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
-        let _ended_already = self.0.kill();
-        let _ended_already = self.0.wait();
+        let _already_exited = self.0.kill();
+        let _already_exited = self.0.wait();
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 /// The most chunks in flight per direction, enough for more than one SSH window.
-const UNDER_WAY_MAX: usize = 4096;
+const IN_FLIGHT_MAX: usize = 4096;
 
 /// A running proxy. Its threads last until the process exits.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Relay {
     #[expect(clippy::disallowed_methods, reason = "the delay of the link")]
     fn carry(&self, mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         let _closed = to.set_nodelay(true);
-        let (sent, arriving) = mpsc::sync_channel::<(Instant, Vec<u8>)>(UNDER_WAY_MAX);
+        let (sent, arriving) = mpsc::sync_channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
         std::thread::spawn(move || {
             for (due, bytes) in arriving {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));

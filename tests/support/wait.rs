@@ -12,7 +12,7 @@ const PAUSE_FACTOR: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The default timeout. It is longer than any successful operation takes on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sleeps for the shortest polling interval.
 pub fn pause() {
@@ -24,9 +24,9 @@ fn pause_after(poll_time: Duration) {
     std::thread::sleep((poll_time * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
 }
 
-/// Calls `poll` until it returns a value. Panics after [`PATIENCE`].
+/// Calls `poll` until it returns a value. Panics after [`WAIT_TIMEOUT`].
 pub fn poll_until<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
-    poll_within(PATIENCE, what, poll)
+    poll_within(WAIT_TIMEOUT, what, poll)
 }
 
 /// Calls `poll` until it returns a value. Panics after `limit`.

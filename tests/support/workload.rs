@@ -6,7 +6,7 @@
 //! fixed interval without waiting for responses, so a pause is measured to within that interval,
 //! and writes during the pause are counted.
 
-use crate::{Cluster, PATIENCE};
+use crate::{Cluster, WAIT_TIMEOUT};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster as Client;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
@@ -24,10 +24,10 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 /// The default interval between a writer's writes.
-pub const EVERY: Duration = Duration::from_millis(5);
+pub const INTERVAL: Duration = Duration::from_millis(5);
 
 /// The most writes in flight per writer, enough for a pause of several seconds.
-const UNDER_WAY_MAX: usize = 1000;
+const IN_FLIGHT_MAX: usize = 1000;
 
 /// The timeout of a write, which is longer than any leader change.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,15 +40,15 @@ const PAGE: u64 = 1000;
 
 /// The outcome that was reported for a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum Outcome {
     /// The write was applied at this revision.
-    Done(u64),
+    Applied(u64),
     /// The write may have been applied.
     Unknown,
     /// The write was certainly not applied.
     NotApplied,
     /// Errors that no client should get here.
-    Nonsense(String),
+    Unexpected(String),
 }
 
 /// One write.
@@ -61,7 +61,7 @@ pub struct Write {
     /// When the client received the outcome.
     pub ended: Instant,
     /// The outcome that the client received.
-    pub told: Told,
+    pub outcome: Outcome,
 }
 
 /// A set of running writers.
@@ -90,17 +90,17 @@ impl Workload {
     /// Starts a writer on each of these nodes. A writer fails over to the others if its node is
     /// down.
     pub fn start_at(cluster: &Cluster, nodes: &[&'static str]) -> Workload {
-        Workload::start_every(EVERY, cluster, nodes)
+        Workload::start_every(INTERVAL, cluster, nodes)
     }
 
     /// Like `start_at`, with a custom interval between writes.
-    pub fn start_every(every: Duration, cluster: &Cluster, nodes: &[&'static str]) -> Workload {
-        Workload::start_with((every, TIMEOUT), cluster, nodes)
+    pub fn start_every(interval: Duration, cluster: &Cluster, nodes: &[&'static str]) -> Workload {
+        Workload::start_with((interval, TIMEOUT), cluster, nodes)
     }
 
     /// Like `start_every`, with a custom timeout.
     pub fn start_with(
-        (every, timeout): (Duration, Duration),
+        (interval, timeout): (Duration, Duration),
         cluster: &Cluster,
         nodes: &[&'static str],
     ) -> Workload {
@@ -111,7 +111,7 @@ impl Workload {
         let clients = (0..nodes.len()).map(|at| Arc::new(client(&cluster.ssh_config(), nodes, at)));
         let clients = Vec::from_iter(clients);
         let writers = nodes.iter().zip(clients.clone()).map(|(name, client)| {
-            let writer = Writer { name, every, timeout, client, history: Arc::clone(&history) };
+            let writer = Writer { name, interval, timeout, client, history: Arc::clone(&history) };
             runtime.spawn(writer.run(Arc::clone(&stop)))
         });
         let writers = writers.collect();
@@ -132,28 +132,30 @@ impl Workload {
     /// to that acknowledgement.
     #[track_caller]
     pub fn next_acknowledged(&self, since: Instant) -> Duration {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let history = self.history.lock().expect("no writer panics");
             let acknowledged = history
                 .iter()
                 .rev()
                 .take_while(|write| write.ended >= since)
-                .filter(|write| write.begun >= since && matches!(write.told, Told::Done(_)))
+                .filter(|write| {
+                    write.begun >= since && matches!(write.outcome, Outcome::Applied(_))
+                })
                 .map(|write| write.ended)
                 .min();
             drop(history);
             if let Some(at) = acknowledged {
                 return at - since;
             }
-            assert!(Instant::now() < deadline, "no write was acknowledged for {PATIENCE:?}");
+            assert!(Instant::now() < deadline, "no write was acknowledged for {WAIT_TIMEOUT:?}");
             crate::pause();
         }
     }
 
     /// Returns the longest gap between acknowledgements that overlaps the given period.
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
-        let acknowledged = |write: &Write| matches!(write.told, Told::Done(_));
+        let acknowledged = |write: &Write| matches!(write.outcome, Outcome::Applied(_));
         let mut times: Vec<Instant> =
             self.ended().iter().filter(|w| acknowledged(w)).map(|w| w.ended).collect();
         times.sort();
@@ -173,7 +175,7 @@ impl Workload {
 
 struct Writer {
     name: &'static str,
-    every: Duration,
+    interval: Duration,
     timeout: Duration,
     client: Arc<Client<Node>>,
     history: Arc<Mutex<Vec<Write>>>,
@@ -181,14 +183,14 @@ struct Writer {
 
 impl Writer {
     async fn run(self, stop: Arc<AtomicBool>) {
-        let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
-        let mut times = tokio::time::interval(self.every);
+        let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        let mut times = tokio::time::interval(self.interval);
         for number in 0_u64.. {
             times.tick().await;
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            let Ok(permit) = Arc::clone(&under_way).try_acquire_owned() else { continue };
+            let Ok(permit) = Arc::clone(&in_flight).try_acquire_owned() else { continue };
             let key = format!("{PREFIX}{}/{number:08}", self.name);
             let request_id = (number % 2 == 0).then(|| key.clone());
             let (client, history) = (Arc::clone(&self.client), Arc::clone(&self.history));
@@ -198,8 +200,8 @@ impl Writer {
                 drop(permit);
             });
         }
-        let all = u32::try_from(UNDER_WAY_MAX).expect("a small number");
-        let _closed_never = under_way.acquire_many(all).await;
+        let all = u32::try_from(IN_FLIGHT_MAX).expect("a small number");
+        let _closed_never = in_flight.acquire_many(all).await;
     }
 }
 
@@ -211,16 +213,16 @@ async fn write(
 ) -> Write {
     let begun = Instant::now();
     let put = ClientRequest::put(Bytes::from(key.clone()), value_of(&key)).with_id(request_id);
-    let told = match client.submit(put, timeout).await {
-        Ok(Response::Written { revision }) => Told::Done(revision),
-        Ok(other) => Told::Nonsense(format!("{other:?}")),
+    let outcome = match client.submit(put, timeout).await {
+        Ok(Response::Written { revision }) => Outcome::Applied(revision),
+        Ok(other) => Outcome::Unexpected(format!("{other:?}")),
         Err(failure) => match failure.code {
-            Code::UnknownOutcome => Told::Unknown,
-            Code::NoQuorum | Code::Busy => Told::NotApplied,
-            _ => Told::Nonsense(failure.to_text()),
+            Code::UnknownOutcome => Outcome::Unknown,
+            Code::NoQuorum | Code::Busy => Outcome::NotApplied,
+            _ => Outcome::Unexpected(failure.to_text()),
         },
     };
-    Write { key, begun, ended: Instant::now(), told }
+    Write { key, begun, ended: Instant::now(), outcome }
 }
 
 /// Returns the value that writers put in this key.
@@ -261,7 +263,7 @@ pub fn stored_under(
         scan.prefix = Bytes::from_static(prefix.as_bytes());
         (scan.after, scan.limit) = (after.take(), Some(PAGE));
         let list = Request::List(scan).into();
-        let page = match runtime.block_on(client.submit(list, PATIENCE)) {
+        let page = match runtime.block_on(client.submit(list, WAIT_TIMEOUT)) {
             Ok(Response::Listed(page)) => page,
             other => panic!("{node} does not list its keys: {other:?}"),
         };
@@ -278,43 +280,55 @@ pub fn stored_under(
 }
 
 /// Returns the contradictions between the reported outcomes and the stored data.
-pub fn lies(history: &[Write], stored: &BTreeMap<String, Stored>) -> Vec<String> {
-    let mut lies = Vec::new();
-    let told: BTreeMap<&str, &Told> = history.iter().map(|w| (w.key.as_str(), &w.told)).collect();
+pub fn contradictions(history: &[Write], stored: &BTreeMap<String, Stored>) -> Vec<String> {
+    let mut contradictions = Vec::new();
+    let outcome: BTreeMap<&str, &Outcome> =
+        history.iter().map(|w| (w.key.as_str(), &w.outcome)).collect();
     for (key, found) in stored {
-        if !told.contains_key(key.as_str()) {
-            lies.push(format!("{key} is stored, and nobody wrote it"));
+        if !outcome.contains_key(key.as_str()) {
+            contradictions.push(format!("{key} is stored, but no client wrote it"));
         }
         if found.version != 1 {
-            lies.push(format!("{key} was applied {} times", found.version));
+            contradictions.push(format!("{key} was applied {} times", found.version));
         }
         if found.value.as_ref() != Some(&value_of(key)) {
-            lies.push(format!("{key} holds {:?}", found.value));
+            contradictions.push(format!("{key} holds {:?}", found.value));
         }
     }
-    for (key, told) in told {
-        match (told, stored.get(key)) {
-            (Told::Done(revision), Some(found)) if found.revision == *revision => {}
-            (Told::NotApplied, None) | (Told::Unknown, _) => {}
-            (told, found) => lies.push(format!("{key}: told {told:?}, stored {found:?}")),
+    for (key, outcome) in outcome {
+        match (outcome, stored.get(key)) {
+            (Outcome::Applied(revision), Some(found)) if found.revision == *revision => {}
+            (Outcome::NotApplied, None) | (Outcome::Unknown, _) => {}
+            (outcome, found) => {
+                contradictions.push(format!("{key}: reported {outcome:?}, stored {found:?}"))
+            }
         }
     }
-    lies
+    contradictions
 }
 
 /// Asserts that the reported outcomes match the data on every node.
 #[track_caller]
 pub fn check(cluster: &Cluster, history: &[Write]) {
     for node in &cluster.nodes {
-        let lies = lies(history, &stored(cluster, node));
-        let first: Vec<&String> = lies.iter().take(10).collect();
-        assert!(lies.is_empty(), "{} of {} at {node}: {first:#?}", lies.len(), history.len());
+        let contradictions = contradictions(history, &stored(cluster, node));
+        let first: Vec<&String> = contradictions.iter().take(10).collect();
+        assert!(
+            contradictions.is_empty(),
+            "{} of {} at {node}: {first:#?}",
+            contradictions.len(),
+            history.len()
+        );
     }
 }
 
 /// Counts the writes by outcome: (applied, unknown, not applied).
 pub fn count(history: &[Write]) -> (usize, usize, usize) {
-    let of = |wanted: fn(&Told) -> bool| history.iter().filter(|w| wanted(&w.told)).count();
-    let done = of(|told| matches!(told, Told::Done(_)));
-    (done, of(|told| *told == Told::Unknown), of(|told| *told == Told::NotApplied))
+    let of = |wanted: fn(&Outcome) -> bool| history.iter().filter(|w| wanted(&w.outcome)).count();
+    let done = of(|outcome| matches!(outcome, Outcome::Applied(_)));
+    (
+        done,
+        of(|outcome| *outcome == Outcome::Unknown),
+        of(|outcome| *outcome == Outcome::NotApplied),
+    )
 }

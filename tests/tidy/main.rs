@@ -18,6 +18,7 @@ mod text;
 use source::Source;
 use std::path::Path;
 use std::sync::OnceLock;
+use support::skip;
 
 /// The folders of `src/` that hold a crate.
 const CRATES: &[&str] = &["protocol", "client", "server", "controller"];

@@ -1,12 +1,12 @@
 //! Eight clients compete for one lock while nodes fail. `PAXOS_LOCK_SECONDS` sets the duration.
 
 use super::{Running, sh, shell};
-use crate::{beside_others, times_from_environment};
+use crate::{number_from_environment, permit};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use support::random::Random;
-use support::{Cluster, RUN_LIMIT, pause, poll_until, poll_within, run};
+use support::{COMMAND_TIMEOUT, Cluster, pause, poll_until, poll_within, run};
 
 const CONTENDERS: usize = 8;
 
@@ -32,7 +32,7 @@ fn fault(cluster: &Cluster, kind: u64, random: &mut Random) {
     match kind {
         0 => {
             cluster.kill(node);
-            cluster.start(node);
+            cluster.start_node(node);
         }
         // Contenders that know only this node are cut off for longer than their TTL.
         1 | 2 => {
@@ -43,7 +43,7 @@ fn fault(cluster: &Cluster, kind: u64, random: &mut Random) {
         _ => {
             cluster.nodes.iter().for_each(|node| cluster.kill(node));
             rest(Duration::from_millis(random.below(4_000)));
-            cluster.nodes.iter().for_each(|node| cluster.start(node));
+            cluster.nodes.iter().for_each(|node| cluster.start_node(node));
         }
     }
     cluster.wait_healthy();
@@ -62,9 +62,9 @@ impl Drop for Ends<'_> {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of locks"]
 fn no_two_commands_overlap_and_no_token_falls() {
-    let _machine = beside_others();
-    let length = Duration::from_secs(times_from_environment("PAXOS_LOCK_SECONDS", 20).into());
-    let (cluster, is_over) = (&Cluster::found(), &AtomicBool::new(false));
+    let _permit = permit::ordinary();
+    let length = Duration::from_secs(number_from_environment("PAXOS_LOCK_SECONDS", 20).into());
+    let (cluster, is_over) = (&Cluster::start(), &AtomicBool::new(false));
     std::fs::write(cluster.path("job"), JOB).unwrap();
     let (mut faults, mut random, end) = (0, Random::new(1), Instant::now() + length);
     let succeeded = &AtomicUsize::new(0);
@@ -73,7 +73,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
             let to = ["node1", "node2", "node3", "any"][number % 4];
             let script = format!("paxos --to {to} lock m --ttl 3s --wait 10s -- sh job");
             let once = move || {
-                let exit = run(&mut shell(cluster, &script), b"").exit();
+                let exit = run(&mut shell(cluster, &script), b"").code();
                 succeeded.fetch_add((exit == 0).into(), Ordering::Relaxed);
                 exit
             };
@@ -90,7 +90,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
         // The faults run on a fixed schedule, so possibly no command had time to finish.
         let during_faults = succeeded.load(Ordering::Relaxed);
         println!("{during_faults} commands succeeded during the faults");
-        poll_within(RUN_LIMIT, "a command succeeds after the faults", || {
+        poll_within(COMMAND_TIMEOUT, "a command succeeds after the faults", || {
             (succeeded.load(Ordering::Relaxed) > during_faults).then_some(())
         });
         drop(ends);
@@ -109,7 +109,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
 #[test]
 #[ignore = "not in CI: it only measures time, for half a minute; scripts/locks runs it"]
 fn a_lease_of_twenty_seconds_ends_in_time_through_ten_changes_of_leader() {
-    let cluster = Cluster::found();
+    let cluster = Cluster::start();
     let watch = Running::sh(&cluster, "paxos watch k --progress");
     watch.line();
     let sent = Instant::now();
@@ -118,7 +118,7 @@ fn a_lease_of_twenty_seconds_ends_in_time_through_ten_changes_of_leader() {
         let leader = cluster.leader();
         cluster.kill(leader);
         cluster.leader();
-        cluster.start(leader);
+        cluster.start_node(leader);
         cluster.wait_healthy();
     }
     let changed = sent.elapsed();

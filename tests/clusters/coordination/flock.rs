@@ -2,10 +2,10 @@
 //! terminal. `docs/reference/signals.md` lists the differences.
 
 use super::shell;
-use crate::beside_others;
+use crate::permit;
 use std::process::Command;
 use support::skip::skip;
-use support::terminal::AtTerminal;
+use support::terminal::TerminalProcess;
 use support::{Cluster, run};
 
 /// A script and its expected output (on descriptor 3) under each tool. In the script, `$LOCK` and
@@ -151,12 +151,12 @@ fn seen(cluster: &Cluster, case: &Case, name: &str, is_flock: bool, way: (&str, 
     };
     command.envs(["LOCK", "OTHER", "TRY", "WAIT", "ALL"].into_iter().zip(words));
     if has_terminal {
-        let mut terminal = AtTerminal::start(command);
+        let mut terminal = TerminalProcess::start(command);
         if !case.keys.is_empty() {
             terminal.until_shown("begun");
             terminal.press(case.keys.as_bytes());
         }
-        terminal.end();
+        terminal.finish();
     } else {
         run(&mut command, b"");
     }
@@ -172,8 +172,8 @@ fn paxos_lock_differs_from_flock_only_where_the_table_says() {
     {
         return skip(&format!("{program} is not installed"));
     }
-    let _machine = beside_others();
-    let cluster = &Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = &Cluster::start();
     std::thread::scope(|scope| {
         for way in [("bash", true), ("bash", false), ("dash", true), ("dash", false)] {
             scope.spawn(move || {

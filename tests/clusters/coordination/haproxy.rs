@@ -2,13 +2,13 @@
 
 use super::recipes::blocks;
 use super::{Running, one_node, sh, until_count};
-use crate::beside_others;
+use crate::permit;
 use rustix::process::Signal;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use support::skip::skip;
-use support::{Cluster, PATIENCE, free_port, poll_until};
+use support::{Cluster, WAIT_TIMEOUT, free_port, poll_until};
 
 /// The number of requests that are sent each time the test polls a condition.
 const BURST: usize = 10;
@@ -27,7 +27,7 @@ impl Drop for Balancer<'_> {
 /// Sends a request, and returns the name of the instance that served it.
 fn request(port: u16) -> io::Result<String> {
     let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut response)?;
     match response.split_once("\r\n\r\n") {
@@ -43,9 +43,9 @@ fn send_until(port: u16, what: &str, is_done: impl Fn(&str) -> bool) {
 
 #[test]
 fn no_request_fails_during_a_rolling_restart() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = &one_node();
-    if sh(cluster, "haproxy -v && jq -V && curl -V && pgrep -V && python3 -V").exit() != 0 {
+    if sh(cluster, "haproxy -v && jq -V && curl -V && pgrep -V && python3 -V").code() != 0 {
         return skip("it needs haproxy, jq, curl, pgrep and python3");
     }
     let [register, config, reload, watch] = blocks("Load balancing with HAProxy");

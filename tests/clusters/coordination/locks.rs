@@ -1,7 +1,7 @@
 //! Tests how `paxos lock` runs and stops its command, and when it releases the lock.
 
 use super::{Running, is_running, one_node, sh, until_count};
-use crate::beside_others;
+use crate::permit;
 use rustix::process::Signal;
 use support::{Cluster, poll_until};
 
@@ -10,19 +10,21 @@ const STUBBORN: &str = r#"sh -c 'trap "" TERM; sleep 600 & echo $!; wait'"#;
 
 #[test]
 fn the_command_has_its_streams_its_status_and_a_rising_token() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let token = || {
         let ran =
             sh(&cluster, "echo in | paxos lock m -- sh -c 'cat; echo $PAXOS_LOCK_TOKEN; exit 7'");
-        ran.expect(7).out().strip_prefix("in\n").unwrap().trim().parse::<u64>().unwrap()
+        ran.expect(7).stdout().strip_prefix("in\n").unwrap().trim().parse::<u64>().unwrap()
     };
     assert!(token() < token());
-    assert!(sh(&cluster, "paxos lock m -- no-such-program").expect(127).said().contains("no-such"));
+    assert!(
+        sh(&cluster, "paxos lock m -- no-such-program").expect(127).output().contains("no-such")
+    );
     sh(&cluster, "paxos lock m -- sh -c 'kill -9 $$'").expect(137);
     let socket = cluster.directory("node2").join("paxos.sock");
     sh(&cluster, &format!("paxos --socket {} lock m -- true", socket.display())).expect(0);
-    assert_eq!(sh(&cluster, "paxos list m/; paxos lease list").out(), "");
+    assert_eq!(sh(&cluster, "paxos list m/; paxos lease list").stdout(), "");
 
     let script = r#"sh -c 'trap "exit 9" TERM; echo held; while :; do sleep 0.1; done'"#;
     let mut holder = Running::sh(&cluster, &format!("paxos lock m -- {script}"));
@@ -44,16 +46,16 @@ fn the_command_has_its_streams_its_status_and_a_rising_token() {
 #[test]
 fn the_command_keeps_the_huge_page_setting_of_the_caller() {
     const SHOW: &str = "grep THP_enabled /proc/self/status";
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let direct = sh(&cluster, SHOW);
-    assert_eq!(sh(&cluster, &format!("paxos lock m -- {SHOW}")).out(), direct.out());
+    assert_eq!(sh(&cluster, &format!("paxos lock m -- {SHOW}")).stdout(), direct.stdout());
 }
 
 #[test]
 fn the_group_is_gone_before_the_next_holder_starts() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     for fault in ["killed", "paused", "cut off"] {
         let mut holder =
             Running::sh(&cluster, &format!("paxos --to node1 lock m --ttl 4s -- {STUBBORN}"));
@@ -78,7 +80,7 @@ fn the_group_is_gone_before_the_next_holder_starts() {
 
 #[test]
 fn a_holder_stops_when_its_key_is_removed_and_a_semaphore_counts() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let start =
         || Running::sh(&cluster, "paxos lock s --holders 2 -- sh -c 'echo $$; exec sleep 600'");
@@ -92,8 +94,8 @@ fn a_holder_stops_when_its_key_is_removed_and_a_semaphore_counts() {
 
 #[test]
 fn over_plain_ssh_a_lock_lasts_while_the_client_answers() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let hold = || {
         Running::start(
             cluster.ssh_with(&cluster.ssh_config()).args(["node1", "paxos lock m --ttl 3s"]),
@@ -110,15 +112,17 @@ fn over_plain_ssh_a_lock_lasts_while_the_client_answers() {
     assert_eq!(first.exit(), Some(75));
     drop(second.process.0.stdin.take());
     assert_eq!(second.exit(), Some(0));
-    poll_until("it is released", || sh(&cluster, "paxos list m/").out().is_empty().then_some(()));
+    poll_until("it is released", || {
+        sh(&cluster, "paxos list m/").stdout().is_empty().then_some(())
+    });
 }
 
 #[test]
 fn an_abandoned_wait_does_not_take_the_lock_from_its_retry() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let [first, second] =
-        [(); 2].map(|()| sh(&cluster, "paxos lease grant 1h").out().trim().to_owned());
+        [(); 2].map(|()| sh(&cluster, "paxos lease grant 1h").stdout().trim().to_owned());
     sh(&cluster, &format!("paxos lock m --lease {first}")).expect(0);
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     let abandoned = Running::start(ssh.args(["node1", "paxos lock m --lease", &second]));
@@ -134,18 +138,18 @@ fn an_abandoned_wait_does_not_take_the_lock_from_its_retry() {
 
 #[test]
 fn a_contender_waits_through_an_outage_unless_it_is_told_not_to() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.nodes[1..].iter().for_each(|node| cluster.kill(node));
     let patient = Running::sh(&cluster, "paxos --timeout 500ms lock m -- echo ran");
     sh(&cluster, "paxos --timeout 500ms lock m --wait 2s -- true").expect(69);
-    cluster.start("node2");
+    cluster.start_node("node2");
     assert_eq!(patient.line(), "ran");
 }
 
 #[test]
 fn a_command_gets_the_terminal_and_gives_it_back() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let script = r#"
 import os, pty, sys
@@ -162,6 +166,6 @@ print(said.decode())
     let typed = r#"paxos lock m -- sh -c "read a; echo got \$a"
         paxos lock m -- sh -c "read a </dev/tty; echo got \$a" </dev/null
         read a; echo got $a; echo end"#;
-    let said = sh(&cluster, &format!("python3 terminal.py '{typed}'")).expect(0).out();
+    let said = sh(&cluster, &format!("python3 terminal.py '{typed}'")).expect(0).stdout();
     assert!(said.contains("got one\r\ngot two\r\ngot three"), "{said}");
 }

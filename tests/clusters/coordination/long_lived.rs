@@ -6,14 +6,14 @@
 //! node is restarted on another port. The test itself uses the node's local socket.
 
 use super::{Running, sh, shell};
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::client::{Client, Error, KeyRange, LockOptions, WatchOptions};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;
 use std::time::Duration;
 use support::{
-    ALL_ROLES, Cluster, Quorums, RUN_LIMIT, free_port, inventory, poll_until, poll_within,
+    ALL_ROLES, COMMAND_TIMEOUT, Cluster, Quorums, free_port, inventory, poll_until, poll_within,
 };
 use tokio::runtime::Runtime;
 
@@ -156,8 +156,9 @@ fn unfinished_inventory_at(port: u16) -> String {
 
 impl Table {
     fn deploy(inventory_at: fn(u16) -> String) -> Table {
-        let (cluster, port, hidden_port) = (Cluster::planned(vec![NODE]), free_port(), free_port());
-        cluster.found_by(&inventory_at(port));
+        let (cluster, port, hidden_port) =
+            (Cluster::undeployed(vec![NODE]), free_port(), free_port());
+        cluster.deploy_inventory(&inventory_at(port));
         Table {
             processes: Vec::new(),
             python_clients: Vec::new(),
@@ -174,7 +175,7 @@ impl Table {
         let socket = self.cluster.directory(NODE).join("paxos.sock");
         let paxos = format!("command paxos --socket {} --timeout 20s \"$@\"", socket.display());
         let script = format!("set -e; unset PAXOS_SSH_CONFIG; paxos() {{ {paxos}; }}; {script}");
-        sh(&self.cluster, &script).expect(0).out()
+        sh(&self.cluster, &script).expect(0).stdout()
     }
 
     #[track_caller]
@@ -191,7 +192,7 @@ impl Table {
 
     #[track_caller]
     fn wait_for_log(&self, kind: Kind, operation: Operation, text: &str) -> String {
-        poll_within(RUN_LIMIT / 2, &format!("{kind:?}.{operation:?} shows {text:?}"), || {
+        poll_within(COMMAND_TIMEOUT / 2, &format!("{kind:?}.{operation:?} shows {text:?}"), || {
             self.log(kind, operation).filter(|log| log.contains(text))
         })
     }
@@ -202,7 +203,7 @@ impl Table {
                        --api-socket $PWD/http.sock 2>sidecar.log";
         self.processes.push(Running::sh(cluster, sidecar));
         let ready = "env -u PAXOS_SSH_CONFIG paxos --socket sidecar.sock health --ready";
-        poll_until("the sidecar is ready", || (sh(cluster, ready).exit() == 0).then_some(()));
+        poll_until("the sidecar is ready", || (sh(cluster, ready).code() == 0).then_some(()));
         let client = Client::open(cluster.ssh_config()).unwrap();
         for (kind, operation) in cells() {
             let log = format!("{kind:?}.{operation:?}");
@@ -257,7 +258,7 @@ impl Table {
         let path = self.cluster.directory(NODE).join("config.yaml");
         let settings = fs::read_to_string(&path).unwrap();
         fs::write(path, settings.replace(&format!(":{from}"), &format!(":{to}"))).unwrap();
-        self.cluster.start(NODE);
+        self.cluster.start_node(NODE);
         self.admin("paxos list --limit 1");
     }
 
@@ -331,7 +332,7 @@ impl Drop for Table {
 
 #[test]
 fn an_outage_that_is_longer_than_the_ttl() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let table = Table::deploy(inventory_at).attach();
     table.disconnect();
     table.signal_python(Signal::CONT);
@@ -346,7 +347,7 @@ fn an_outage_that_is_longer_than_the_ttl() {
 
 #[test]
 fn a_compaction() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let table = Table::deploy(inventory_at).attach();
     table.disconnect();
     table.change();
@@ -360,7 +361,7 @@ fn a_compaction() {
 
 #[test]
 fn a_restore() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let table = Table::deploy(inventory_at).attach();
     let backup = table.cluster.path("backup").display().to_string();
     table.cluster.ctl(&["backup", &backup]).expect(0);
@@ -373,7 +374,7 @@ fn a_restore() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see a_restore"]
 fn a_new_cluster_with_a_higher_revision() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let table = Table::deploy(inventory_at).attach();
     table.replace(inventory_at, &["deploy", "--yes"]);
     // These leases get the IDs that the old cluster assigned first. No client may adopt one.
@@ -388,7 +389,7 @@ fn a_new_cluster_with_a_higher_revision() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see a_restore"]
 fn a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let table = Table::deploy(inventory_at);
     table.admin(MANY_WRITES);
     let table = table.attach();
@@ -404,7 +405,7 @@ fn a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
 
 #[test]
 fn a_first_deployment() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let mut table = Table::deploy(unfinished_inventory_at);
     table.start_clients();
     for (kind, operation) in cells() {
@@ -423,7 +424,7 @@ fn a_first_deployment() {
 #[test]
 #[ignore = "long: the Rust client waits 30 s for new credentials"]
 fn clients_with_the_credentials_of_the_old_cluster_report_it() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let table = Table::deploy(inventory_at);
     table.admin("cp -a keys copied; sed -i 's,/keys/,/copied/,' ssh_config");
     let table = table.attach();

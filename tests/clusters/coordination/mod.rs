@@ -21,17 +21,19 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use support::{ALL_ROLES, Cluster, Guarded, PATIENCE, Quorums, Ran, poll_until, run};
+use support::{
+    ALL_ROLES, ChildGuard, Cluster, CommandOutput, Quorums, WAIT_TIMEOUT, poll_until, run,
+};
 
 /// For tests of clients that need no replication.
 fn one_node() -> Cluster {
-    Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
+    Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority)
 }
 
 /// Creates a cluster of three nodes with all roles, plus `edge`, which stores no data.
 pub fn with_edge() -> Cluster {
     let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES), ("node3", ALL_ROLES), ("edge", "")];
-    Cluster::found_with(&nodes, Quorums::Majority)
+    Cluster::start_with(&nodes, Quorums::Majority)
 }
 
 /// Builds a shell command that runs in the cluster's directory, with `paxos` on the `PATH` and
@@ -46,13 +48,13 @@ pub fn shell(cluster: &Cluster, script: &str) -> Command {
 }
 
 #[track_caller]
-pub fn sh(cluster: &Cluster, script: &str) -> Ran {
+pub fn sh(cluster: &Cluster, script: &str) -> CommandOutput {
     run(&mut shell(cluster, script), b"")
 }
 
 /// A background process whose output the test reads line by line.
 pub struct Running {
-    pub process: Guarded,
+    pub process: ChildGuard,
     lines: Receiver<String>,
 }
 
@@ -63,7 +65,7 @@ impl Running {
         std::thread::spawn(move || {
             out.lines().map_while(Result::ok).try_for_each(|it| send.send(it))
         });
-        Running { process: Guarded(child), lines }
+        Running { process: ChildGuard(child), lines }
     }
 
     /// Starts `script` with `exec`, so that the command replaces the shell.
@@ -73,7 +75,7 @@ impl Running {
 
     #[track_caller]
     pub fn line(&self) -> String {
-        self.lines.recv_timeout(PATIENCE).expect("a line comes")
+        self.lines.recv_timeout(WAIT_TIMEOUT).expect("a line comes")
     }
 
     fn signal(&self, signal: Signal) {
@@ -90,7 +92,7 @@ impl Running {
 #[track_caller]
 fn until_count(cluster: &Cluster, prefix: &str, count: usize) {
     poll_until(&format!("{prefix} has {count} keys"), || {
-        let counted = sh(cluster, &format!("paxos list {prefix} --count")).out();
+        let counted = sh(cluster, &format!("paxos list {prefix} --count")).stdout();
         (counted.trim() == count.to_string()).then_some(())
     });
 }

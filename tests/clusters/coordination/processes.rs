@@ -2,10 +2,10 @@
 //! processes, containers and nested locks.
 
 use super::{Running, is_running, one_node, sh, shell, until_count};
-use crate::beside_others;
+use crate::permit;
 use rustix::process::Signal;
 use support::skip::skip;
-use support::terminal::AtTerminal;
+use support::terminal::TerminalProcess;
 use support::{Cluster, paxos_ctl};
 
 /// Prints its pid, and ignores SIGTERM.
@@ -13,9 +13,9 @@ const STUBBORN: &str = r#"sh -c 'trap "" TERM; echo $$; exec sleep 600'"#;
 
 #[test]
 fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
-    let lease = sh(&cluster, "paxos lease grant 1h").expect(0).out().trim().to_owned();
+    let lease = sh(&cluster, "paxos lease grant 1h").expect(0).stdout().trim().to_owned();
     sh(&cluster, &format!("paxos put k shown; paxos elect e shown --lease {lease}")).expect(0);
     let ctl = cluster.ctl_command(&["logs", "--follow"]);
     let ctl: Vec<_> = ctl.get_args().map(|word| word.to_string_lossy()).collect();
@@ -31,10 +31,10 @@ fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
         let start = r#"exec env --default-signal setsid --ctty bash -c "$SCRIPT; echo next step""#;
         let mut command = shell(&cluster, start);
         command.env("SCRIPT", &verb).env("XDG_STATE_HOME", cluster.path("state"));
-        let mut terminal = AtTerminal::start(command);
+        let mut terminal = TerminalProcess::start(command);
         terminal.until_shown(sign);
         terminal.press(b"\x03");
-        let (exit, screen, said) = terminal.end();
+        let (exit, screen, said) = terminal.finish();
         assert!(exit.is_none() && !screen.contains("next step"), "{verb}: {screen}{said}");
     }
     until_count(&cluster, "m/", 0);
@@ -48,18 +48,18 @@ fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
 
 #[test]
 fn a_stopped_command_neither_keeps_the_lock_nor_outlasts_a_signal() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     // Ctrl-Z stops only the child, because the process group leader traps the signal.
     let leader = "trap : TSTP; sh -c 'echo begun; read line; echo got $line'; true";
     let start = r#"exec env --default-signal setsid --ctty paxos lock m -- sh -c "$SCRIPT""#;
     let mut command = shell(&cluster, start);
     command.env("SCRIPT", leader);
-    let mut terminal = AtTerminal::start(command);
+    let mut terminal = TerminalProcess::start(command);
     terminal.until_shown("begun");
     terminal.press(b"\x1aone\n");
     terminal.until_shown("got one");
-    assert_eq!(terminal.end().0, Some(0));
+    assert_eq!(terminal.finish().0, Some(0));
 
     let mut holder = Running::sh(&cluster, "paxos lock m -- sh -c 'echo $$; exec sleep 600'");
     sh(&cluster, &format!("kill -STOP {}", holder.line())).expect(0);
@@ -69,13 +69,13 @@ fn a_stopped_command_neither_keeps_the_lock_nor_outlasts_a_signal() {
 
 #[test]
 fn a_stream_ends_with_its_reader_and_a_lock_does_not() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     sh(&cluster, "paxos put k v; paxos elect e me --lease $(paxos lease grant 1h)").expect(0);
     for verb in ["watch k --initial", "elect e --observe", "logs --follow"] {
         let ran = sh(&cluster, &format!("{{ paxos {verb}; echo $? >status; }} | head -n 1"));
-        assert_eq!(ran.out().lines().count(), 1, "{verb}");
-        assert_eq!(sh(&cluster, "cat status").out(), "0\n", "{verb}");
+        assert_eq!(ran.stdout().lines().count(), 1, "{verb}");
+        assert_eq!(sh(&cluster, "cat status").stdout(), "0\n", "{verb}");
     }
     let holder = Running::start(&mut shell(&cluster, "paxos lock m | head -n 1"));
     holder.line();
@@ -84,29 +84,29 @@ fn a_stream_ends_with_its_reader_and_a_lock_does_not() {
 
 #[test]
 fn what_a_command_leaves_gets_time_under_the_lock_and_is_then_named() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let child = "(sleep 1; paxos list m/ --count) & exit 4";
     let ran = sh(&cluster, &format!("paxos lock m -- sh -c '{child}'")).expect(4);
-    assert_eq!((ran.out().as_str(), &ran.stderr[..]), ("1\n", &b""[..]));
+    assert_eq!((ran.stdout().as_str(), &ran.stderr[..]), ("1\n", &b""[..]));
 
     // The wait is longer than the TTL.
     let ran = sh(&cluster, "paxos lock m --ttl 4s -- sh -c 'sleep 600 & echo $!'").expect(0);
-    let pid = ran.out().trim().to_owned();
-    assert!(ran.said().contains(&format!("sleep (pid {pid})")), "{}", ran.said());
+    let pid = ran.stdout().trim().to_owned();
+    assert!(ran.output().contains(&format!("sleep (pid {pid})")), "{}", ran.output());
     assert!(!is_running(&pid));
 
     let loses = "(paxos delete --prefix m/; sleep 600) >/dev/null & exit 0";
-    let lost = sh(&cluster, &format!("paxos lock m -- sh -c '{loses}'")).expect(75).said();
+    let lost = sh(&cluster, &format!("paxos lock m -- sh -c '{loses}'")).expect(75).output();
     assert!(!lost.contains("left running"), "{lost}");
 }
 
 #[test]
 fn in_a_container_orphans_are_reaped_and_at_least_holds() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let container = "unshare --pid --fork --mount-proc";
-    if sh(&cluster, &format!("{container} true")).exit() != 0 {
+    if sh(&cluster, &format!("{container} true")).code() != 0 {
         return skip("it needs root, for a pid namespace");
     }
     // `timeout` waits only for its own child.
@@ -123,8 +123,8 @@ fn in_a_container_orphans_are_reaped_and_at_least_holds() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the_group_is_gone_before_the_next_holder_starts"]
 fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let inner =
         ["paxos lock B --", "paxos lock B -- paxos lock C --", "timeout 600 paxos lock B --"];
     let faults = ["paused", "killed", "cut off"];
@@ -148,7 +148,7 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
         if fault != "killed" {
             holder.signal(Signal::CONT);
             assert_eq!(holder.exit(), Some(75), "{fault}");
-            let said = sh(&cluster, "cat said").out();
+            let said = sh(&cluster, "cat said").stdout();
             assert!(!said.contains("survived SIGKILL"), "{fault}: {said}");
         }
     }
@@ -157,13 +157,17 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of locks and processes"]
 fn an_outer_lock_waits_for_an_inner_command_but_not_for_a_daemon() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let leave = |start: &str, name: &str| {
         let job = format!("echo \\$\\$ >{name}; trap \\\"\\\" TERM; exec sleep 600");
         let inner = format!("{start} paxos lock {name} -- sh -c \"{job}\" >/dev/null 2>&1 &");
         let script = format!("{inner} until [ -s {name} ]; do sleep 0.1; done; cat {name}");
-        sh(&cluster, &format!("paxos lock a -- sh -c '{script}'")).expect(0).out().trim().to_owned()
+        sh(&cluster, &format!("paxos lock a -- sh -c '{script}'"))
+            .expect(0)
+            .stdout()
+            .trim()
+            .to_owned()
     };
     assert!(!is_running(&leave("", "inner")));
     let daemon = leave("setsid", "daemon");

@@ -1,7 +1,7 @@
 //! The clients for Rust and Python.
 
 use super::{Running, shell, until_count};
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, WatchOptions};
 use rustix::process::Signal;
@@ -12,8 +12,8 @@ use support::{Cluster, paxos_ctl};
 
 #[test]
 fn the_rust_client_watches_and_writes_once_while_its_node_dies() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let client = Client::open(cluster.ssh_config()).unwrap();
     let first = client.put("n", "0").unwrap();
     let watch = client.watch(KeyRange::key("n"), WatchOptions::default().initial()).unwrap();
@@ -47,8 +47,8 @@ fn the_rust_client_watches_and_writes_once_while_its_node_dies() {
 
 #[test]
 fn guards_of_the_rust_client_renew_and_say_when_they_are_lost() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let client = Client::open(cluster.ssh_config()).unwrap();
     let short = || LockOptions::default().ttl(Duration::from_secs(3));
     let lease = client.lease(Duration::from_secs(3)).unwrap();
@@ -71,8 +71,8 @@ fn guards_of_the_rust_client_renew_and_say_when_they_are_lost() {
 
 #[test]
 fn the_python_client_has_every_verb() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let root = env!("CARGO_MANIFEST_DIR");
     let mut python = shell(&cluster, "exec python3 -Bu \"$0\"");
     python.arg(format!("{root}/tests/clusters/coordination/client.py"));
@@ -99,7 +99,7 @@ fn the_tests_of_the_python_client_pass() {
     let Some(way) = ways.into_iter().find(works) else {
         return skip("pytest is not installed (python3-pytest, or pip install pytest)");
     };
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let ran = command(way).arg("--quiet").output().unwrap();
     let [out, err] = [ran.stdout, ran.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
     assert!(ran.status.success(), "{out}{err}");

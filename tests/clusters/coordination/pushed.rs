@@ -1,7 +1,7 @@
 //! Tests pushed watch events between the client's RPC layer and real nodes, by counting frames.
 
 use super::{one_node, with_edge};
-use crate::beside_others;
+use crate::permit;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use paxos_ssh::client::KeyRange;
@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-use support::{Cluster, PATIENCE};
+use support::{Cluster, WAIT_TIMEOUT};
 
 /// The kinds of the requests and responses that watches use.
 const POLL: usize = 5;
@@ -107,7 +107,7 @@ impl Watcher {
 
     async fn put(&mut self, key: &'static str, bytes: usize) {
         let put = ClientRequest::put(key.into(), vec![0; bytes].into());
-        let response = self.client.submit(put, PATIENCE).await;
+        let response = self.client.submit(put, WAIT_TIMEOUT).await;
         let Ok(Response::Written { revision }) = response else { panic!("{response:?}") };
         self.written.push((revision, key));
     }
@@ -119,7 +119,8 @@ impl Watcher {
     }
 
     async fn read_page(&mut self) {
-        let response = self.client.submit(Request::Watch(self.poll.clone()).into(), PATIENCE).await;
+        let response =
+            self.client.submit(Request::Watch(self.poll.clone()).into(), WAIT_TIMEOUT).await;
         let Ok(Response::Events(page)) = response else { panic!("{response:?}") };
         let expected: Vec<_> = self.unread().filter(|it| *it < page.next.revision).collect();
         assert_eq!(page.events.iter().map(|it| it.revision).collect::<Vec<_>>(), expected);
@@ -155,7 +156,7 @@ fn block_on(test: impl Future<Output = ()>) {
 
 #[test]
 fn no_event_is_lost_repeated_or_reordered() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, seed) = (with_edge(), rand::random());
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
@@ -184,7 +185,7 @@ fn no_event_is_lost_repeated_or_reordered() {
 
 #[test]
 fn only_a_busy_watch_at_a_new_node_gets_several_pages_per_request() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
         let mut old = Watcher::open(&cluster, "node1", true).await;
@@ -202,7 +203,7 @@ fn only_a_busy_watch_at_a_new_node_gets_several_pages_per_request() {
 
 #[test]
 fn a_stalled_client_gets_no_more_than_its_credit() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
         for (bytes, pages_max) in [(1, 32), (100 << 10, 4), (300 << 10, 2)] {
@@ -223,7 +224,7 @@ fn a_stalled_client_gets_no_more_than_its_credit() {
 
 #[test]
 fn a_poll_that_waits_for_a_pushed_page_detects_a_hung_node() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
         let mut watcher = Watcher::open(&cluster, "node1", false).await;

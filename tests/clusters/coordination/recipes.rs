@@ -1,7 +1,7 @@
 //! Runs the commands of `docs/use/coordination.md` exactly as they are printed.
 
 use super::{Running, sh, shell, until_count};
-use crate::beside_others;
+use crate::permit;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -41,7 +41,7 @@ fn cron_and_standby(cluster: &Cluster) {
     let [cron] = blocks("One cron job on many hosts");
     program(cluster, "report", "echo ran");
     let ran = sh(cluster, &format!("for host in 1 2 3; do ({cron}) & done; wait; {cron}"));
-    assert_eq!((ran.exit(), ran.out().as_str(), &ran.stderr[..]), (0, "ran\n", &b""[..]));
+    assert_eq!((ran.code(), ran.stdout().as_str(), &ran.stderr[..]), (0, "ran\n", &b""[..]));
 
     let [unit, observe] = blocks("An active and a standby service");
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
@@ -83,8 +83,8 @@ fn discovery_and_configuration(cluster: &Cluster) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the tests of each recipe"]
 fn the_recipes_work_as_typed() {
-    let _machine = beside_others();
-    let cluster = &Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = &Cluster::start();
     cron_and_standby(cluster);
     discovery_and_configuration(cluster);
 
@@ -95,9 +95,9 @@ fn the_recipes_work_as_typed() {
 
     let [lines, json] = blocks("Transactions");
     sh(cluster, lines).expect(0);
-    assert_eq!(sh(cluster, &format!("paxos txn '{json}'")).expect(3).out(), "owner\talice\n");
+    assert_eq!(sh(cluster, &format!("paxos txn '{json}'")).expect(3).stdout(), "owner\talice\n");
     sh(cluster, "paxos snapshot save > my.backup").expect(0);
     for script in blocks::<2>("Export and import") {
-        assert!(sh(cluster, script).expect(0).out().starts_with("imported 1,"));
+        assert!(sh(cluster, script).expect(0).stdout().starts_with("imported 1,"));
     }
 }

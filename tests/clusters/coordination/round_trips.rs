@@ -2,15 +2,15 @@
 //! a network round trip.
 
 use super::{sh, with_edge};
-use crate::beside_others;
+use crate::permit;
 use support::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
 
 #[test]
 fn a_free_lock_needs_no_transaction_and_a_put_no_question_about_health() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let counts = || {
-        let page = cluster.ssh("node1", "paxos metrics").expect(0).out();
+        let page = cluster.ssh("node1", "paxos metrics").expect(0).stdout();
         ["lease", "txn", "health"].map(|verb| {
             let is_count =
                 |it: &&str| it.contains("requests_total") && it.contains(&format!("\"{verb}\""));
@@ -26,7 +26,7 @@ fn a_free_lock_needs_no_transaction_and_a_put_no_question_about_health() {
 
 #[test]
 fn a_grant_joins_a_lock_once_and_within_the_rights() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_edge();
     let grant = |node, flags| cluster.ssh(node, &format!("paxos lease grant 1h -o json {flags}"));
     let first = grant("edge", "--id a1 --lock m --request-id r").expect(0).json();
@@ -50,17 +50,17 @@ fn a_grant_joins_a_lock_once_and_within_the_rights() {
 
 #[test]
 fn locks_work_at_each_cluster_version_that_has_leases() {
-    let _machine = beside_others();
-    let cluster = Cluster::planned(vec!["node1"]);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::undeployed(vec!["node1"]);
     // If the inventory sets `paxos_binary`, a new cluster starts at cluster version 1.
     let program = concat!("  vars:\n    paxos_binary: ", env!("CARGO_BIN_EXE_paxos"));
     let inventory = inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
-    cluster.found_by(&inventory.replacen("  vars:", program, 1));
+    cluster.deploy_inventory(&inventory.replacen("  vars:", program, 1));
     assert_eq!(cluster.status("node1").unwrap()["cluster_version"], 1);
     for version in 2..=7 {
         cluster.ctl(&["upgrade", "--raise", "--yes"]).expect(0);
         let locked = sh(&cluster, "paxos lock m --ttl 1h --wait 0s -- true");
-        let said = locked.expect(if version < 4 { 3 } else { 0 }).said();
+        let said = locked.expect(if version < 4 { 3 } else { 0 }).output();
         assert_eq!(said.contains("needs cluster version 4"), version < 4, "{said}");
     }
 }

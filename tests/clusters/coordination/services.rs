@@ -2,7 +2,7 @@
 //! registration.
 
 use super::{Running, sh};
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Op, Txn};
 use rand::rngs::StdRng;
@@ -13,7 +13,7 @@ use support::poll_until;
 use support::{ALL_ROLES, Cluster, Quorums};
 
 fn one_node() -> (Cluster, Client) {
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     let client = Client::open(cluster.ssh_config()).unwrap();
     (cluster, client)
 }
@@ -26,7 +26,7 @@ fn set_all(hundreds: usize, value: &str) -> Txn {
 
 #[test]
 fn a_view_shows_whole_revisions_and_says_when_it_is_loaded_and_cut_off() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, client) = one_node();
     let mut view = client.view("c/");
     assert!(!view.is_loaded());
@@ -40,7 +40,7 @@ fn a_view_shows_whole_revisions_and_says_when_it_is_loaded_and_cut_off() {
     cluster.kill("node1");
     view.changed().unwrap();
     assert!(view.is_cut_off() && view.items().len() == 2500);
-    cluster.start("node1");
+    cluster.start_node("node1");
     sh(&cluster, "paxos delete --prefix c/1 --timeout 60s").expect(0);
     client.compact(client.put("other", "").unwrap()).unwrap();
     view.changed().unwrap();
@@ -49,7 +49,7 @@ fn a_view_shows_whole_revisions_and_says_when_it_is_loaded_and_cut_off() {
 
 #[test]
 fn a_view_whose_waits_are_cancelled_is_not_cut_off() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, _) = one_node();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut view = paxos_ssh::client::Client::open(cluster.ssh_config()).unwrap().view("c/");
@@ -63,7 +63,7 @@ fn a_view_whose_waits_are_cancelled_is_not_cut_off() {
 
 #[test]
 fn a_command_gets_the_newest_state_and_is_repeated_until_it_succeeds() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, client) = one_node();
     let script = r#"echo "${PAXOS_WATCH_ABSENT-0} [$(cat)]"
         until [ -s status ]; do sleep 0.1; done; read s <status; rm status; exit $s"#;
@@ -96,8 +96,8 @@ fn a_command_gets_the_newest_state_and_is_repeated_until_it_succeeds() {
 /// Set `PAXOS_TEST_ROUNDS` for a longer run.
 #[test]
 fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let client = Client::open(cluster.ssh_config()).unwrap();
     let start = || {
         Running::sh(
@@ -109,7 +109,7 @@ fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
     let write = |round: u32| {
         poll_until("it is written", || client.txn(set_all(15, &round.to_string())).ok()).revision
     };
-    for round in 0..crate::times_from_environment("PAXOS_TEST_ROUNDS", 12) {
+    for round in 0..crate::number_from_environment("PAXOS_TEST_ROUNDS", 12) {
         write(round);
         (0..random.random_range(0..8)).for_each(|_| support::pause());
         let lost = match round % 4 {
@@ -128,13 +128,13 @@ fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
             }
         };
         lost.iter().for_each(|node| cluster.kill(node));
-        lost.iter().for_each(|node| cluster.start(node));
+        lost.iter().for_each(|node| cluster.start_node(node));
     }
     poll_until("the file equals the store", || {
         (fs::read(cluster.path("file")).ok()? == client.export("c/").ok()?).then_some(())
     });
     let values = r#"for f in seen*; do grep -o '"value":"[0-9]*' $f | uniq -c; done"#;
-    let counts = sh(&cluster, values).out();
+    let counts = sh(&cluster, values).stdout();
     assert!(
         counts.lines().count() > 1 && counts.lines().all(|it| it.trim().starts_with("1500 ")),
         "{counts}"
@@ -143,16 +143,16 @@ fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
 
 #[test]
 fn a_registration_follows_its_command_and_its_check_and_spares_a_successor() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, client) = one_node();
     let until = |value: &str| {
-        poll_until(value, || (sh(&cluster, "paxos get k").out().trim() == value).then_some(()))
+        poll_until(value, || (sh(&cluster, "paxos get k").stdout().trim() == value).then_some(()))
     };
     let words = "paxos register k first --check 'test -e ready' --check-every 100ms";
     cluster.kill("node1");
     let mut first = Running::sh(&cluster, &format!("{words} -- sh -c 'echo runs; exec cat'"));
     assert_eq!(first.line(), "runs");
-    cluster.start("node1");
+    cluster.start_node("node1");
     let revoke = r#"paxos lease revoke $(paxos export k | grep -o '[0-9a-f]*"}' | tr -d '"}')"#;
     for (step, value) in [
         ("touch ready", "first"),
@@ -176,7 +176,7 @@ fn a_registration_follows_its_command_and_its_check_and_spares_a_successor() {
 
     cluster.keys(&["issue", "app", "--role", "read"]).expect(0);
     fs::write(cluster.path("app"), cluster.ctl(&["ssh-config", "--person", "app"]).stdout).unwrap();
-    assert_eq!(sh(&cluster, "paxos -F app register k v -- echo runs").expect(77).out(), "");
+    assert_eq!(sh(&cluster, "paxos -F app register k v -- echo runs").expect(77).stdout(), "");
     for wrong in ["k v", "k v true", "k -- echo x", "k v --check '' -- true"] {
         sh(&cluster, &format!("paxos register {wrong}")).expect(64);
     }

@@ -2,12 +2,12 @@
 //! nodes that store data and on nodes that do not.
 
 use super::{Running, one_node, sh, until_count, with_edge};
-use crate::beside_others;
+use crate::permit;
 use serde_json::json;
-use support::{Cluster, Ran, run};
+use support::{Cluster, CommandOutput, run};
 
 #[track_caller]
-fn refused(ran: Ran, exit: i32, code: &str) {
+fn refused(ran: CommandOutput, exit: i32, code: &str) {
     assert_eq!(ran.expect(exit).json()["error"]["code"], code);
 }
 
@@ -18,17 +18,17 @@ fn history_and_transactions(cluster: &Cluster, node: &str) {
     let old = revision("put a/1 old");
     ask("put a/1 new").expect(0);
     ask("put a/2 two").expect(0);
-    assert_eq!(ask(&format!("get a/1 --revision {old}")).out(), "old\n");
-    assert_eq!(ask(&format!("list a/ --revision {old}")).out(), "a/1\told\n");
-    assert_eq!(ask("list a/ --count").out(), "2\n");
+    assert_eq!(ask(&format!("get a/1 --revision {old}")).stdout(), "old\n");
+    assert_eq!(ask(&format!("list a/ --revision {old}")).stdout(), "a/1\told\n");
+    assert_eq!(ask("list a/ --count").stdout(), "2\n");
     refused(ask("get a/1 --revision 999999 --json"), 3, "future_revision");
 
     let lines = b"if value a/1 = new\nthen put a/1 newer\nthen list a/\nelse get a/1\n";
     let txn = |flags: &str| cluster.ssh_input(node, &format!("paxos txn {flags}"), lines);
-    let first = txn(&format!("--request-id {node}")).expect(0).out();
+    let first = txn(&format!("--request-id {node}")).expect(0).stdout();
     assert!(first.ends_with("\na/1\tnewer\na/2\ttwo\n"), "{first}");
-    assert_eq!(txn("--timeout 5").expect(3).out(), "a/1\tnewer\n");
-    assert_eq!(txn(&format!("--request-id {node}")).expect(0).out(), first, "it applies once");
+    assert_eq!(txn("--timeout 5").expect(3).stdout(), "a/1\tnewer\n");
+    assert_eq!(txn(&format!("--request-id {node}")).expect(0).stdout(), first, "it applies once");
     let many = "then get k\n".repeat(129);
     refused(cluster.ssh_input(node, "paxos txn --json", many.as_bytes()), 64, "too_large");
     refused(
@@ -45,16 +45,16 @@ fn history_and_transactions(cluster: &Cluster, node: &str) {
     refused(ask(&format!("get a/1 --revision {old} --json")), 3, "compacted");
     refused(ask(&format!("watch a/1 --from-revision {old} --json")), 3, "compacted");
     let kept = ask(&format!("watch --prefix a/ --from-revision {at} --prev --limit 2")).expect(0);
-    assert_eq!(kept.out(), format!("delete\t{at}\ta/1\t\tnewer\ndelete\t{at}\ta/2\t\ttwo\n"));
+    assert_eq!(kept.stdout(), format!("delete\t{at}\ta/1\t\tnewer\ndelete\t{at}\ta/2\t\ttwo\n"));
 }
 
 fn leases(cluster: &Cluster, node: &str) {
     let ask = |words: &str| cluster.ssh(node, &format!("paxos {words}"));
-    let id = ask("lease grant 1h").expect(0).out().trim().to_owned();
+    let id = ask("lease grant 1h").expect(0).stdout().trim().to_owned();
     ask(&format!("put l/1 v --lease {id}")).expect(0);
     assert_eq!(ask(&format!("lease renew {id} --json")).expect(0).json()["ttl_seconds"], 3600);
     assert_eq!(ask(&format!("lease show {id} --json")).json()["keys"], json!([{"key": "l/1"}]));
-    assert!(ask("lease list").out().contains(&id));
+    assert!(ask("lease list").stdout().contains(&id));
     let batch = format!("lock m --lease {id}\nlist m/ --count\nwatch k\nlease revoke {id}\n");
     let answers = cluster.ssh_input(node, "paxos batch", batch.as_bytes()).expect(0).events();
     assert_eq!(
@@ -65,9 +65,9 @@ fn leases(cluster: &Cluster, node: &str) {
     for words in ["get l/1", "lease renew ID", "lease revoke ID", "put l/2 v --lease ID"] {
         refused(ask(&format!("{} --json", words.replace("ID", &id))), 3, "not_found");
     }
-    let idle = ask("lease grant 2h").expect(0).out().trim().to_owned();
+    let idle = ask("lease grant 2h").expect(0).stdout().trim().to_owned();
     ask("put kept v --ttl 2h").expect(0);
-    assert!(ask("lease prune 2h").expect(0).out().starts_with("would revoke 1 lease of 7200s"));
+    assert!(ask("lease prune 2h").expect(0).stdout().starts_with("would revoke 1 lease of 7200s"));
     ask(&format!("lease show {idle}")).expect(0);
     assert_eq!(ask("lease prune 2h --yes --json").expect(0).json()["count"], 1);
     ask(&format!("lease show {idle}")).expect(3);
@@ -79,7 +79,7 @@ fn leases(cluster: &Cluster, node: &str) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the tests of each command"]
 fn nodes_with_and_without_a_store_serve_every_verb() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_edge();
     for node in ["node2", "edge"] {
         history_and_transactions(&cluster, node);
@@ -95,7 +95,7 @@ fn nodes_with_and_without_a_store_serve_every_verb() {
         cluster.ssh("node1", &format!("paxos {words} --request-id {id}"))
     };
     numbered("put s opens", "0-0").expect(0);
-    assert_eq!(numbered("put s 1", "1-1").expect(0).out(), numbered("put s 1", "1-1").out());
+    assert_eq!(numbered("put s 1", "1-1").expect(0).stdout(), numbered("put s 1", "1-1").stdout());
     numbered("put s another", "1-1").expect(64);
     let shown = &cluster.status("node1").unwrap()["coordination"];
     assert!(shown["history_bytes"].as_u64() > Some(0) && shown["leases_expired"] == 2, "{shown}");
@@ -103,7 +103,7 @@ fn nodes_with_and_without_a_store_serve_every_verb() {
 
 #[test]
 fn a_lease_is_open_to_its_holder_and_not_to_a_user_of_another_prefix() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_edge();
     for user in ["app", "db"] {
         cluster.keys(&["issue", user, "--role", &format!("write:{user}/")]).expect(0);
@@ -129,8 +129,8 @@ fn a_lease_is_open_to_its_holder_and_not_to_a_user_of_another_prefix() {
 
 #[test]
 fn a_watch_goes_on_at_another_node_without_a_gap() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     sh(&cluster, "paxos put w/0 first").expect(0);
     let watch = Running::sh(&cluster, "paxos --to node1,node2 watch --prefix w/ --initial");
     assert_eq!(watch.line(), "put\t1\tw/0\tfirst");
@@ -147,12 +147,12 @@ fn a_watch_goes_on_at_another_node_without_a_gap() {
 
 #[test]
 fn a_prefix_comes_back_from_an_export_and_from_a_backup() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let puts: String = (0..1500).map(|key| format!("put e/{key} {key}\n")).collect();
     let puts = [puts.as_bytes(), b"put e/\xFF '\x01\xFE'\nput e/leased v --ttl 1h\nput other v\n"];
     cluster.ssh_input("node1", "paxos batch --window 64", &puts.concat()).expect(0);
-    let listed = || sh(&cluster, "paxos list e/ | grep -v leased").out();
+    let listed = || sh(&cluster, "paxos list e/ | grep -v leased").stdout();
     let before = listed();
     sh(&cluster, "paxos export e/ > saved && paxos snapshot save > backup").expect(0);
     for source in ["cat saved", "paxos export e/ --from backup"] {
@@ -167,8 +167,8 @@ fn a_prefix_comes_back_from_an_export_and_from_a_backup() {
 
 #[test]
 fn each_verb_needs_the_right_to_all_that_it_may_touch() {
-    let _machine = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let issued =
         cluster.keys(&["issue", "app", "--role", "write:app/", "-o", "json"]).expect(0).json();
     let config = std::path::PathBuf::from(issued["ssh_config"].as_str().unwrap());
@@ -177,7 +177,7 @@ fn each_verb_needs_the_right_to_all_that_it_may_touch() {
         command.args(["node1", "paxos", "--json", words]);
         command
     };
-    let foreign = sh(&cluster, "paxos lease grant 1h").out().trim().to_owned();
+    let foreign = sh(&cluster, "paxos lease grant 1h").stdout().trim().to_owned();
     sh(&cluster, &format!("paxos put secret v --lease {foreign}")).expect(0);
     for (words, input) in [
         ("txn", "if absent secret\nthen put app/a 1"),

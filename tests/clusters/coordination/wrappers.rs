@@ -4,7 +4,7 @@
 //! so a new row, a new wording or a new wrapper fails until this file knows how to check it.
 
 use super::{Running, is_running, one_node, sh, shell};
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::client::blocking::Client;
 use rustix::process::{Pid, Signal, getpgid, kill_process};
 use std::collections::BTreeSet;
@@ -111,7 +111,7 @@ impl<'a> Column<'a> {
 
 impl Wrapper<'_> {
     fn children_of(&self, parent: Pid) -> String {
-        sh(self.column.cluster, &format!("pgrep -P {}", parent.as_raw_pid())).out()
+        sh(self.column.cluster, &format!("pgrep -P {}", parent.as_raw_pid())).stdout()
     }
 
     fn pid(&self) -> Pid {
@@ -325,15 +325,15 @@ fn check_table(cluster: &Cluster, is_pid_1: bool) {
 
 #[test]
 fn every_wrapper_behaves_as_the_manual_says() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     check_table(&one_node(), false);
 }
 
 #[test]
 fn every_wrapper_behaves_the_same_as_pid_1() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
-    if sh(&cluster, &format!("{CONTAINER} true")).exit() != 0 {
+    if sh(&cluster, &format!("{CONTAINER} true")).code() != 0 {
         return skip("it needs root, for a pid namespace");
     }
     check_table(&cluster, true);
@@ -341,7 +341,7 @@ fn every_wrapper_behaves_the_same_as_pid_1() {
 
 #[test]
 fn a_draining_service_is_unregistered_until_the_drain_time_has_passed() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = &one_node();
     let client = &Client::open(cluster.ssh_config()).unwrap();
     let column = Column { cluster, client, verb: "register", is_pid_1: false };
@@ -375,14 +375,14 @@ fn a_draining_service_is_unregistered_until_the_drain_time_has_passed() {
     wrapper.signal(Signal::TERM);
     assert_eq!(wrapper.process.line(), "got");
     assert!(sent.elapsed() >= SIGNAL_DELAY_MAX);
-    cluster.start("node1");
+    cluster.start_node("node1");
     wrapper.until_keys(0);
     assert_eq!(wrapper.finish(), Some(0));
 }
 
 #[test]
 fn a_minimum_interval_spaces_out_runs_and_loses_no_change() {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let client = Client::open(cluster.ssh_config()).unwrap();
     client.put("k", "first\n").unwrap();

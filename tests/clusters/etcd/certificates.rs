@@ -1,9 +1,9 @@
 //! Helpers that create certificates with `openssl` and start sidecars that serve TLS with them.
 
-use super::api::client::{Client, TlsFiles};
-use super::api::status::Status;
-use super::{Server, soon};
+use super::{Server, with_timeout};
 use crate::coordination::shell;
+use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
+use paxos_ssh::internal::etcd::status::Status;
 use support::{Cluster, run};
 
 /// Shell functions. `sign NAME CA [FLAGS]` creates NAME.pem and NAME.key. Without flags, OpenSSL
@@ -37,20 +37,16 @@ pub fn flags(cluster: &Cluster, files: &str) -> Vec<String> {
     pairs.map(|(flag, file)| format!("--etcd-{flag}={}", cluster.path(file).display())).collect()
 }
 
-pub(super) fn sidecar(cluster: &Cluster, files: &str, others: &[&str]) -> Server {
+pub fn sidecar(cluster: &Cluster, files: &str, others: &[&str]) -> Server {
     let files = flags(cluster, &format!("cert=server.pem key=server.key {files}"));
     let all: Vec<&str> = files.iter().map(String::as_str).chain(others.iter().copied()).collect();
     Server::sidecar_with(cluster, &all)
 }
 
 /// Connects with the client certificate `name`, or without a certificate if `name` is empty.
-pub(super) async fn connect(
-    cluster: &Cluster,
-    address: &str,
-    name: &str,
-) -> Result<Client, Status> {
+pub async fn connect(cluster: &Cluster, address: &str, name: &str) -> Result<Client, Status> {
     let file = |end: &str| cluster.path(&format!("{name}.{end}"));
     let identity = (!name.is_empty()).then(|| (file("pem"), file("key")));
     let files = TlsFiles { authorities: Some(cluster.path("ca.pem")), identity };
-    soon(Client::connect(address, &files)).await
+    with_timeout(Client::connect(address, &files)).await
 }

@@ -1,19 +1,19 @@
 //! Sends the same random requests to etcd and to a sidecar, over gRPC and as JSON. All responses,
 //! errors and events must be equal. `scripts/etcd-differential` runs a longer version.
 
-use super::api::client::Client;
-use super::api::frames::{Format, Message};
-use super::api::json::Json;
-use super::api::messages::{
+use super::generate::{Generator, LEASES};
+use super::users::log_in;
+use super::{Gateway, Server, Stream, ask_for_progress, block_on, create};
+use crate::{number_from_environment, permit};
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::frames::{Format, Message};
+use paxos_ssh::internal::etcd::json::Json;
+use paxos_ssh::internal::etcd::messages::{
     AtRevision, DeleteResponse, Done, Empty, Lease, LeasesResponse, PutRequest, PutResponse,
     RangeResponse, Renewed, TimeToLiveRequest, TimeToLiveResponse, TxnResponse, WatchCancel,
     WatchCreate, WatchRequest, WatchResponse,
 };
-use super::api::methods::Method;
-use super::generate::{Generator, LEASES};
-use super::users::log_in;
-use super::{Gateway, Server, Stream, ask_for_progress, block_on, create};
-use crate::{beside_others, times_from_environment};
+use paxos_ssh::internal::etcd::methods::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -372,11 +372,11 @@ fn users_get_the_refusals_of_etcd() {
 }
 
 fn compare_with_etcd(users: &[(&str, &str)]) {
-    let _others = beside_others();
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     let Some(etcd) = Server::etcd(&cluster, "http", &[]) else { return };
-    let seed = times_from_environment("PAXOS_ETCD_SEED", 1);
-    let requests = times_from_environment("PAXOS_ETCD_REQUESTS", 2000) as usize;
+    let seed = number_from_environment("PAXOS_ETCD_SEED", 1);
+    let requests = number_from_environment("PAXOS_ETCD_REQUESTS", 2000) as usize;
     block_on(async {
         let sidecar = sidecar_like(&etcd, &cluster, users);
         let sides = [Side::new(etcd, users).await, Side::new(sidecar, users).await];

@@ -3,11 +3,11 @@
 //! The generator avoids only the etcd quirks that `docs/reference/etcd-differences.md` lists.
 
 use super::ZERO;
-use super::api::messages::{
+use bytes::Bytes;
+use paxos_ssh::internal::etcd::messages::{
     Compare, DeleteRequest, GrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
     WatchCreate,
 };
-use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

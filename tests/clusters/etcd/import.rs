@@ -1,16 +1,16 @@
 //! `paxos import --from-etcd`, from a real etcd that demands a client certificate.
 
-use super::api::client::{Client, TlsFiles};
-use super::api::messages::{
-    Done, GrantRequest, PutRequest, Renewed, TimeToLiveRequest, TimeToLiveResponse, WatchCreate,
-    WatchResponse,
-};
-use super::api::methods::Method;
 use super::certificates::openssl;
 use super::services::one_node;
 use super::{Server, Stream, all_changes, all_keys, block_on, put, range};
-use crate::beside_others;
 use crate::coordination::shell;
+use crate::permit;
+use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
+use paxos_ssh::internal::etcd::messages::{
+    Done, GrantRequest, PutRequest, Renewed, TimeToLiveRequest, TimeToLiveResponse, WatchCreate,
+    WatchResponse,
+};
+use paxos_ssh::internal::etcd::methods::Method;
 use support::run;
 
 const CERTIFICATES: &str = "
@@ -24,7 +24,7 @@ const WITH_TLS: [&str; 4] =
 
 #[test]
 fn an_etcd_with_tls_is_copied_with_revisions_and_leases() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sh = |script: &str| run(&mut shell(&cluster, script), b"");
     sh(CERTIFICATES).expect(0);
@@ -49,19 +49,19 @@ fn an_etcd_with_tls_is_copied_with_revisions_and_leases() {
         let too_long = "x".repeat(5000);
         let revision = put(&theirs, &too_long, "").await;
 
-        assert!(sh(&without_key).expect(69).said().contains("--cert"));
-        assert!(sh(&import).said().contains("nothing was written"));
+        assert!(sh(&without_key).expect(69).output().contains("--cert"));
+        assert!(sh(&import).output().contains("nothing was written"));
         assert!(
             cluster
                 .ssh("node1", "paxos import --from-etcd x")
-                .said()
+                .output()
                 .contains("cannot connect to etcd")
         );
         assert_eq!(range(&ours, all_keys()).await.count, 0);
 
         let done = sh(&format!("{import} app/")).expect(0).json();
         assert_eq!([&done["imported"], &done["leases"], &done["revision"]], [601, 1, revision + 1]);
-        assert!(sh(&import).expect(3).said().contains("must be empty"));
+        assert!(sh(&import).expect(3).output().contains("must be empty"));
         let start_revision = revision + 1;
         let mut watch = Stream::watch(&ours, WatchCreate { start_revision, ..all_changes() }).await;
         sh("paxos delete --prefix '' --all").expect(0);
@@ -84,7 +84,7 @@ fn an_etcd_with_tls_is_copied_with_revisions_and_leases() {
 
 #[test]
 fn an_imported_key_is_not_traced_to_an_unrelated_write_with_its_revision() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sh = |script: &str| run(&mut shell(&cluster, script), b"");
     let Some(etcd) = Server::etcd(&cluster, "http", &[]) else { return };
@@ -98,7 +98,7 @@ fn an_imported_key_is_not_traced_to_an_unrelated_write_with_its_revision() {
 
 #[test]
 fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sh = |script: &str| run(&mut shell(&cluster, script), b"");
     openssl(&cluster, "root ca; root other; sign plain ca; sign app ca -extfile v3");
@@ -119,13 +119,13 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
     ))
     .expect(0);
     let import = format!("paxos import --from-etcd {address} --user root --password-file password");
-    let refusal = sh(&format!("{import} --cacert other.pem")).expect(78).said();
+    let refusal = sh(&format!("{import} --cacert other.pem")).expect(78).output();
     assert!(refusal.contains("not in the CA file"), "{refusal}");
 
     let dry_run = format!("{import} {files} --dry-run --client-certs");
-    let refusal = sh(&format!("{dry_run} clients")).expect(78).said();
+    let refusal = sh(&format!("{dry_run} clients")).expect(78).output();
     assert!(refusal.contains("the certificate of \"late\" has expired"), "{refusal}");
-    let said = sh(&format!("{dry_run} app.pem")).expect(0).said();
+    let said = sh(&format!("{dry_run} app.pem")).expect(0).output();
     for line in [
         "would import 1 keys",
         "\"app\": {rights: \"write:/app/,write:/both/\"}",
@@ -150,7 +150,7 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
 
 #[test]
 fn a_dry_run_names_obstacles_and_prints_an_inventory_that_plans() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sh = |script: &str| run(&mut shell(&cluster, script), b"");
     let flags = ["--enable-v2", "--max-txn-ops", "500"];
@@ -167,6 +167,6 @@ fn a_dry_run_names_obstacles_and_prints_an_inventory_that_plans() {
     let nodes = std::fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
     let inventory = format!("{nodes}\n{}\n", found["inventory"].as_str().unwrap());
     std::fs::write(cluster.path("inventory.yaml"), &inventory).unwrap();
-    let plan = cluster.ctl(&["plan"]).said();
+    let plan = cluster.ctl(&["plan"]).output();
     assert!(plan.contains(&format!("clients at {url}")), "{plan}");
 }

@@ -1,21 +1,21 @@
 //! Tests oversized and malformed requests, large responses, and clients that stop reading.
 
-use super::api::messages::{
+use super::services::one_node;
+use super::{Format, Server, Stream, ZERO, all_changes, all_keys, block_on, put, range};
+use crate::{number_from_environment, permit};
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, stream};
+use paxos_ssh::internal::etcd::messages::{
     Compare, Contend, DeleteRequest, Done, Empty, GrantRequest, KeyValue, Lease, PutRequest,
     RangeRequest, Renewed, RequestOp, TxnRequest, TxnResponse, WatchCreate, WatchResponse,
 };
-use super::api::methods::Method;
-use super::api::status::{INTERNAL, RESOURCE_EXHAUSTED, Status};
-use super::services::one_node;
-use super::{Format, Server, Stream, ZERO, all_changes, all_keys, block_on, put, range};
-use crate::{alone, beside_others, times_from_environment};
-use futures::stream::FuturesUnordered;
-use futures::{StreamExt, stream};
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::{INTERNAL, RESOURCE_EXHAUSTED, Status};
 use rustix::process::Signal;
 
 const MIB: usize = 1 << 20;
 
-pub(super) fn peak_mebibytes(server: &Server) -> usize {
+pub fn peak_mebibytes(server: &Server) -> usize {
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", server.process.0.id())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -24,7 +24,7 @@ pub(super) fn peak_mebibytes(server: &Server) -> usize {
 
 #[test]
 fn bad_requests_are_refused_and_change_nothing() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -57,7 +57,7 @@ fn bad_requests_are_refused_and_change_nothing() {
 
 #[test]
 fn answers_and_revisions_above_the_size_of_a_frame_arrive_whole() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     let keys = |all: &[KeyValue]| all.iter().map(|it| it.key[0] as char).collect::<String>();
@@ -109,7 +109,7 @@ fn answers_and_revisions_above_the_size_of_a_frame_arrive_whole() {
 #[test]
 fn a_burst_of_the_smallest_messages_is_answered() {
     const RENEWALS: usize = 30_000;
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -128,10 +128,10 @@ fn a_burst_of_the_smallest_messages_is_answered() {
 #[ignore = "long, so .ci/run runs it; see the other tests of a sidecar's memory"]
 fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
     // The sidecar must fetch 200 MiB for the reads before a watch's poll runs out of time.
-    let _alone = alone();
+    let _permit = permit::exclusive();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
-    let streams = times_from_environment("PAXOS_ETCD_STREAMS", 300);
+    let streams = number_from_environment("PAXOS_ETCD_STREAMS", 300);
     block_on(async {
         let (client, deaf) = (sidecar.grpc().await, sidecar.grpc().await);
         put(&client, "large", vec![1; MIB]).await;
@@ -163,7 +163,7 @@ fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
 
 #[test]
 fn a_transaction_cannot_multiply_a_large_range() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -184,7 +184,7 @@ fn a_transaction_cannot_multiply_a_large_range() {
 
 #[test]
 fn a_call_ends_at_its_deadline_although_its_client_stays() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -195,14 +195,14 @@ fn a_call_ends_at_its_deadline_although_its_client_stays() {
         assert_eq!(gateway.post("/v3/lock/lock", r#"{"name":"YQ==","lease":1}"#).await.0, 200);
         gateway.header = Some(("grpc-timeout", "100m".to_owned()));
         let waiting = gateway.post("/v3/lock/lock", r#"{"name":"YQ==","lease":2}"#);
-        assert_eq!(super::soon(waiting).await.1["code"], 4);
+        assert_eq!(super::with_timeout(waiting).await.1["code"], 4);
     });
 }
 
 /// Each comparison takes five bytes on the wire, but thirty times as much in memory.
 #[test]
 fn transactions_of_many_small_parts_count_with_their_size_in_memory() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     let compare = vec![Compare { key: "k".into(), ..Default::default() }; 40];
@@ -227,7 +227,7 @@ fn transactions_of_many_small_parts_count_with_their_size_in_memory() {
 /// election's queue, which requires a reachable cluster.
 #[test]
 fn contenders_that_were_given_up_count_until_they_are_gone() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     let contend = Contend { name: "job".into(), lease: 1, value: vec![0; MIB].into() };
@@ -251,7 +251,7 @@ fn contenders_that_were_given_up_count_until_they_are_gone() {
 /// connection, and all its requests would wait for a new SSH login.
 #[test]
 fn many_questions_about_the_cluster_share_one_connection() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {

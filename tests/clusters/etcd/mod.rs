@@ -5,55 +5,50 @@ mod differential;
 mod generate;
 mod import;
 mod known_faults;
-mod limits;
-mod moving;
+pub mod limits;
+mod migration;
 mod ports;
-mod rates;
 mod renewals;
-mod services;
+pub mod services;
 mod states;
-mod system_calls;
-mod tenant_views;
-mod tenants;
 mod tls;
-mod users;
+pub mod users;
 mod watches;
 
-use api::client::{Client, ResponseStream, TlsFiles};
-use api::frames::{Format, Message};
-use api::messages::{
-    PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreate, WatchRequest, WatchResponse,
-};
-use api::methods::Method;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use paxos_ssh::internal::etcd as api;
+use paxos_ssh::internal::etcd::client::{Client, ResponseStream, TlsFiles};
+use paxos_ssh::internal::etcd::frames::{Format, Message};
+use paxos_ssh::internal::etcd::messages::{
+    PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreate, WatchRequest, WatchResponse,
+};
+use paxos_ssh::internal::etcd::methods::Method;
 use serde_json::Value;
 use std::process::{Command, Stdio};
-use support::{Cluster, Guarded, PATIENCE, free_port, poll_until};
+use support::{ChildGuard, Cluster, WAIT_TIMEOUT, free_port, poll_until};
 
 /// A process that serves etcd's API on a port.
-struct Server {
-    process: Guarded,
-    address: String,
+pub struct Server {
+    pub process: ChildGuard,
+    pub address: String,
 }
 
 impl Server {
-    fn listening(command: &mut Command, address: String) -> Server {
-        let process = Guarded(command.stdin(Stdio::null()).spawn().unwrap());
+    pub fn listening(command: &mut Command, address: String) -> Server {
+        let process = ChildGuard(command.stdin(Stdio::null()).spawn().unwrap());
         poll_until("the port is open", || std::net::TcpStream::connect(&address).ok());
         Server { process, address }
     }
 
-    fn sidecar_with(cluster: &Cluster, flags: &[&str]) -> Server {
+    pub fn sidecar_with(cluster: &Cluster, flags: &[&str]) -> Server {
         Server::sidecar_at(cluster, format!("127.0.0.1:{}", free_port()), flags)
     }
 
-    fn sidecar_at(cluster: &Cluster, address: String, flags: &[&str]) -> Server {
+    pub fn sidecar_at(cluster: &Cluster, address: String, flags: &[&str]) -> Server {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.args(["sidecar", "--socket=off", "--api-socket=off", "--etcd-listen", &address]);
         command.env("PAXOS_CFG__SSH_CONFIG", cluster.ssh_config()).env_remove("SSH_AUTH_SOCK");
@@ -61,12 +56,12 @@ impl Server {
         Server::listening(command.args(flags), address)
     }
 
-    fn sidecar(cluster: &Cluster) -> Server {
+    pub fn sidecar(cluster: &Cluster) -> Server {
         Server::sidecar_with(cluster, &["--etcd-auth=none"])
     }
 
     /// Starts the etcd on the `PATH`. Skips the test and returns `None` unless it is version 3.5.
-    fn etcd(cluster: &Cluster, scheme: &str, flags: &[&str]) -> Option<Server> {
+    pub fn etcd(cluster: &Cluster, scheme: &str, flags: &[&str]) -> Option<Server> {
         let version = Command::new("etcd").arg("--version").output();
         if !version.is_ok_and(|it| it.stdout.starts_with(b"etcd Version: 3.5.")) {
             support::skip::skip("it needs etcd 3.5: PATH=$(scripts/fetch-etcd):$PATH");
@@ -82,11 +77,11 @@ impl Server {
         Some(Server::listening(&mut command, address))
     }
 
-    async fn grpc(&self) -> Client {
+    pub async fn grpc(&self) -> Client {
         Client::connect(&self.address, &TlsFiles::default()).await.unwrap()
     }
 
-    async fn gateway(&self) -> Gateway {
+    pub async fn gateway(&self) -> Gateway {
         let stream = tokio::net::TcpStream::connect(&self.address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
@@ -96,16 +91,16 @@ impl Server {
 }
 
 /// A connection to the JSON gateway.
-struct Gateway {
+pub struct Gateway {
     sender: http1::SendRequest<Full<Bytes>>,
-    header: Option<(&'static str, String)>,
+    pub header: Option<(&'static str, String)>,
 }
 
 /// The JSON objects of a response.
-struct Objects(Incoming, Vec<u8>);
+pub struct Objects(Incoming, Vec<u8>);
 
 impl Gateway {
-    async fn open(&mut self, path: &str, body: impl Into<Bytes>) -> (u16, Objects) {
+    pub async fn open(&mut self, path: &str, body: impl Into<Bytes>) -> (u16, Objects) {
         let mut head = hyper::Request::post(path).header("host", "localhost");
         if let Some((name, value)) = &self.header {
             head = head.header(*name, value);
@@ -116,7 +111,7 @@ impl Gateway {
         (response.status().as_u16(), Objects(response.into_body(), Vec::new()))
     }
 
-    async fn post(&mut self, path: &str, body: impl Into<Bytes>) -> (u16, Value) {
+    pub async fn post(&mut self, path: &str, body: impl Into<Bytes>) -> (u16, Value) {
         let (status, mut objects) = self.open(path, body).await;
         let only = objects.next().await.expect("there is an answer");
         assert_eq!(objects.next().await, None);
@@ -125,93 +120,96 @@ impl Gateway {
 }
 
 impl Objects {
-    async fn next(&mut self) -> Option<Value> {
+    pub async fn next(&mut self) -> Option<Value> {
         loop {
             let mut values = serde_json::Deserializer::from_slice(&self.1).into_iter();
             if let Some(Ok(value)) = values.next() {
                 self.1.drain(..values.byte_offset());
                 return Some(value);
             }
-            let frame = soon(self.0.frame()).await?.unwrap();
+            let frame = with_timeout(self.0.frame()).await?.unwrap();
             self.1.extend(frame.data_ref().into_iter().flatten());
         }
     }
 }
 
-async fn soon<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.expect("an answer comes")
+pub async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(WAIT_TIMEOUT, work).await.expect("an answer comes")
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let asking = async {
         while !holds().await {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.expect(what);
+    tokio::time::timeout(WAIT_TIMEOUT, asking).await.expect(what);
 }
 
-fn block_on<T>(test: impl Future<Output = T>) -> T {
+pub fn block_on<T>(test: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(Box::pin(test))
 }
 
 /// A call with streams in both directions.
-struct Stream {
-    requests: mpsc::UnboundedSender<Vec<u8>>,
-    answers: ResponseStream,
+pub struct Stream {
+    pub requests: mpsc::UnboundedSender<Vec<u8>>,
+    pub answers: ResponseStream,
 }
 
 impl Stream {
     /// Opens a stream and sends `first`, because etcd responds only after the first message.
-    async fn open(client: &Client, method: Method, first: &impl Message) -> Stream {
+    pub async fn open(client: &Client, method: Method, first: &impl Message) -> Stream {
         let (requests, sent) = mpsc::unbounded();
         requests.unbounded_send(Format::Grpc.encode(first)).unwrap();
-        Stream { requests, answers: soon(client.open(method.grpc_path(), sent)).await.unwrap() }
+        Stream {
+            requests,
+            answers: with_timeout(client.open(method.grpc_path(), sent)).await.unwrap(),
+        }
     }
 
     /// Opens a watch and waits until the server confirms its creation.
-    async fn watch(client: &Client, plan: WatchCreate) -> Stream {
+    pub async fn watch(client: &Client, plan: WatchCreate) -> Stream {
         let mut stream = Stream::open(client, Method::Watch, &create(plan)).await;
         let created: WatchResponse = stream.next().await;
         assert!(created.created && !created.canceled, "{created:?}");
         stream
     }
 
-    fn send(&self, request: &impl Message) {
+    pub fn send(&self, request: &impl Message) {
         self.requests.unbounded_send(Format::Grpc.encode(request)).unwrap();
     }
 
-    async fn next<A: Message>(&mut self) -> A {
-        soon(self.answers.next()).await.unwrap().expect("the stream goes on")
+    pub async fn next<A: Message>(&mut self) -> A {
+        with_timeout(self.answers.next()).await.unwrap().expect("the stream goes on")
     }
 }
 
-fn create(plan: WatchCreate) -> WatchRequest {
+pub fn create(plan: WatchCreate) -> WatchRequest {
     WatchRequest { create_request: Some(plan), ..Default::default() }
 }
 
-fn ask_for_progress() -> WatchRequest {
+pub fn ask_for_progress() -> WatchRequest {
     WatchRequest { progress_request: Some(Default::default()), ..Default::default() }
 }
 
 const ZERO: Bytes = Bytes::from_static(&[0]);
 
-fn all_keys() -> RangeRequest {
+pub fn all_keys() -> RangeRequest {
     RangeRequest { key: ZERO, range_end: ZERO, ..Default::default() }
 }
 
-fn all_changes() -> WatchCreate {
+pub fn all_changes() -> WatchCreate {
     WatchCreate { key: ZERO, range_end: ZERO, ..Default::default() }
 }
 
 /// Writes a key and returns the new revision.
-async fn put(client: &Client, key: &str, value: impl Into<Bytes>) -> i64 {
+pub async fn put(client: &Client, key: &str, value: impl Into<Bytes>) -> i64 {
     let request =
         PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
     let response: PutResponse = client.call(Method::Put, &request).await.unwrap();
     response.header.unwrap().revision
 }
 
-async fn range(client: &Client, request: RangeRequest) -> RangeResponse {
+pub async fn range(client: &Client, request: RangeRequest) -> RangeResponse {
     client.call(Method::Range, &request).await.unwrap()
 }

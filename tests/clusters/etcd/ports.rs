@@ -1,19 +1,19 @@
 //! Tests plaintext ports that are restricted to listed networks, and sidecars with several ports.
 
-use super::api::messages::Done;
-use super::api::methods::Method;
-use super::api::status::Status;
 use super::services::one_node;
 use super::users::log_in;
 use super::{Server, all_keys, block_on, certificates, put};
-use crate::beside_others;
+use crate::permit;
+use paxos_ssh::internal::etcd::messages::Done;
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::Status;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use support::{free_port, poll_until, run};
 
 #[test]
 fn a_plain_port_serves_only_its_networks_and_names_the_address_that_was_reached() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
     // On a port bound to `[::]`, IPv4 clients have IPv4-mapped addresses.
@@ -33,7 +33,7 @@ fn a_plain_port_serves_only_its_networks_and_names_the_address_that_was_reached(
                 format!("http://{}:{port}", if source == "::1" { "[::1]" } else { "127.0.0.9" });
             let mut curl = Command::new("curl");
             curl.args(["-s", "--noproxy", "*", "--interface", source, "-H", "Host: none", "-d{}"]);
-            let members = run(curl.arg(format!("{url}/v3/cluster/member/list")), b"").out();
+            let members = run(curl.arg(format!("{url}/v3/cluster/member/list")), b"").stdout();
             let is_right =
                 if source == inside { members.contains(&url) } else { members.is_empty() };
             assert!(is_right, "from {source} with {networks}: {members}");
@@ -43,7 +43,7 @@ fn a_plain_port_serves_only_its_networks_and_names_the_address_that_was_reached(
 
 #[test]
 fn two_ports_share_their_users_and_a_certificate_need_not_log_in() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "app");
     std::fs::write(cluster.path("users"), "app: {rights: write, password_file: secret}").unwrap();

@@ -1,17 +1,17 @@
 //! Tests that lease renewals and lock releases succeed while other calls exhaust a sidecar's
 //! limits.
 
-use super::api::client::Client;
-use super::api::messages::{
+use super::services::one_node;
+use super::{Format, Server, Stream, all_changes, block_on, create, with_timeout};
+use crate::permit;
+use futures::{StreamExt, stream};
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::messages::{
     Contend, Done, GrantRequest, LeaderRequest, Lease, LockResponse, PutRequest, Renewed,
     UnlockRequest,
 };
-use super::api::methods::Method;
-use super::api::status::Status;
-use super::services::one_node;
-use super::{Format, Server, Stream, all_changes, block_on, create, soon};
-use crate::beside_others;
-use futures::{StreamExt, stream};
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::Status;
 
 /// Grants lease 1, and takes a lock under it.
 async fn hold(client: &Client) -> LockResponse {
@@ -28,13 +28,15 @@ async fn renewing(client: &Client) -> Stream {
 
 async fn renew_and_release(client: &Client, held: LockResponse) {
     renewing(client).await;
-    soon(client.call::<Done>(Method::Unlock, &UnlockRequest { key: held.key })).await.unwrap();
-    soon(client.call::<Done>(Method::Revoke, &Lease { id: 1 })).await.unwrap();
+    with_timeout(client.call::<Done>(Method::Unlock, &UnlockRequest { key: held.key }))
+        .await
+        .unwrap();
+    with_timeout(client.call::<Done>(Method::Revoke, &Lease { id: 1 })).await.unwrap();
 }
 
 #[test]
 fn waits_and_streams_leave_connections_for_renewals_and_releases() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar_with(&cluster, &["--etcd-auth=none", "--connections-max=3"]);
     block_on(async {
@@ -52,7 +54,7 @@ fn waits_and_streams_leave_connections_for_renewals_and_releases() {
             (Method::Lock, Format::Grpc.encode(&contend)),
             (Method::Campaign, Format::Grpc.encode(&contend)),
         ] {
-            let opened = soon(late.open(method.grpc_path(), stream::iter([request]))).await;
+            let opened = with_timeout(late.open(method.grpc_path(), stream::iter([request]))).await;
             let like = if method == Method::Watch {
                 Status::NOT_SERVED
             } else {
@@ -66,16 +68,16 @@ fn waits_and_streams_leave_connections_for_renewals_and_releases() {
         // Keep-alive streams are never rejected, so idle ones are evicted to admit new clients.
         let mut idle = Vec::new();
         for _ in 0..3 {
-            let client = soon(sidecar.grpc()).await;
+            let client = with_timeout(sidecar.grpc()).await;
             idle.push((renewing(&client).await, client));
         }
-        renew_and_release(&soon(sidecar.grpc()).await, held).await;
+        renew_and_release(&with_timeout(sidecar.grpc()).await, held).await;
     });
 }
 
 #[test]
 fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -94,7 +96,7 @@ fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
 #[test]
 fn a_renewal_overtakes_the_large_requests_before_it() {
     const WRITERS: usize = 256;
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {

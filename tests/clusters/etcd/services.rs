@@ -1,22 +1,22 @@
 //! Covers what the differential test against etcd omits: authentication, the member list, lease
 //! expiry and locks.
 
-use super::api::client::{Client, TlsFiles};
-use super::api::messages::{
+use super::{Server, Stream, all_changes, all_keys, block_on, create, put, range, with_timeout};
+use crate::coordination::shell;
+use crate::permit;
+use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
+use paxos_ssh::internal::etcd::messages::{
     AsLeader, AuthenticateRequest, AuthenticateResponse, CampaignResponse, Contend, Done, Empty,
     GrantRequest, LeaderRequest, LeaderResponse, Lease, LockResponse, PutRequest, PutResponse,
     RangeResponse, Renewed, StatusResponse, UnlockRequest, WatchCreate, WatchResponse,
 };
-use super::api::methods::Method;
-use super::api::status::{Status, UNIMPLEMENTED};
-use super::{Server, Stream, all_changes, all_keys, block_on, create, put, range, soon};
-use crate::beside_others;
-use crate::coordination::shell;
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::{Status, UNIMPLEMENTED};
 use serde_json::json;
 use support::{ALL_ROLES, Cluster, Quorums, run};
 
 pub fn one_node() -> Cluster {
-    Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
+    Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority)
 }
 
 async fn grant(client: &Client, ttl: i64) -> i64 {
@@ -25,14 +25,14 @@ async fn grant(client: &Client, ttl: i64) -> i64 {
 
 #[test]
 fn a_port_needs_a_token_or_the_word_none_and_stays_on_loopback() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     for (flags, said) in [
         ("--etcd-listen=127.0.0.1:0", "--etcd-auth none"),
         ("--etcd-listen=0.0.0.0:0 --etcd-auth=none", "use a loopback address"),
         ("--etcd-listen=127.0.0.1:0 --etcd-auth=off", "use token or none"),
     ] {
         let mut sidecar = std::process::Command::new(env!("CARGO_BIN_EXE_paxos"));
-        let refusal = run(sidecar.arg("sidecar").args(flags.split(' ')), b"").expect(78).said();
+        let refusal = run(sidecar.arg("sidecar").args(flags.split(' ')), b"").expect(78).output();
         assert!(refusal.contains(said), "{refusal}");
     }
     let cluster = one_node();
@@ -73,7 +73,7 @@ fn a_port_needs_a_token_or_the_word_none_and_stays_on_loopback() {
 
 #[test]
 fn a_watch_that_loses_its_permission_ends_with_the_permission_error() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     cluster.keys(&["issue", "app", "--role", "write"]).expect(0);
     let config = cluster.path("keys/people/app.ssh_config");
@@ -92,7 +92,7 @@ fn a_watch_that_loses_its_permission_ends_with_the_permission_error() {
         }
         cluster.keys(&["issue", "app", "--role", "write:own/"]).expect(0);
         for (mut stream, status) in closing {
-            assert_eq!(soon(stream.answers.next::<WatchResponse>()).await, Err(status));
+            assert_eq!(with_timeout(stream.answers.next::<WatchResponse>()).await, Err(status));
         }
         put(&client, "own/k", "v").await;
         assert_eq!(kept.next::<WatchResponse>().await.events.len(), 1);
@@ -101,7 +101,7 @@ fn a_watch_that_loses_its_permission_ends_with_the_permission_error() {
 
 #[test]
 fn the_sidecar_is_an_etcd_of_one_member_with_the_rights_of_its_key() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     cluster.keys(&["issue", "app", "--role", "write:app/"]).expect(0);
     let config = cluster.path("keys/app.config");
@@ -149,7 +149,7 @@ fn the_sidecar_is_an_etcd_of_one_member_with_the_rights_of_its_key() {
 
 #[test]
 fn locks_and_elections_share_their_keys_with_paxos_lock_and_end_with_their_lease() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -162,7 +162,7 @@ fn locks_and_elections_share_their_keys_with_paxos_lock_and_end_with_their_lease
 
         // A waiter whose lease expires gets an error, and a waiter that cancels leaves the queue.
         let short = contend(grant(&client, 2).await, "late");
-        let late = soon(client.call::<CampaignResponse>(Method::Campaign, &short)).await;
+        let late = with_timeout(client.call::<CampaignResponse>(Method::Campaign, &short)).await;
         assert_eq!(late.unwrap_err().message, "mutex: session is expired");
         let mut changes = Stream::watch(&client, all_changes()).await;
         let waiter = contend(second, "");

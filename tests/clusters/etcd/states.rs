@@ -1,17 +1,17 @@
 //! Tests that a temporary condition never closes a stream with a permanent error, unless the client
 //! set etcd's "require leader" option.
 
-use super::api::client::Client;
-use super::api::frames::Format;
-use super::api::messages::{Empty, GrantRequest, LeaderRequest, Lease, Renewed};
-use super::api::methods::Method;
-use super::api::status::{Status, UNAVAILABLE};
 use super::services::one_node;
 use super::users::log_in;
 use super::{Server, all_changes, block_on, create};
-use crate::beside_others;
+use crate::permit;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::frames::Format;
+use paxos_ssh::internal::etcd::messages::{Empty, GrantRequest, LeaderRequest, Lease, Renewed};
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
 use support::Cluster;
@@ -77,9 +77,9 @@ fn prepared(cluster: Cluster, killed: &[&str]) -> Cluster {
 
 #[test]
 fn every_stream_can_be_resumed_in_every_state() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let healthy = &prepared(one_node(), &[]);
-    let minority = &prepared(Cluster::found(), &["node1", "node2"]);
+    let minority = &prepared(Cluster::start(), &["node1", "node2"]);
     let dead = &prepared(one_node(), &["node1"]);
     let promote = |_: &Server| give(healthy, "changed-user", "admin");
     let stop = |it: &Server| kill_process(Pid::from_child(&it.process.0), Signal::TERM).unwrap();

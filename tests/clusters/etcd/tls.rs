@@ -1,24 +1,24 @@
 //! Tests TLS on a sidecar's etcd port, and sidecars that advertise each other as etcd members.
 
-use super::api::messages::{
-    Done, Empty, HealthRequest, HealthResponse, MemberListResponse, StatusResponse,
-};
-use super::api::methods::Method;
-use super::api::status::{NOT_FOUND, Status, UNAVAILABLE};
 use super::certificates::{self, connect, flags, openssl};
 use super::services::one_node;
-use super::{Server, Stream, all_keys, block_on, put, soon, until};
-use crate::beside_others;
+use super::{Server, Stream, all_keys, block_on, put, until, with_timeout};
+use crate::permit;
+use paxos_ssh::internal::etcd::messages::{
+    Done, Empty, HealthRequest, HealthResponse, MemberListResponse, StatusResponse,
+};
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::{NOT_FOUND, Status, UNAVAILABLE};
 use rustix::process::Signal;
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::process::Command;
-use support::{Cluster, PATIENCE, free_port, poll_until, run};
+use support::{Cluster, WAIT_TIMEOUT, free_port, poll_until, run};
 
 async fn gets_in(cluster: &Cluster, at: &Server, name: &str) -> bool {
     let asking = async {
         let client = connect(cluster, &at.address, name).await?;
-        soon(client.call::<Done>(Method::Range, &all_keys())).await
+        with_timeout(client.call::<Done>(Method::Range, &all_keys())).await
     };
     let answer = asking.await;
     assert!(!answer.as_ref().is_err_and(|status| status.code != UNAVAILABLE), "{answer:?}");
@@ -27,7 +27,7 @@ async fn gets_in(cluster: &Cluster, at: &Server, name: &str) -> bool {
 
 #[test]
 fn a_serial_number_is_revoked_only_for_its_issuer() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "");
     let same_serials = "echo basicConstraints=CA:TRUE >signs
@@ -47,7 +47,7 @@ fn a_serial_number_is_revoked_only_for_its_issuer() {
 
 #[test]
 fn only_a_valid_certificate_of_the_ca_gets_in() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "good revoked later");
     let refused = "root other; sign foreign other -extfile v3; sign expired ca -extfile v3 -days -1
@@ -83,7 +83,7 @@ fn only_a_valid_certificate_of_the_ca_gets_in() {
 
 #[test]
 fn clients_without_a_password_keep_nobody_out() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "");
     std::fs::write(cluster.path("users"), "{}").unwrap();
@@ -100,7 +100,7 @@ fn clients_without_a_password_keep_nobody_out() {
         }
         let client = connect(&cluster, &sidecar.address, "").await.unwrap();
         assert_eq!(
-            soon(client.call::<Done>(Method::Range, &all_keys())).await,
+            with_timeout(client.call::<Done>(Method::Range, &all_keys())).await,
             Err(Status::NO_USER)
         );
         assert_eq!(stalled.join_next().await.unwrap().unwrap(), Some(UNAVAILABLE), "it is closed");
@@ -109,7 +109,7 @@ fn clients_without_a_password_keep_nobody_out() {
 
 #[test]
 fn settings_that_would_let_anybody_in_or_cannot_work_are_refused() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "other");
     const TLS: &str = "cert=server.pem key=server.key";
@@ -145,14 +145,14 @@ fn settings_that_would_let_anybody_in_or_cannot_work_are_refused() {
         sidecar.env("PAXOS_CFG__ETCD_LISTEN", "127.0.0.1:0");
         sidecar.env("PAXOS_CFG__SSH_CONFIG", cluster.ssh_config());
         sidecar.args(flags(&cluster, files)).args(others.split_whitespace());
-        let refusal = run(&mut sidecar, b"").expect(78).said();
+        let refusal = run(&mut sidecar, b"").expect(78).output();
         assert!(refusal.contains(said), "{files} {others}: {refusal}");
     }
 }
 
 #[test]
 fn sidecars_that_advertise_give_one_list_and_one_leader() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "app");
     let urls = [(); 2].map(|()| format!("https://127.0.0.1:{}", free_port()));
@@ -183,7 +183,7 @@ fn sidecars_that_advertise_give_one_list_and_one_leader() {
 
 #[test]
 fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
@@ -229,7 +229,7 @@ fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
 
 #[test]
 fn chains_of_company_cas_get_in_as_the_manual_says() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "");
     let chains = r#"below() { printf 'basicConstraints=CA:TRUE\n%b\n' "$2" >ext
@@ -279,7 +279,7 @@ fn restrictions_apply_to_every_certificate_of_a_chain() {
         (",pathlen:0", [true, false, true, true]),
         ("\\n1.2.3.4=critical,ASN1:NULL", [false; 4]),
     ];
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "good");
     let calls = cases.iter().enumerate().map(|(at, case)| format!("chains {at} '{}'", case.0));
@@ -307,13 +307,13 @@ fn restrictions_apply_to_every_certificate_of_a_chain() {
     );
     cluster
         .edit_inventory(|nodes| format!("{nodes}\npaxos_sidecars: {{hosts: {{db: {{{host}}}}}}}"));
-    let plan = cluster.ctl(&["plan"]).said();
+    let plan = cluster.ctl(&["plan"]).output();
     assert!(plan.contains("\"top2\"") && !plan.contains("\"top1\""), "{plan}");
 }
 
 #[test]
 fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "good lost");
     let more = "root old; sign orphan old -extfile v3; cat ca.pem old.pem >cas
@@ -342,14 +342,14 @@ fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
 /// A sidecar that advertises itself rejects all calls until it knows the cluster ID.
 #[test]
 fn a_sidecar_that_advertises_serves_calls_as_soon_as_it_is_ready() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let succeeds = |port: u16, request: &str| {
         let ask = || {
             let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
             let rest = "HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n";
             stream.write_all(format!("{request} {rest}").as_bytes())?;
-            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
             let mut status = [0; 12];
             stream.read_exact(&mut status).map(|()| status)
         };

@@ -1,17 +1,17 @@
 //! Tests sidecar users, who log in by password or certificate. The node checks their permissions.
 
-use super::api::client::Client;
-use super::api::messages::{
+use super::certificates::{self, connect};
+use super::services::one_node;
+use super::{Server, Stream, all_changes, all_keys, block_on, create, put, until, with_timeout};
+use crate::permit;
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::messages::{
     AtRevision, AuthenticateRequest, AuthenticateResponse, Contend, Done, GrantRequest, Lease,
     PutRequest, RangeRequest, Renewed, TimeToLiveRequest, TimeToLiveResponse, WatchCreate,
     WatchResponse,
 };
-use super::api::methods::Method;
-use super::api::status::Status;
-use super::certificates::{self, connect};
-use super::services::one_node;
-use super::{Server, Stream, all_changes, all_keys, block_on, create, put, soon, until};
-use crate::beside_others;
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::Status;
 use std::os::unix::fs::PermissionsExt;
 use support::Cluster;
 
@@ -36,7 +36,7 @@ fn sidecar(cluster: &Cluster, flags: &[&str]) -> Server {
     certificates::sidecar(cluster, "client-ca=ca.pem users=users", &flags)
 }
 
-pub(super) async fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, Status> {
+pub async fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, Status> {
     let login = AuthenticateRequest { name: name.into(), password: password.into() };
     let answer: AuthenticateResponse = client.call(Method::Authenticate, &login).await?;
     let mut client = client.clone();
@@ -51,7 +51,7 @@ async fn write(client: &Client, key: &'static str, lease: i64) -> Result<(), Sta
 
 #[test]
 fn a_user_has_the_rights_that_both_its_entry_and_the_sidecar_have() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = sidecar(&cluster, &[]);
     block_on(async {
@@ -64,7 +64,7 @@ fn a_user_has_the_rights_that_both_its_entry_and_the_sidecar_have() {
         for (client, key) in [(&alice, "app/b/k"), (&bob, "app/shared/k"), (&greedy, "other")] {
             assert_eq!(write(client, key, 0).await, Err(Status::DENIED), "{key}");
         }
-        let history = cluster.ssh("node1", "paxos history --prefix app/").expect(0).said();
+        let history = cluster.ssh("node1", "paxos history --prefix app/").expect(0).output();
         assert!(history.contains("app (alice)") && history.contains("app (bob)"), "{history}");
 
         let (key, range_end) = (bytes::Bytes::from("app/"), bytes::Bytes::from("app0"));
@@ -100,13 +100,13 @@ fn a_user_has_the_rights_that_both_its_entry_and_the_sidecar_have() {
         assert!(shown.as_ref().map_or(true, |lease| lease.keys.is_empty()), "{shown:?}");
         let lock =
             Contend { name: "app/a/lock".into(), lease: grant(&bob).await, value: "".into() };
-        assert_eq!(soon(bob.call::<Done>(Method::Lock, &lock)).await, denied);
+        assert_eq!(with_timeout(bob.call::<Done>(Method::Lock, &lock)).await, denied);
     });
 }
 
 #[test]
 fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, flag) = (one_node(), "--etcd-socket");
     let socket = cluster.path("etcd.sock");
     let sidecars = [sidecar(&cluster, &[flag, socket.to_str().unwrap()]), sidecar(&cluster, &[])];
@@ -128,7 +128,7 @@ fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
         let mut of_alice = Stream::watch(&alice, own("app/a/k")).await;
         let mut of_bob = Stream::watch(&bob, own("app/b/k")).await;
         std::fs::write(cluster.path("alice.password"), "second").unwrap();
-        let ended = soon(of_alice.answers.next::<WatchResponse>()).await;
+        let ended = with_timeout(of_alice.answers.next::<WatchResponse>()).await;
         assert_eq!(ended.unwrap_err().code, Status::NOT_SERVED.code);
         until("both know", async || write(&moved, "app/a/k", 0).await.is_err()).await;
         // The certificate of this connection may write that key.
@@ -143,7 +143,7 @@ fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
         std::fs::remove_file(cluster.path("alice.password")).unwrap();
         until("her password ends", async || write(&alice, "app/a/k", 0).await.is_err()).await;
         std::fs::write(cluster.path("users"), USERS.replace("bob:", "carol:")).unwrap();
-        assert!(soon(of_bob.answers.next::<WatchResponse>()).await.is_err());
+        assert!(with_timeout(of_bob.answers.next::<WatchResponse>()).await.is_err());
         until("it is closed", async || write(&bob, "app/b/k", 0).await != Err(Status::DENIED))
             .await;
         bob = named(0, "bob").await.unwrap();

@@ -1,21 +1,21 @@
 //! Watches and writes through a sidecar while nodes fail.
 
-use super::api::frames::Format;
-use super::api::messages::{RangeRequest, WatchCreate, WatchResponse};
-use super::api::methods::Method;
 use super::services::one_node;
 use super::{
     Server, Stream, all_changes, all_keys, ask_for_progress, block_on, create, put, range,
 };
-use crate::beside_others;
+use crate::permit;
+use paxos_ssh::internal::etcd::frames::Format;
+use paxos_ssh::internal::etcd::messages::{RangeRequest, WatchCreate, WatchResponse};
+use paxos_ssh::internal::etcd::methods::Method;
 use support::{Cluster, poll_until};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
 #[test]
 fn a_killed_node_causes_no_error_no_repeat_and_no_gap_and_progress_keeps_its_place() {
-    let _others = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let (sidecar, finished) = (Server::sidecar(&cluster), CancellationToken::new());
     let faults = || {
         // The guard stops the load even if this thread panics.
@@ -23,7 +23,7 @@ fn a_killed_node_causes_no_error_no_repeat_and_no_gap_and_progress_keeps_its_pla
         for _ in 0..3 {
             for node in [cluster.leader(), "node1"] {
                 cluster.kill(node);
-                cluster.start(node);
+                cluster.start_node(node);
                 cluster.wait_healthy();
             }
         }
@@ -72,8 +72,8 @@ fn a_killed_node_causes_no_error_no_repeat_and_no_gap_and_progress_keeps_its_pla
 
 #[test]
 fn without_a_quorum_only_streams_that_ask_for_a_leader_end() {
-    let _others = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
         let (client, mut gateway) = (sidecar.grpc().await, sidecar.gateway().await);
@@ -93,7 +93,7 @@ fn without_a_quorum_only_streams_that_ask_for_a_leader_end() {
         let refused = client.call::<WatchResponse>(Method::Range, &all_keys()).await.unwrap_err();
         assert_eq!((refused.code, &*refused.message), (14, "etcdserver: no leader"));
         block_in_place(|| {
-            lost.iter().for_each(|node| cluster.start(node));
+            lost.iter().for_each(|node| cluster.start_node(node));
             cluster.wait_healthy();
         });
         put(&client, "k", "after").await;
@@ -106,7 +106,7 @@ fn without_a_quorum_only_streams_that_ask_for_a_leader_end() {
 /// ends.
 #[test]
 fn a_watch_from_the_newest_revision_works_at_the_second_try_when_the_history_lacks_it() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let set = "    paxos_settings: {history_bytes_max: 1MiB}\n  hosts:";
     cluster.edit_inventory(|inventory| inventory.replacen("  hosts:", set, 1));
@@ -119,7 +119,7 @@ fn a_watch_from_the_newest_revision_works_at_the_second_try_when_the_history_lac
         let newest = put(&client, "k", "small").await;
         let is_dropped = || {
             let words = format!("paxos watch k --from-revision {newest} --limit 1");
-            (cluster.ssh("node1", &words).exit() == 3).then_some(())
+            (cluster.ssh("node1", &words).code() == 3).then_some(())
         };
         block_in_place(|| poll_until("the history is dropped", is_dropped));
         for is_second in [false, true] {
@@ -144,7 +144,7 @@ fn a_watch_from_the_newest_revision_works_at_the_second_try_when_the_history_lac
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of watches"]
 fn a_request_behind_the_polls_of_many_watches_is_answered() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {

@@ -1,12 +1,12 @@
 //! `paxos-ctl` behind an sshd that drops logins, as one does past `MaxStartups`. A stand-in for
 //! `ssh` fails every other login, and runs the commands of the others on this machine.
 
-use crate::beside_others;
-use crate::interrupted::second_version;
+use crate::deployment::interrupted::second_version;
+use crate::permit;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use support::{CLUSTER, Cluster, Ran, free_port, run};
+use support::{CLUSTER, Cluster, CommandOutput, free_port, run};
 
 /// Logs the arguments of dropped logins. The messages are those of OpenSSH 9.2 with `ProxyJump`.
 const SSH: &str = r#"#!/bin/sh
@@ -23,7 +23,7 @@ eval "exec $command"
 "#;
 
 fn deployed() -> Cluster {
-    let cluster = Cluster::planned(vec!["node1"]);
+    let cluster = Cluster::undeployed(vec!["node1"]);
     fs::create_dir(cluster.path("bin")).unwrap();
     fs::write(cluster.path("bin/ssh"), SSH).unwrap();
     fs::set_permissions(cluster.path("bin/ssh"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -51,42 +51,42 @@ fn ctl_command(cluster: &Cluster, words: &[&str]) -> Command {
     command
 }
 
-fn ctl(cluster: &Cluster, words: &[&str]) -> Ran {
+fn ctl(cluster: &Cluster, words: &[&str]) -> CommandOutput {
     run(&mut ctl_command(cluster, words), b"")
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the test of shared connections"]
 fn an_upgrade_retries_dropped_logins() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = deployed();
     let second = second_version(&cluster);
     ctl(&cluster, &["upgrade", "--binary", second.to_str().unwrap(), "--yes"]).expect(0);
-    assert_eq!(cluster.ask("node1", "status -o json").json()["version"], "0.9.9");
+    assert_eq!(cluster.paxos("node1", "status -o json").json()["version"], "0.9.9");
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the test of shared connections"]
 fn replacing_a_damaged_program_retries_dropped_logins() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = deployed();
-    cluster.ask("node1", "put greeting hello").expect(0);
+    cluster.paxos("node1", "put greeting hello").expect(0);
     ctl(&cluster, &["stop"]).expect(0);
     // A new file, because the agent may still be running the old one.
     let program = cluster.directory("node1").join("paxos");
     fs::remove_file(&program).unwrap();
     fs::write(&program, "").unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    let said = ctl(&cluster, &["deploy", "--yes"]).expect(0).said();
+    let said = ctl(&cluster, &["deploy", "--yes"]).expect(0).output();
     assert!(said.contains("a binary is missing or damaged"), "{said}");
     ctl(&cluster, &["plan"]).expect(0);
-    assert_eq!(cluster.ask("node1", "get greeting").out(), "hello\n");
+    assert_eq!(cluster.paxos("node1", "get greeting").stdout(), "hello\n");
 }
 
 /// Without connection sharing, each request to a node would need a new login at the bastion.
 #[test]
 fn connections_are_shared_without_a_usable_runtime_directory() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = deployed();
     let too_long = cluster.path("too-long-for-the-path-of-a-socket");
     fs::create_dir(&too_long).unwrap();

@@ -2,10 +2,10 @@
 //! on a few shared keys, until a stop file appears.
 //!
 //! A request without a response is retried on another node, with the same request ID and transport.
-//! After [`PATIENCE`], the client gives up and records the outcome as unknown.
+//! After [`WAIT_TIMEOUT`], the client gives up and records the outcome as unknown.
 
 use super::record::{Asked, Line};
-use super::ways::{Library, Nodes, Program, Request, Session, Way};
+use super::transports::{Library, Nodes, Program, Request, Session, Way};
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ const EVERY: Duration = Duration::from_millis(100);
 const LOGIN_EVERY: Duration = Duration::from_secs(1);
 
 /// The overall timeout of a request. It is longer than seven isolated nodes need to reconnect.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The delay before a request is retried.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(300);
@@ -132,7 +132,7 @@ impl Clients {
     }
 
     fn until_answered(&self, client: &str, request: &Request, way: &mut dyn Way) -> Line {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut line = Line {
             client: client.to_owned(),
             key: request.key.clone(),

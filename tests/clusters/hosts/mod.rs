@@ -15,10 +15,10 @@
 mod busy_bastion;
 mod clients;
 mod record;
-mod ways;
+mod transports;
 
 use self::clients::Clients;
-use crate::{beside_others, linearizable};
+use crate::{linearizable, permit};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use support::skip::skip;
@@ -101,7 +101,7 @@ fn a_cluster_lives_on_hosts_over_their_own_sshd() {
         skip(&why);
         return;
     }
-    let _alone = crate::alone();
+    let _permit = permit::exclusive();
     let stdout = testbed(&["slice"]);
     assert!(stdout.contains("first deploy of 7 hosts: "), "it printed no figures:\n{stdout}");
 }
@@ -114,7 +114,7 @@ fn a_node_is_a_unit_of_a_systemd_that_runs() {
         skip(&why);
         return;
     }
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let stdout = testbed(&["systemd", "slice"]);
     assert!(stdout.contains("from a crash until it listens: "), "it printed no figures:\n{stdout}");
 }
@@ -126,7 +126,7 @@ fn accounts_of_hosts_use_their_node_with_systemd_and_without() {
         skip(&why);
         return;
     }
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     for words in [&["accounts"][..], &["systemd", "accounts"]] {
         assert!(testbed(words).contains("accounts: all held"));
     }

@@ -1,16 +1,16 @@
 //! Tests that permissions change only through a deployment plan, and exactly as the plan shows.
 
-use crate::beside_others;
 use crate::coordination::shell;
+use crate::permit;
 use std::collections::BTreeMap;
 use std::fs;
 use support::random::Random;
-use support::terminal::AtTerminal;
+use support::terminal::TerminalProcess;
 use support::{ALL_ROLES, Cluster, Quorums, run};
 
 /// One node, and the keys `key0` to `key2`.
 fn founded() -> Cluster {
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     let make = "for key in key0 key1 key2; do ssh-keygen -q -t ed25519 -N '' -f $key; done";
     run(&mut shell(&cluster, make), b"").expect(0);
     cluster
@@ -39,7 +39,7 @@ fn installed(cluster: &Cluster, list: &str) -> String {
 /// The inventory may be a pipe, which can be read only once. A second read would block forever.
 #[test]
 fn each_command_opens_the_inventory_once() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = founded();
     set(&cluster, "paxos_user_cas", &company(&cluster, "dev: read"));
     let (file, kept) = (cluster.path("inventory.yaml"), cluster.path("kept.yaml"));
@@ -63,7 +63,7 @@ fn each_command_opens_the_inventory_once() {
 
 #[test]
 fn commands_without_a_plan_leave_the_lists_as_they_are() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = founded();
     set(&cluster, "paxos_user_cas", &company(&cluster, "dev: read"));
     cluster.deploy().expect(0);
@@ -85,14 +85,14 @@ fn commands_without_a_plan_leave_the_lists_as_they_are() {
 
 #[test]
 fn a_removal_is_delivered_although_another_entry_is_at_fault() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = founded();
     set(&cluster, "paxos_user_cas", &company(&cluster, "dev: read, sre: admin"));
     cluster.deploy().expect(0);
     let own =
         format!("own: {{key: {}, principals: {{x: read}}}}", key(&cluster, "keys/peer-authority"));
     set(&cluster, "paxos_user_cas", &format!("{own}, {}", company(&cluster, "dev: read")));
-    let said = cluster.deploy().expect(1).said();
+    let said = cluster.deploy().expect(1).output();
     assert!(said.contains("own in paxos_user_cas is a CA of this cluster"), "{said}");
     let list = installed(&cluster, "user_cas");
     assert!(list.starts_with("co dev read ") && list.lines().count() == 1, "{list}");
@@ -101,7 +101,7 @@ fn a_removal_is_delivered_although_another_entry_is_at_fault() {
 
 #[test]
 fn a_late_confirmation_does_not_undo_the_deployment_of_a_colleague() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, port) = (founded(), support::free_port());
     let [old, new] = ["old-password", "new-password"].map(|name| cluster.path(name));
     fs::write(&old, "old").unwrap();
@@ -116,12 +116,12 @@ fn a_late_confirmation_does_not_undo_the_deployment_of_a_colleague() {
     cluster.deploy().expect(0);
     for (from, to) in [("leaked:", "web:"), ("old-password", "new-password")] {
         cluster.edit_inventory(|text| text.replace("{timeout: 5s}", "{timeout: 9s}"));
-        let mut late = AtTerminal::start(cluster.ctl_command(&["deploy"]));
+        let mut late = TerminalProcess::start(cluster.ctl_command(&["deploy"]));
         late.until_shown("~ setting timeout: 5s -> 9s");
         cluster.edit_inventory(|it| it.replace("{timeout: 9s}", "{timeout: 5s}").replace(from, to));
         cluster.deploy().expect(0);
         late.press(b"yes\n");
-        let (exit, _, errors) = late.end();
+        let (exit, _, errors) = late.finish();
         assert_eq!(exit, Some(75), "{from}: {errors}");
         cluster.ctl(&["plan"]).expect(0);
     }
@@ -143,7 +143,8 @@ fn rights_on_host(cluster: &Cluster) -> BTreeMap<String, String> {
         .extend(users.iter().map(|(name, user)| (format!("user {name}"), user["rights"].clone())));
     let mut show = std::process::Command::new("ssh-keygen");
     let shown =
-        run(show.arg("-Lf").arg(cluster.directory("sidecar@app").join("key-cert.pub")), b"").out();
+        run(show.arg("-Lf").arg(cluster.directory("sidecar@app").join("key-cert.pub")), b"")
+            .stdout();
     let own = shown.lines().find_map(|line| line.trim().strip_prefix("right:")?.split_once(':'));
     rights.extend(own.map(|(_cluster, own)| ("sidecar app".to_owned(), own.to_owned())));
     rights
@@ -190,7 +191,7 @@ fn write_random_rights(cluster: &Cluster, random: &mut Random) -> BTreeMap<Strin
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of access lists"]
 fn for_random_inventories_the_hosts_get_what_the_plan_showed_and_nothing_is_left() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let (cluster, mut random, mut shown) = (founded(), Random::new(1), BTreeMap::new());
     for round in 0..16 {
         let wanted = write_random_rights(&cluster, &mut random);

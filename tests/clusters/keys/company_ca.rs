@@ -1,9 +1,9 @@
 //! Tests user certificates that `ssh-keygen` signed with an external CA.
 
-use crate::beside_others;
 use crate::coordination::{Running, shell};
+use crate::permit;
 use std::fs;
-use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, run};
+use support::{ALL_ROLES, CLUSTER, Cluster, CommandOutput, Quorums, run};
 
 /// The permissions under test, each with the principal that has it.
 const RIGHTS: [(&str, &str); 5] = [
@@ -15,7 +15,7 @@ const RIGHTS: [(&str, &str); 5] = [
 ];
 
 #[track_caller]
-fn sh(cluster: &Cluster, script: &str) -> Ran {
+fn sh(cluster: &Cluster, script: &str) -> CommandOutput {
     run(&mut shell(cluster, script), b"")
 }
 
@@ -33,14 +33,14 @@ fn list_ca(cluster: &Cluster, key_file: &str) {
 
 /// Creates one node that trusts the CA `ca`, and an SSH config file `own` without an identity.
 fn with_company() -> Cluster {
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     sh(&cluster, "for key in ca other; do ssh-keygen -q -t ed25519 -N '' -f $key; done").expect(0);
     list_ca(&cluster, "ca.pub");
     let pid = cluster.pid("node1");
     cluster.deploy().expect(0);
     assert_eq!(cluster.pid("node1"), pid, "no restart");
-    assert!(cluster.deploy().expect(0).out().contains("nothing to do"));
-    let config = cluster.ctl(&["ssh-config", "--own-key"]).expect(0).out();
+    assert!(cluster.deploy().expect(0).stdout().contains("nothing to do"));
+    let config = cluster.ctl(&["ssh-config", "--own-key"]).expect(0).stdout();
     assert!(!config.contains("Identit") && !config.contains("CertificateFile"), "{config}");
     fs::write(cluster.path("own"), config).unwrap();
     cluster
@@ -58,7 +58,7 @@ fn certified(cluster: &Cluster, name: &str, flags: &str) -> String {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of a company's CA"]
 fn its_people_have_the_same_rights_as_ours() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_company();
     sh(&cluster, "paxos put app/k v").expect(0);
     let table = include_str!("../../golden/rights.txt").lines().filter(|it| !it.starts_with('#'));
@@ -74,10 +74,10 @@ fn its_people_have_the_same_rights_as_ours() {
                 let ran =
                     sh(&cluster, &format!("set -f; w='{words}'; paxos -F {config} $w >/dev/null"));
                 assert_eq!(
-                    ran.exit() != 77,
+                    ran.code() != 77,
                     is_allowed,
                     "{right}, {config}: {words}: {}",
-                    ran.said()
+                    ran.output()
                 );
             }
         }
@@ -86,7 +86,7 @@ fn its_people_have_the_same_rights_as_ours() {
 
 #[test]
 fn only_a_valid_user_certificate_with_a_listed_principal_gets_in() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_company();
     let own = format!("node:{CLUSTER}:1,person:{CLUSTER}:eve,right:{CLUSTER}:admin");
     for (name, flags, why) in [
@@ -101,7 +101,7 @@ fn only_a_valid_user_certificate_with_a_listed_principal_gets_in() {
     ] {
         sh(&cluster, &format!("{} status", certified(&cluster, name, flags))).expect(255);
         let file = cluster.path(name).display().to_string();
-        let told = cluster.keys(&["diagnose", &file, "--from", "127.0.0.1"]).expect(3).said();
+        let told = cluster.keys(&["diagnose", &file, "--from", "127.0.0.1"]).expect(3).output();
         assert!(told.contains(why), "{name}: {told}");
     }
     let mixed = certified(&cluster, "mixed", &format!("-s ca -I eve -n reader,{own}"));
@@ -110,9 +110,9 @@ fn only_a_valid_user_certificate_with_a_listed_principal_gets_in() {
     let bob =
         certified(&cluster, "bob", "-s ca -I \"$(printf 'b\\033[2J\\nob')\" -n reader,writer");
     sh(&cluster, &format!("{bob} put app/k v && {bob} list")).expect(0);
-    assert!(sh(&cluster, "paxos history app/k").out().contains("  ca:co/b%1B[2J%0Aob  "));
+    assert!(sh(&cluster, "paxos history app/k").stdout().contains("  ca:co/b%1B[2J%0Aob  "));
     let told = cluster.keys(&["diagnose", &cluster.path("bob").display().to_string()]).expect(0);
-    assert!(told.out().contains("co of paxos_user_cas") && !told.out().contains('\x1b'));
+    assert!(told.stdout().contains("co of paxos_user_cas") && !told.stdout().contains('\x1b'));
     assert!(
         !fs::read_to_string(cluster.directory("node1").join("paxos.log")).unwrap().contains('\x1b')
     );
@@ -120,7 +120,7 @@ fn only_a_valid_user_certificate_with_a_listed_principal_gets_in() {
 
 #[test]
 fn a_connection_ends_by_expiry_by_revocation_and_with_its_entry() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_company();
     let watch = |name, dates| {
         let ssh = certified(&cluster, name, &format!("-s ca -I {name} -n reader -V {dates}"));
@@ -141,7 +141,7 @@ fn a_connection_ends_by_expiry_by_revocation_and_with_its_entry() {
 
 #[test]
 fn its_certificate_revokes_the_key_and_that_of_another_cluster_is_refused() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = with_company();
     let revoke = |file| cluster.keys(&["revoke", &cluster.path(file).display().to_string()]);
     let bob = certified(&cluster, "bob", "-s ca -I bob -n sre");
@@ -154,8 +154,8 @@ fn its_certificate_revokes_the_key_and_that_of_another_cluster_is_refused() {
 
 #[test]
 fn a_plan_refuses_a_ca_of_the_cluster_and_one_that_nodes_cannot_verify() {
-    let _share = beside_others();
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     sh(&cluster, "ssh-keygen -q -t rsa -b 2048 -N '' -f rsa").expect(0);
     let root = cluster.directory("node1").join("keys/root.pub").display().to_string();
     for (file, why) in
@@ -163,7 +163,7 @@ fn a_plan_refuses_a_ca_of_the_cluster_and_one_that_nodes_cannot_verify() {
     {
         list_ca(&cluster, file);
         let refusal = cluster.ctl(&["plan"]);
-        assert!(refusal.exit() != 0 && refusal.said().contains(why), "{}", refusal.said());
-        assert!(!refusal.said().contains("PRIVATE KEY"));
+        assert!(refusal.code() != 0 && refusal.output().contains(why), "{}", refusal.output());
+        assert!(!refusal.output().contains("PRIVATE KEY"));
     }
 }

@@ -1,7 +1,7 @@
 //! An edited copy of an inventory shares the keys directory with the original. These tests check
 //! that nothing is deleted or abandoned based only on such a copy.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use support::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, free_port, inventory};
 
@@ -11,8 +11,8 @@ fn without(text: String, node: &str) -> String {
 
 #[test]
 fn destroy_refuses_an_inventory_that_does_not_describe_the_cluster() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let backup = cluster.path("my.snapshot");
     cluster.ctl(&["backup", backup.to_str().unwrap()]).expect(0);
     let original = fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
@@ -26,9 +26,9 @@ fn destroy_refuses_an_inventory_that_does_not_describe_the_cluster() {
         for copy in &copies {
             cluster.edit_inventory(|_| copy.clone());
             let hint =
-                cluster.ctl(&["restore", backup.to_str().unwrap(), "--yes"]).expect(78).said();
+                cluster.ctl(&["restore", backup.to_str().unwrap(), "--yes"]).expect(78).output();
             assert!(!hint.contains("destroy"), "{hint}");
-            let refused = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(78).said();
+            let refused = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(78).output();
             assert!(refused.contains("node3"), "{refused}");
             assert!(cluster.path("keys/root").exists());
             assert_eq!(cluster.pid("node1").is_some(), is_running);
@@ -41,8 +41,8 @@ fn destroy_refuses_an_inventory_that_does_not_describe_the_cluster() {
 
 #[test]
 fn the_data_of_another_cluster_is_neither_purged_nor_destroyed_and_a_removed_node_is_named() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.edit_inventory(|text| without(text, "node3"));
     cluster.ctl(&["deploy", "--yes", "--remove", "node3"]).expect(0);
     let rename = |node: &str, from: &str, to: &str| {
@@ -58,9 +58,9 @@ fn the_data_of_another_cluster_is_neither_purged_nor_destroyed_and_a_removed_nod
 
     cluster.ctl(&["stop"]).expect(0);
     rename("node2", CLUSTER, "other");
-    let refused = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(78).said();
+    let refused = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(78).output();
     assert!(refused.contains("a node of cluster other"), "{refused}");
     rename("node2", "other", CLUSTER);
-    let done = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0).out();
+    let done = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0).stdout();
     assert!(done.contains("node3 has its data in"), "{done}");
 }

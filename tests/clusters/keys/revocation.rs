@@ -1,7 +1,7 @@
 //! Revokes and renews keys with `paxos-ctl` on a running cluster, and checks the effect with the
 //! standard `ssh` client. Neither operation may restart a node.
 
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::pki::certify::{
     self, Certificate, PersonGrant, PublicKey, Validity, certificate_line,
@@ -13,23 +13,22 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
-use support::time_limits;
-use support::{CLUSTER, Cluster, Guarded, NODES, paxos_ctl, poll_until, run};
+use std::time::{Duration, SystemTime};
+use support::{CLUSTER, ChildGuard, Cluster, NODES, paxos_ctl, poll_until, run};
 
 /// How soon a revoked client must be disconnected after a node activates the new trust bundle.
-const CUT_MAX: Duration = Duration::from_secs(1);
+pub const CUT_MAX: Duration = Duration::from_secs(1);
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A batch that runs until its input ends, through a stock ssh with an operator's key.
-struct Batch {
-    child: Guarded,
+pub struct Batch {
+    child: ChildGuard,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
 }
 
-fn ssh_as(cluster: &Cluster, person: &str) -> Command {
+pub fn ssh_as(cluster: &Cluster, person: &str) -> Command {
     let people = cluster.path("keys").join("people");
     let text = fs::read_to_string(cluster.ssh_config()).expect("it was written");
     let config = cluster.path(&format!("ssh_config.{person}"));
@@ -40,20 +39,20 @@ fn ssh_as(cluster: &Cluster, person: &str) -> Command {
 }
 
 impl Batch {
-    fn start(cluster: &Cluster, person: &str, node: &str) -> Batch {
+    pub fn start(cluster: &Cluster, person: &str, node: &str) -> Batch {
         let mut command = ssh_as(cluster, person);
         command.arg(node).args(["paxos", "batch"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("ssh starts");
         let input = child.stdin.take().expect("it was piped");
         let output = BufReader::new(child.stdout.take().expect("it was piped"));
-        let mut batch = Batch { child: Guarded(child), input, output };
+        let mut batch = Batch { child: ChildGuard(child), input, output };
         batch.goes_on();
         batch
     }
 
     #[track_caller]
-    fn goes_on(&mut self) {
+    pub fn goes_on(&mut self) {
         self.input.write_all(b"put /k v\n").expect("it reads");
         let mut line = String::new();
         self.output.read_line(&mut line).expect("it answers");
@@ -62,7 +61,7 @@ impl Batch {
 
     /// Waits until the node closes the connection, and returns the exit code of `ssh`.
     #[track_caller]
-    fn ended(&mut self) -> i32 {
+    pub fn ended(&mut self) -> i32 {
         let status = poll_until("the batch ends", || self.child.0.try_wait().expect("a child"));
         let mut rest = String::new();
         self.output.read_to_string(&mut rest).expect("a pipe can be read");
@@ -71,66 +70,20 @@ impl Batch {
     }
 }
 
-fn pids(cluster: &Cluster) -> Vec<Option<u32>> {
+pub fn pids(cluster: &Cluster) -> Vec<Option<u32>> {
     cluster.nodes.iter().map(|node| cluster.pid(node)).collect()
 }
 
 /// Returns the epoch of each node's active trust bundle.
-fn epochs(cluster: &Cluster) -> Vec<Value> {
+pub fn epochs(cluster: &Cluster) -> Vec<Value> {
     let epoch = |node: &&str| cluster.status(node).map(|status| status["bundle"]["epoch"].clone());
     cluster.nodes.iter().map(|node| epoch(node).unwrap_or_default()).collect()
 }
 
-pub fn revoking_an_operator_affects_every_node_and_no_other_client() {
-    let cluster = Cluster::found();
-    for person in ["alice", "bob"] {
-        cluster.keys(&["issue", person, "--role", "write"]).expect(0);
-    }
-    let before = pids(&cluster);
-    let mut alices: Vec<Batch> =
-        NODES.iter().map(|node| Batch::start(&cluster, "alice", node)).collect();
-    let mut bobs = Batch::start(&cluster, "bob", "node1");
-    let told = cluster.keys(&["revoke", "alice", "--reason", "laptop lost", "-o", "json"]);
-    let since = Instant::now();
-    let told = told.expect(0).json();
-    assert_eq!((&told["epoch"], &told["changed"]), (&2.into(), &true.into()));
-    for node in 0..NODES.len() {
-        assert_eq!(told["nodes"][node]["reached"], "active", "{told}");
-    }
-    for alice in &mut alices {
-        // `ssh` exits with 255 when the connection closes without an exit status from the node.
-        assert_eq!(alice.ended(), 255);
-    }
-    time_limits::check("the cut", since.elapsed(), CUT_MAX);
-    for node in NODES {
-        let metrics = cluster.ssh(node, "paxos metrics").expect(0).out();
-        let cut = metrics.lines().find_map(|line| line.strip_prefix("paxos_ssh_disowned_total "));
-        assert_eq!(cut, Some("1"), "connections that {node} closed because of the revocation");
-    }
-    bobs.goes_on();
-    assert_eq!(epochs(&cluster), [2, 2, 2]);
-    assert_eq!(pids(&cluster), before, "nobody was restarted");
-    let refused = run(ssh_as(&cluster, "alice").args(["node2", "paxos", "health"]), b"");
-    assert_eq!(refused.exit(), 255, "{}", refused.said());
-
-    let listed = cluster.keys(&["list", "-o", "json"]).expect(0).json();
-    let entries = listed["issued"].as_array().expect("a list");
-    let alice = entries.iter().find(|entry| entry["person"] == "alice").expect("she is listed");
-    assert_eq!((&alice["revoked"], &alice["reason"]), (&true.into(), &"laptop lost".into()));
-    let people = cluster.path("keys").join("people");
-    let file = people.join("alice").display().to_string();
-    let why = cluster.keys(&["diagnose", &file, "-o", "json"]).expect(3).json();
-    assert_eq!((&why["refused"], &why["revoked_by"]), (&"revoked".into(), &alice["revoked_by"]));
-    let file = people.join("bob").display().to_string();
-    let text = cluster.keys(&["diagnose", &file]).expect(0).out();
-    assert!(text.contains("accepted    as bob, with write"), "{text}");
-    assert_eq!(cluster.ctl(&["plan"]).exit(), 0, "nothing is left to do");
-}
-
 #[test]
 fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let (keys, copy) = (cluster.path("keys"), cluster.path("keys-copy"));
     run(Command::new("cp").arg("-a").arg(&keys).arg(&copy), b"").expect(0);
     let issue = |directory: &Path, name: &str, role: &str| {
@@ -141,7 +94,7 @@ fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
     };
     let logs_in = |directory: &Path, name: &str| {
         let config = directory.join(format!("people/{name}.ssh_config"));
-        run(cluster.ssh_with(&config).args(["node1", "paxos", "version"]), b"").exit() == 0
+        run(cluster.ssh_with(&config).args(["node1", "paxos", "version"]), b"").code() == 0
     };
     issue(&keys, "alice", "write").expect(0);
     issue(&copy, "carol", "write").expect(0);
@@ -151,13 +104,13 @@ fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
     // The copy catches up, so its new certificate for a revoked name works.
     issue(&copy, "alice", "read").expect(0);
     assert!(logs_in(&copy, "alice"));
-    assert!(cluster.keys(&["revoke", "carol"]).expect(3).said().contains("revoke person:carol"));
+    assert!(cluster.keys(&["revoke", "carol"]).expect(3).output().contains("revoke person:carol"));
     cluster.keys(&["revoke", "person:carol"]).expect(0);
     assert!(!logs_in(&copy, "carol"));
 
     let wider = issue(&keys, "alice", "write").expect(0).json();
     let key_id = wider["key_id"].as_str().expect("a string");
-    let warned = issue(&keys, "alice", "read").expect(0).said();
+    let warned = issue(&keys, "alice", "read").expect(0).output();
     assert!(warned.contains(&format!("keys revoke {key_id} ")), "{warned}");
     cluster.keys(&["revoke", key_id]).expect(0);
     assert!(logs_in(&keys, "alice"));
@@ -166,13 +119,13 @@ fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
 /// Returns whether the node accepts a certificate of `name` from the keys directory `directory`.
 fn is_accepted(cluster: &Cluster, directory: &str, name: &str) -> bool {
     let config = cluster.path(directory).join(format!("people/{name}.ssh_config"));
-    run(cluster.ssh_with(&config).args(["node1", "paxos", "version"]), b"").exit() == 0
+    run(cluster.ssh_with(&config).args(["node1", "paxos", "version"]), b"").code() == 0
 }
 
 #[test]
 fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.keys(&["revoke", "person:alice"]).expect(0);
     let (copy, elsewhere) = (cluster.path("keys-copy"), cluster.path("elsewhere.yaml"));
     run(Command::new("cp").arg("-a").arg(cluster.path("keys")).arg(&copy), b"").expect(0);
@@ -194,7 +147,7 @@ fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
     assert!(is_accepted(&cluster, "keys-copy", "alice"));
     // This bundle has a lower epoch than the copy's, whose next command must merge the two.
     cluster.keys(&["revoke", "person:alice"]).expect(0);
-    let merged = in_copy(&inventory, &["keys", "revoke", "person:bob"]).expect(0).said();
+    let merged = in_copy(&inventory, &["keys", "revoke", "person:bob"]).expect(0).output();
     assert!(merged.contains("two copies have revoked alice"), "{merged}");
     assert!(!is_accepted(&cluster, "keys-copy", "alice"));
     cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
@@ -217,8 +170,8 @@ fn truncate_journal(cluster: &Cluster, lines: usize) -> String {
 
 #[test]
 fn a_resumed_revocation_spares_a_later_certificate_and_a_repeated_one_does_not() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.keys(&["revoke", "person:alice"]).expect(0);
     for _ in 0..2 {
         cut_short(&cluster);
@@ -233,8 +186,8 @@ fn a_resumed_revocation_spares_a_later_certificate_and_a_repeated_one_does_not()
 
 #[test]
 fn a_resumed_revocation_does_not_hide_a_later_one_of_the_same_name() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.keys(&["revoke", "person:alice"]).expect(0);
     let first = cut_short(&cluster);
     cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
@@ -245,7 +198,7 @@ fn a_resumed_revocation_does_not_hide_a_later_one_of_the_same_name() {
     fs::rename(&offline, &root).unwrap();
     let second = truncate_journal(&cluster, 1);
 
-    let said = cluster.ctl(&["resume", &first, "--yes"]).expect(0).said();
+    let said = cluster.ctl(&["resume", &first, "--yes"]).expect(0).output();
     assert!(said.contains(&format!("warning: run {second}")), "{said}");
     cluster.ctl(&["resume", "--yes"]).expect(0);
     assert!(!is_accepted(&cluster, "keys", "alice"));
@@ -254,30 +207,30 @@ fn a_resumed_revocation_does_not_hide_a_later_one_of_the_same_name() {
 
 #[test]
 fn resume_takes_the_newest_unfinished_run_and_no_refused_command_of_another_user() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let [older, newer] = ["person:alice", "person:bob"].map(|name| {
         cluster.keys(&["revoke", name]).expect(0);
         cut_short(&cluster)
     });
     let resume = || cluster.ctl(&["resume", "--yes"]);
-    let said = resume().expect(0).said();
+    let said = resume().expect(0).output();
     assert!(said.contains(&format!("resuming run {newer}")), "{said}");
     assert!(said.contains(&format!("warning: run {older}")), "{said}");
-    assert!(resume().expect(0).said().contains(&format!("resuming run {older}")));
+    assert!(resume().expect(0).output().contains(&format!("resuming run {older}")));
 
     let mut refused = cluster.ctl_command(&["restart", "node1"]);
     let lock = cluster.directory("node1").join("controller.lock");
     fs::write(&lock, r#"{"who":"bob@elsewhere: upgrade","run":"0","token":1}"#).unwrap();
     run(refused.env("SUDO_USER", "colleague"), b"").expect(75);
     fs::write(&lock, "").unwrap();
-    assert!(resume().expect(3).said().contains("colleague"));
+    assert!(resume().expect(3).output().contains("colleague"));
 }
 
 #[test]
 fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let bundle = |node: &str| cluster.directory(node).join("keys/bundle");
     let old = fs::read(bundle("node1")).expect("it is there");
     cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
@@ -285,7 +238,7 @@ fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     cluster.kill("node3");
     let told = cluster.keys(&["revoke", "alice", "-o", "json"]).expect(0).json();
     assert_eq!(told["nodes"][2]["reached"], "at_its_start", "{told}");
-    cluster.start("node3");
+    cluster.start_node("node3");
     poll_until("node3 goes by it", || {
         cluster.status("node3").filter(|status| status["bundle"]["epoch"] == 2)
     });
@@ -298,13 +251,13 @@ fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     };
     poll_until("node1 says so", || cluster.status("node1").filter(refused));
     cluster.kill("node1");
-    cluster.start("node1");
+    cluster.start_node("node1");
     poll_until("node1 says so again", || cluster.status("node1").filter(refused));
-    let metrics = cluster.ssh("node1", "paxos metrics").expect(0).out();
+    let metrics = cluster.ssh("node1", "paxos metrics").expect(0).stdout();
     for line in ["paxos_trust_bundle_epoch 2", "paxos_trust_reloads_refused_total 1"] {
         assert!(metrics.lines().any(|shown| shown == line), "{line} is not in\n{metrics}");
     }
-    assert_eq!(cluster.ctl(&["plan"]).exit(), 2, "the host holds an older bundle");
+    assert_eq!(cluster.ctl(&["plan"]).code(), 2, "the host holds an older bundle");
     let before = pids(&cluster);
     cluster.keys(&["resume"]).expect(0);
     let status = cluster.status("node1").expect("it answers");
@@ -318,8 +271,8 @@ fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
 
 #[test]
 fn certificates_are_renewed_while_nodes_run() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let before = pids(&cluster);
     let mut batch = Batch::start(&cluster, "operator", "node2");
     let serial = |node: &str| {
@@ -335,7 +288,7 @@ fn certificates_are_renewed_while_nodes_run() {
     batch.goes_on();
     assert_eq!(pids(&cluster), before, "nobody was restarted");
     assert!(fs::remove_file(cluster.path("keys/nodes/node1/host-cert.pub")).is_ok());
-    let plan = cluster.ctl(&["plan"]).expect(2).out();
+    let plan = cluster.ctl(&["plan"]).expect(2).stdout();
     assert!(plan.contains("load the") && !plan.contains("restart"), "{plan}");
     cluster.deploy().expect(0);
     assert_ne!(serial("node1"), first);
@@ -391,11 +344,11 @@ fn expire(cluster: &Cluster) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of revocation"]
 fn with_everything_expired_and_no_quorum_certificates_are_renewed_all_the_same() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     NODES.iter().for_each(|node| cluster.kill(node));
     expire(&cluster);
-    cluster.start("node2");
+    cluster.start_node("node2");
     poll_until("node2 begins", || {
         cluster.directory("node2").join("paxos.sock").exists().then_some(())
     });
@@ -407,11 +360,11 @@ fn with_everything_expired_and_no_quorum_certificates_are_renewed_all_the_same()
     assert_eq!([reached(0), reached(1), reached(2)], ["at_its_start", "active", "at_its_start"]);
     let status = cluster.status("node2").expect("the operator's certificate was renewed, too");
     assert_eq!((&status["health"], cluster.pid("node2")), (&"no_quorum".into(), pid));
-    cluster.start("node1");
-    cluster.start("node3");
+    cluster.start_node("node1");
+    cluster.start_node("node3");
     cluster.wait_healthy();
     for node in NODES {
-        let metrics = cluster.ssh(node, "paxos metrics").expect(0).out();
+        let metrics = cluster.ssh(node, "paxos metrics").expect(0).stdout();
         let remaining = metrics.lines().find_map(|line| {
             line.strip_prefix("paxos_trust_peer_certificate_remaining_seconds ")?.parse().ok()
         });
@@ -434,8 +387,8 @@ fn list_people(cluster: &Cluster, people: &str) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the tests of access lists"]
 fn plain_keys_of_the_inventory_are_let_in_and_out_again_without_a_restart() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let before = pids(&cluster);
     let key = cluster.path("backup");
     let mut keygen = Command::new("ssh-keygen");
@@ -463,7 +416,7 @@ fn plain_keys_of_the_inventory_are_let_in_and_out_again_without_a_restart() {
     ask(&["paxos", "put", "/app10/k", "v"]).expect(77);
     list("read");
     ask(&["paxos", "put", "/app1/k", "v"]).expect(77);
-    assert_eq!(ask(&["paxos", "get", "/app1/k"]).expect(0).out(), "v\n");
+    assert_eq!(ask(&["paxos", "get", "/app1/k"]).expect(0).stdout(), "v\n");
     // Keys that are delivered for another reason leave the list as it is.
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
     cluster.keys(&["revoke", "alice"]).expect(0);
@@ -475,14 +428,14 @@ fn plain_keys_of_the_inventory_are_let_in_and_out_again_without_a_restart() {
 
 #[test]
 fn a_revocation_reaches_the_nodes_though_something_else_is_not_signed() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.keys(&["issue", "eve", "--role", "read"]).expect(0);
     // The controller has no usable certificate, and the CA that could sign one is unavailable.
     fs::remove_file(cluster.path("keys/people/operator-cert.pub")).unwrap();
     let ca = cluster.path("keys/operator-authority");
     fs::rename(&ca, cluster.path("aside")).unwrap();
-    let said = cluster.keys(&["revoke", "eve"]).expect(78).said();
+    let said = cluster.keys(&["revoke", "eve"]).expect(78).output();
     assert!(said.contains("not everything was signed") && said.contains("keys resume"), "{said}");
     assert!(said.contains("trust bundle 2"), "{said}");
     for node in NODES {
@@ -496,8 +449,8 @@ fn a_revocation_reaches_the_nodes_though_something_else_is_not_signed() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of revocation"]
 fn a_signed_bundle_is_delivered_even_if_the_rotation_cannot_advance() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.keys(&["issue", "eve", "--role", "read"]).expect(0);
     cluster.keys(&["rotate", "--authority", "host", "--until", "learned"]).expect(0);
     let epoch = |node: &str| {
@@ -515,7 +468,7 @@ fn a_signed_bundle_is_delivered_even_if_the_rotation_cannot_advance() {
     assert_ne!(epoch("node3"), epoch("node1"));
     let root = cluster.path("keys/root");
     fs::rename(&root, cluster.path("root-aside")).unwrap();
-    let said = cluster.keys(&["resume"]).expect(78).said();
+    let said = cluster.keys(&["resume"]).expect(78).output();
     assert!(said.contains("the root key"), "{said}");
     assert_eq!(epoch("node3"), epoch("node1"));
     fs::rename(cluster.path("root-aside"), &root).unwrap();

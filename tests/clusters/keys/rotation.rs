@@ -1,7 +1,7 @@
 //! Rotates CAs and keys on a running cluster, and checks with the standard `ssh` client which
 //! certificates are still accepted.
 
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::transport::pki::certify::{self, load_private_key};
 use rustix::process::Signal;
@@ -10,9 +10,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use support::{Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
+use support::{Cluster, CommandOutput, NODES, free_port, paxos_ctl, poll_until, run};
 
-fn rotate(cluster: &Cluster, role: &str, more: &[&str]) -> Ran {
+fn rotate(cluster: &Cluster, role: &str, more: &[&str]) -> CommandOutput {
     let words = [&["rotate", "--authority", role, "-o", "json"], more].concat();
     cluster.keys(&words)
 }
@@ -22,7 +22,7 @@ fn pids(cluster: &Cluster) -> Vec<Option<u32>> {
 }
 
 /// Logs in to a node with the key file `to` in place of `from` in the SSH configuration.
-fn login_with(cluster: &Cluster, from: &str, to: &str) -> Ran {
+fn login_with(cluster: &Cluster, from: &str, to: &str) -> CommandOutput {
     let text = fs::read_to_string(cluster.ssh_config()).expect("it was written");
     let keys = cluster.path("keys");
     let path = |name: &str| keys.join(name).display().to_string();
@@ -52,7 +52,7 @@ fn while_somebody_writes(cluster: &Cluster, work: impl FnOnce()) -> usize {
                 let first = cluster.ssh("node2", &put);
                 // A connection that uses the old certificate is closed when the old CA is dropped.
                 // The client retries, and the write is not applied twice.
-                if first.exit() == 255 {
+                if first.code() == 255 {
                     cluster.ssh("node2", &put).expect(0);
                 } else {
                     first.expect(0);
@@ -67,8 +67,8 @@ fn while_somebody_writes(cluster: &Cluster, work: impl FnOnce()) -> usize {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn each_ca_is_replaced_and_no_write_fails() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let before = pids(&cluster);
     let keys = cluster.path("keys");
     for file in ["", ".pub", "-cert.pub"] {
@@ -90,7 +90,7 @@ fn each_ca_is_replaced_and_no_write_fails() {
             signers.push(told["signs"].clone());
         }
     });
-    let last = cluster.ssh("node3", "paxos get /writes").expect(0).out();
+    let last = cluster.ssh("node3", "paxos get /writes").expect(0).stdout();
     assert_eq!(last, format!("{writes}\n"), "the last write is there");
     println!("{writes} writes while three CAs were replaced");
     signers.dedup();
@@ -108,21 +108,21 @@ fn each_ca_is_replaced_and_no_write_fails() {
     cluster.ssh("node1", "paxos health").expect(0);
     fs::write(keys.join("known_hosts.old"), &old_line).expect("it is writable");
     let refused = login_with(&cluster, "known_hosts", "known_hosts.old").expect(255);
-    assert!(refused.said().contains("Host key verification failed"), "{}", refused.said());
+    assert!(refused.output().contains("Host key verification failed"), "{}", refused.output());
     let refused = login_with(&cluster, "people/operator", "people/former").expect(255);
-    assert!(refused.said().contains("Permission denied"), "{}", refused.said());
+    assert!(refused.output().contains("Permission denied"), "{}", refused.output());
     let former = keys.join("people/former-cert.pub").display().to_string();
-    let why = cluster.keys(&["diagnose", &former]).expect(3).out();
+    let why = cluster.keys(&["diagnose", &former]).expect(3).stdout();
     assert!(why.contains("CA"), "{why}");
 }
 
 #[test]
 fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let keys = cluster.path("keys");
     let nothing = cluster.keys(&["rollback"]).expect(3);
-    assert!(nothing.said().contains("no CA rotation is in progress"), "{}", nothing.said());
+    assert!(nothing.output().contains("no CA rotation is in progress"), "{}", nothing.output());
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
     let line = fs::read_to_string(keys.join("operator-authority.pub")).expect("it is there");
     for until in ["learned", "switched"] {
@@ -133,7 +133,7 @@ fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
         let told = rotate(&cluster, "operator", &["--until", "learned"]).expect(0).json();
         assert_eq!(told["stage"], until, "it goes no farther than it was to go");
         let busy = rotate(&cluster, "host", &[]).expect(78);
-        assert!(busy.said().contains("keys rollback"), "{}", busy.said());
+        assert!(busy.output().contains("keys rollback"), "{}", busy.output());
         // Certificates of both CAs are accepted.
         login_with(&cluster, "people/operator", "people/alice").expect(0);
         let back = cluster.keys(&["rollback", "-o", "json"]).expect(0).json();
@@ -156,15 +156,15 @@ fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
 
 #[test]
 fn a_node_that_is_down_loads_the_new_ca_when_it_starts() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.kill("node3");
     let told = rotate(&cluster, "peer", &[]).expect(0).json();
     assert_eq!(told["nodes"][2]["reached"], "at_its_start", "{told}");
     cluster.ssh("node1", "paxos put k v").expect(0);
     cluster.deploy().expect(0);
     cluster.wait_healthy();
-    assert_eq!(cluster.ssh("node3", "paxos get k").expect(0).out(), "v\n");
+    assert_eq!(cluster.ssh("node3", "paxos get k").expect(0).stdout(), "v\n");
 }
 
 /// Counts the current, next and retiring peer CAs in the controller's trust bundle.
@@ -177,13 +177,13 @@ fn stages(cluster: &Cluster) -> [usize; 3] {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn undoing_a_rotation_disconnects_one_node_at_a_time() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     rotate(&cluster, "peer", &["--until", "switched"]).expect(0);
     // After the restart, every connection uses a certificate from the new CA.
     cluster.ctl(&["restart"]).expect(0);
     while_somebody_writes(&cluster, || {
-        let told = cluster.keys(&["rollback"]).expect(0).said();
+        let told = cluster.keys(&["rollback"]).expect(0).output();
         for node in NODES {
             let step = format!("{node}: stop trusting the unused peer CA");
             assert!(told.contains(&step), "{told}");
@@ -195,8 +195,8 @@ fn undoing_a_rotation_disconnects_one_node_at_a_time() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn without_a_quorum_the_old_ca_is_not_dropped() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let killed = ["node2", "node3"];
     killed.iter().for_each(|node| cluster.kill(node));
     let stopped = rotate(&cluster, "peer", &[]).expect(69).json();
@@ -212,8 +212,8 @@ fn without_a_quorum_the_old_ca_is_not_dropped() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn no_node_drops_the_old_ca_once_one_node_failed_to() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     rotate(&cluster, "peer", &["--until", "switched"]).expect(0);
     let leader = cluster.leader();
     let first = NODES.into_iter().find(|node| *node != leader).expect("one leads");
@@ -222,7 +222,7 @@ fn no_node_drops_the_old_ca_once_one_node_failed_to() {
     let mode = |mode| fs::set_permissions(&key, fs::Permissions::from_mode(mode));
     mode(0o644).expect("it is ours");
     let stopped = cluster.keys(&["resume"]).expect(1);
-    assert!(stopped.said().contains(first), "{}", stopped.said());
+    assert!(stopped.output().contains(first), "{}", stopped.output());
     let epoch = |node: &str| cluster.status(node).expect("it answers")["bundle"]["epoch"].clone();
     assert_eq!(NODES.map(epoch), [3, 3, 3], "all believe both still");
     mode(0o600).expect("it is ours");
@@ -234,8 +234,8 @@ fn no_node_drops_the_old_ca_once_one_node_failed_to() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn an_unwritable_host_stops_a_rotation_and_catches_up_later() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let bundle = cluster.directory("node3").join("keys/bundle");
     let aside = bundle.with_extension("aside");
     fs::rename(&bundle, &aside).expect("it is there");
@@ -262,15 +262,15 @@ fn an_unwritable_host_stops_a_rotation_and_catches_up_later() {
     let told = cluster.keys(&["resume", "-o", "json"]).expect(0).json();
     assert_eq!(told["nodes"][2]["reached"], "active", "{told}");
     cluster.wait_healthy();
-    assert_eq!(cluster.ssh("node3", "paxos get k").expect(0).out(), "without\n");
+    assert_eq!(cluster.ssh("node3", "paxos get k").expect(0).stdout(), "without\n");
     cluster.ctl(&["plan"]).expect(0);
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn the_key_of_each_node_is_replaced_and_no_write_fails() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let before = pids(&cluster);
     let there = |node: &str, name: &str| cluster.directory(node).join("keys").join(name);
     let read = |node: &str, name: &str| fs::read_to_string(there(node, name)).expect("it is there");
@@ -302,10 +302,10 @@ fn the_key_of_each_node_is_replaced_and_no_write_fails() {
         let public = ["directory", "host-cert.pub", "host.yaml", "node_key.pub", "peer-cert.pub"];
         assert_eq!(names, public, "no private half");
         let copy = cluster.path(&format!("{node}-cert.pub")).display().to_string();
-        let why = cluster.keys(&["diagnose", &copy]).expect(3).out();
+        let why = cluster.keys(&["diagnose", &copy]).expect(3).stdout();
         assert!(why.contains("revoked"), "{why}");
     }
-    let last = cluster.ssh("node3", "paxos get /writes").expect(0).out();
+    let last = cluster.ssh("node3", "paxos get /writes").expect(0).stdout();
     assert_eq!(last, format!("{writes}\n"), "the last write is there");
     cluster.ctl(&["plan"]).expect(0);
     // The node must be able to restart with its new key.
@@ -316,8 +316,8 @@ fn the_key_of_each_node_is_replaced_and_no_write_fails() {
 
 #[test]
 fn a_node_that_is_down_or_revoked_comes_back_with_another_key() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.kill("node3");
     let told = cluster.keys(&["rotate", "--node", "node3", "-o", "json"]).expect(0).json();
     assert_eq!(told["nodes"][2]["reached"], "at_its_start", "{told}");
@@ -329,7 +329,7 @@ fn a_node_that_is_down_or_revoked_comes_back_with_another_key() {
     };
     let before = serial("node2");
     cluster.keys(&["revoke", "node2"]).expect(0);
-    let plan = cluster.ctl(&["plan"]).said();
+    let plan = cluster.ctl(&["plan"]).output();
     assert!(plan.contains("keys rotate ") && plan.contains(" --node node2"), "{plan}");
     cluster.keys(&["rotate", "--node", "node2"]).expect(0);
     cluster.wait_healthy();
@@ -339,10 +339,10 @@ fn a_node_that_is_down_or_revoked_comes_back_with_another_key() {
 
 #[test]
 fn rotate_needs_to_be_told_which_key() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let flags = ["--ca", "--node", "--hosts", "--peers", "--operators"];
-    let nothing = cluster.keys(&["rotate"]).expect(64).said();
+    let nothing = cluster.keys(&["rotate"]).expect(64).output();
     assert!(flags.iter().all(|flag| nothing.contains(flag)), "{nothing}");
     cluster.keys(&["rotate", "--hosts", "--peers"]).expect(64);
     cluster.keys(&["rotate", "--hosts", "--until", "learned"]).expect(64);
@@ -366,7 +366,7 @@ fn rotate_needs_to_be_told_which_key() {
     let epoch = cluster.status("node1").expect("it answers")["bundle"]["epoch"].clone();
     assert_eq!(epoch, 1, "the CAs are the same");
     rotate(&cluster, "host", &["--until", "learned"]).expect(0);
-    let busy = cluster.keys(&["rotate", "--node", "node1"]).expect(78).said();
+    let busy = cluster.keys(&["rotate", "--node", "node1"]).expect(78).output();
     assert!(busy.contains("keys resume"), "{busy}");
     cluster.keys(&["resume"]).expect(0);
     cluster.ctl(&["plan"]).expect(0);
@@ -397,8 +397,8 @@ fn refuse_ca(cluster: &Cluster, file: &str) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     rotate(&cluster, "peer", &["--until", "learned"]).expect(0);
     refuse_ca(&cluster, "peer-authority.new");
     let stopped = rotate(&cluster, "peer", &[]).expect(1).json();
@@ -418,7 +418,7 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     cluster.edit_inventory(|text| text.replace(&port, &free_port().to_string()));
     let key = cluster.directory("node2").join("keys/node_key");
     let before = fs::read(&key).expect("it is there");
-    let stopped = cluster.keys(&["rotate", "--node", "node2"]).expect(1).said();
+    let stopped = cluster.keys(&["rotate", "--node", "node2"]).expect(1).output();
     assert!(stopped.contains("its old key was not revoked"), "{stopped}");
     assert_eq!(fs::read(&key).expect("it is there"), before, "nor gone");
     cluster.edit_inventory(|_| inventory);
@@ -430,8 +430,8 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
 
 #[test]
 fn a_replaced_root_key_is_no_longer_trusted() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let before = pids(&cluster);
     let keys = cluster.path("keys");
     let read = |name: &str| fs::read_to_string(keys.join(name)).expect("it is there");
@@ -463,7 +463,7 @@ fn a_replaced_root_key_is_no_longer_trusted() {
         let mut command = Command::new(paxos_ctl());
         command.env("XDG_STATE_HOME", cluster.path("state")).args(words);
         command.arg("-i").arg(cluster.path("inventory.yaml")).arg("--keys-dir").arg(&old_copy);
-        run(&mut command, b"").expect(78).said()
+        run(&mut command, b"").expect(78).output()
     };
     let there = || fs::read(cluster.directory("node2").join("keys/bundle")).expect("it is there");
     let before_it = (there(), fs::read(old_copy.join("bundle")).expect("it is there"));
@@ -493,7 +493,7 @@ fn a_replaced_root_key_is_no_longer_trusted() {
         (status["bundle"]["epoch"].as_u64(), problem)
     };
     cluster.kill("node1");
-    cluster.start("node1");
+    cluster.start_node("node1");
     let (active, problem) = goes_by();
     assert_eq!(active, epoch);
     assert!(problem.contains("a root key that was replaced"), "{problem}");
@@ -503,8 +503,8 @@ fn a_replaced_root_key_is_no_longer_trusted() {
 
 #[test]
 fn a_node_on_an_unwritable_host_gets_a_revocation_through_the_log() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
     let config = fs::read_to_string(cluster.ssh_config()).expect("it was written");
     let people = |name: &str| cluster.path("keys/people").join(name).display().to_string();
@@ -516,20 +516,20 @@ fn a_node_on_an_unwritable_host_gets_a_revocation_through_the_log() {
     let aside = bundle.with_extension("aside");
     fs::rename(&bundle, &aside).expect("it is there");
     fs::create_dir_all(bundle.join("in-the-way")).expect("it is writable");
-    let told = cluster.keys(&["revoke", "alice"]).expect(1).said();
+    let told = cluster.keys(&["revoke", "alice"]).expect(1).output();
     assert!(told.contains("node3"), "it is named all the same: {told}");
     let status = poll_until("node3 goes by the bundle of the log", || {
         cluster.status("node3").filter(|status| status["bundle"]["epoch"] == 2)
     });
     assert_eq!(status["bundle"]["in_log"], 2);
     alice().expect(255);
-    let shown = cluster.ssh("node3", "paxos trust").expect(0).out();
+    let shown = cluster.ssh("node3", "paxos trust").expect(0).stdout();
     assert_eq!(shown, fs::read_to_string(cluster.path("keys/bundle")).expect("it is there"));
     fs::remove_dir_all(&bundle).expect("it is ours");
     fs::rename(&aside, &bundle).expect("it is there");
     // The bundle in the directory is older than the active one, which the node has stored.
     cluster.kill("node3");
-    cluster.start("node3");
+    cluster.start_node("node3");
     let status = poll_until("node3 answers", || cluster.status("node3"));
     assert_eq!(status["bundle"]["epoch"], 2);
     alice().expect(255);

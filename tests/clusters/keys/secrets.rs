@@ -1,7 +1,7 @@
 //! Tests that private keys never appear in output or journals, even if another program prints one
 //! or a user passes one as an argument.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -21,8 +21,8 @@ exit 1
 
 #[test]
 fn a_private_key_is_in_no_error_and_no_journal() {
-    let _share = beside_others();
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     cluster.keys(&["issue", "app", "--role", "write"]).expect(0);
     let (key_file, kubectl) = (cluster.path("keys/people/app"), cluster.path("kubectl"));
     let key = fs::read_to_string(&key_file).unwrap();
@@ -35,11 +35,11 @@ fn a_private_key_is_in_no_error_and_no_journal() {
     renew.args(["keys", "renew", "--secret", "app=shop/paxos-client", "--keys-dir"]);
     let mut printed = run(renew.arg(cluster.path("keys")).arg(cluster.path("inventory.yaml")), b"")
         .expect(1)
-        .said();
+        .output();
     assert!(printed.contains("is forbidden"), "{printed}");
     // Pass the key itself where its path is expected.
-    printed += &cluster.keys(&["revoke", "--", &key]).said();
-    printed += &cluster.keys(&["diagnose", &key]).said();
+    printed += &cluster.keys(&["revoke", "--", &key]).output();
+    printed += &cluster.keys(&["diagnose", &key]).output();
 
     for journal in fs::read_dir(cluster.path("keys/runs")).unwrap() {
         printed += &fs::read_to_string(journal.unwrap().path()).unwrap();

@@ -1,6 +1,6 @@
 //! Tests members whose address differs from the one in the log, by mistake or because they moved.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use support::{ALL_ROLES, Cluster, NODES, Quorums, free_port, poll_until};
 
@@ -8,8 +8,8 @@ const BEFORE: &str = "127.0.0.1";
 const AFTER: &str = "127.0.0.2";
 
 fn assert_moved(cluster: &Cluster) {
-    assert_eq!(cluster.ask("node1", "get /k").expect(0).out(), "v\n");
-    let status = cluster.ask("node1", "status -o json").json();
+    assert_eq!(cluster.paxos("node1", "get /k").expect(0).stdout(), "v\n");
+    let status = cluster.paxos("node1", "status -o json").json();
     let members = status["members"].as_array().unwrap();
     let has_moved =
         |member: &serde_json::Value| member["address"].as_str().unwrap().starts_with(AFTER);
@@ -19,31 +19,33 @@ fn assert_moved(cluster: &Cluster) {
 
 #[test]
 fn a_wrong_address_is_refused_where_the_quorum_needs_the_node() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
-    cluster.lose("node3");
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    cluster.destroy_node("node3");
     poll_until("node1 misses node3", || {
         cluster.status("node1").filter(|s| s["health"] == "degraded")
     });
     // One of the two is the leader.
     for node in ["node1", "node2"] {
         let words = format!("members address {node} {BEFORE}:{} --timeout 20s", free_port());
-        let refused = cluster.ask("node1", &words).expect(3).said();
+        let refused = cluster.paxos("node1", &words).expect(3).output();
         assert!(refused.contains(&format!("cannot reach {node}")), "{refused}");
     }
-    cluster.ask("node1", "put /k v").expect(0);
+    cluster.paxos("node1", "put /k v").expect(0);
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of addresses"]
 fn a_second_wrong_address_is_refused_and_a_deployment_corrects_the_first() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let leader = cluster.leader();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != leader).collect();
     let wrong = |node| {
-        cluster
-            .ask(leader, &format!("members address {node} {BEFORE}:{} --timeout 20s", free_port()))
+        cluster.paxos(
+            leader,
+            &format!("members address {node} {BEFORE}:{} --timeout 20s", free_port()),
+        )
     };
     wrong(others[0]).expect(0);
     wrong(others[1]).expect(3);
@@ -54,28 +56,28 @@ fn a_second_wrong_address_is_refused_and_a_deployment_corrects_the_first() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of addresses"]
 fn stopped_nodes_come_up_at_new_addresses() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
-    cluster.ask("node1", "put /k v").expect(0);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    cluster.paxos("node1", "put /k v").expect(0);
     cluster.ctl(&["stop"]).expect(0);
     cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
-    let refused = cluster.ctl(&["start"]).expect(78).said();
-    cluster.run_printed(&refused, "deploy").expect(0);
+    let refused = cluster.ctl(&["start"]).expect(78).output();
+    cluster.run_suggested(&refused, "deploy").expect(0);
     assert_moved(&cluster);
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of addresses"]
 fn nodes_that_run_at_new_addresses_find_each_other() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
-    cluster.ask("node1", "put /k v").expect(0);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    cluster.paxos("node1", "put /k v").expect(0);
     cluster.ctl(&["stop"]).expect(0);
     for node in NODES {
         // As if its host had come back with another address.
         let path = cluster.directory(node).join("config.yaml");
         fs::write(&path, fs::read_to_string(&path).unwrap().replacen(BEFORE, AFTER, 1)).unwrap();
-        cluster.start(node);
+        cluster.start_node(node);
     }
     cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
     cluster.deploy().expect(0);
@@ -84,10 +86,10 @@ fn nodes_that_run_at_new_addresses_find_each_other() {
 
 #[test]
 fn two_nodes_that_need_each_other_move() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster =
-        Cluster::found_with(&[("node1", ALL_ROLES), ("node2", ALL_ROLES)], Quorums::Majority);
-    cluster.ask("node1", "put /k v").expect(0);
+        Cluster::start_with(&[("node1", ALL_ROLES), ("node2", ALL_ROLES)], Quorums::Majority);
+    cluster.paxos("node1", "put /k v").expect(0);
     cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
     cluster.deploy().expect(0);
     assert_moved(&cluster);
@@ -95,15 +97,15 @@ fn two_nodes_that_need_each_other_move() {
 
 #[test]
 fn a_node_is_dialled_where_it_logged_in_from() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster =
-        Cluster::found_with(&[("node1", ALL_ROLES), ("node2", ALL_ROLES)], Quorums::Majority);
+        Cluster::start_with(&[("node1", ALL_ROLES), ("node2", ALL_ROLES)], Quorums::Majority);
     cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
     cluster.deploy().expect(0);
     cluster.kill("node2");
     // Connections on loopback come from this address, which node1 no longer knows.
     let path = cluster.directory("node2").join("config.yaml");
     fs::write(&path, fs::read_to_string(&path).unwrap().replacen(AFTER, BEFORE, 1)).unwrap();
-    cluster.start("node2");
-    cluster.ask("node1", "put /k v --timeout 20s").expect(0);
+    cluster.start_node("node2");
+    cluster.paxos("node1", "put /k v --timeout 20s").expect(0);
 }

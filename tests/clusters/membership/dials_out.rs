@@ -1,7 +1,7 @@
 //! Tests the changes that are rejected when some nodes can only make outgoing connections
 //! (`dials_out`). `scripts/nemesis --nat` tests such nodes behind a real NAT.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use support::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl};
 
@@ -13,8 +13,8 @@ fn mark_all(cluster: &Cluster, value: &str) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of nodes that dial out"]
 fn a_program_without_call_backs_is_refused() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let (older, mut bytes) = (cluster.path("older"), fs::read(paxos_ctl()).unwrap());
     for at in Vec::from_iter(memchr::memmem::find_iter(&bytes, " dials-out")) {
         bytes[at + 1] = b'x';
@@ -30,7 +30,7 @@ fn a_program_without_call_backs_is_refused() {
     let deployed = cluster.deploy();
     upgrade(paxos_ctl()).expect(0);
     for refused in [deployed, cluster.ctl(&["rollback", "--yes"]), upgrade(&older)] {
-        let said = refused.expect(78).said();
+        let said = refused.expect(78).output();
         assert!(said.contains("does not support paxos_dials_out"), "{said}");
     }
 
@@ -42,12 +42,12 @@ fn a_program_without_call_backs_is_refused() {
 
 #[test]
 fn a_call_back_confirms_no_address() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let nodes = ["node1", "node2"];
-    let cluster = Cluster::found_with(&nodes.map(|node| (node, ALL_ROLES)), Quorums::Majority);
+    let cluster = Cluster::start_with(&nodes.map(|node| (node, ALL_ROLES)), Quorums::Majority);
     let pids = nodes.map(|node| cluster.pid(node));
     mark_all(&cluster, "perhaps");
-    assert!(cluster.deploy().expect(78).said().contains("true or false"));
+    assert!(cluster.deploy().expect(78).output().contains("true or false"));
     cluster.edit_inventory(|text| text.replace("perhaps", "yes"));
     cluster.deploy().expect(0);
     assert_eq!(nodes.map(|node| cluster.pid(node)), pids, "the setting needs no restart");
@@ -60,17 +60,17 @@ fn a_call_back_confirms_no_address() {
 fn assert_one_address_stays(cluster: &Cluster, pair: &[&str]) {
     let answers = Vec::from_iter(pair.iter().map(|node| {
         let words = format!("members address {node} 127.0.0.1:{} --timeout 20s", free_port());
-        cluster.ask("node1", &words).said()
+        cluster.paxos("node1", &words).output()
     }));
     assert!(answers.iter().any(|said| said.contains("has no link with")), "{answers:?}");
-    cluster.ask("node1", "put /k v").expect(0);
+    cluster.paxos("node1", "put /k v").expect(0);
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of nodes that dial out"]
 fn followers_that_dial_out_must_link_without_the_leader() {
-    let _share = beside_others();
-    let (cluster, offices) = (Cluster::found(), ["node2", "node3"]);
+    let _permit = permit::ordinary();
+    let (cluster, offices) = (Cluster::start(), ["node2", "node3"]);
     for node in offices {
         let start = format!("{node}: {{");
         cluster.edit_inventory(|text| {
@@ -78,20 +78,20 @@ fn followers_that_dial_out_must_link_without_the_leader() {
         });
     }
     cluster.deploy().expect(0);
-    cluster.ask("node1", "leader transfer node1 --timeout 20s").expect(0);
+    cluster.paxos("node1", "leader transfer node1 --timeout 20s").expect(0);
     assert_one_address_stays(&cluster, &offices);
 }
 
 #[test]
 fn a_deployment_reports_a_node_that_did_not_get_the_addresses() {
-    let _share = beside_others();
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     let file = cluster.directory("node1").join("keys/addresses");
     fs::create_dir(&file).unwrap();
     mark_all(&cluster, "true");
     let failed = cluster.deploy();
-    let said = failed.said();
-    assert!(failed.exit() != 0 && said.contains("may not find new members"), "{said}");
+    let said = failed.output();
+    assert!(failed.code() != 0 && said.contains("may not find new members"), "{said}");
     fs::remove_dir(&file).unwrap();
     cluster.deploy().expect(0);
     assert!(fs::read_to_string(file).unwrap().contains("name 1 node1"));

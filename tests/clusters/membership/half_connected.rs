@@ -1,6 +1,6 @@
 //! Nodes that reach their peers but get no responses: clones, and nodes that cannot be dialled.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -34,19 +34,19 @@ fn paxos() -> Command {
 fn status_with(directory: &Path, text: &str) -> String {
     poll_until(&format!("{text:?} in the status at {}", directory.display()), || {
         let ran = run(paxos().arg("--socket").arg(directory.join("paxos.sock")).arg("status"), b"");
-        Some(ran.out()).filter(|status| status.contains(text))
+        Some(ran.stdout()).filter(|status| status.contains(text))
     })
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the unit tests of transport::processes"]
 fn a_clone_is_reported_and_does_not_shut_out_the_real_node() {
-    let _share = beside_others();
-    let (cluster, ports) = (Cluster::planned(NODES.to_vec()), NODES.map(|_| free_port()));
+    let _permit = permit::ordinary();
+    let (cluster, ports) = (Cluster::undeployed(NODES.to_vec()), NODES.map(|_| free_port()));
     // Connections to 127.0.0.2 come from 127.0.0.1, so the peers find a clone that listens there.
     let text = inventory(&NODES.map(|node| (node, ALL_ROLES)), &ports, Quorums::Majority);
-    cluster.found_by(&text.replace("127.0.0.1", "127.0.0.2"));
-    cluster.ask("node1", "leader transfer node1 --timeout 20s").expect(0);
+    cluster.deploy_inventory(&text.replace("127.0.0.1", "127.0.0.2"));
+    cluster.paxos("node1", "leader transfer node1 --timeout 20s").expect(0);
     let (real, copy) = (cluster.directory("node3"), cluster.path("copy"));
     cluster.ctl(&["stop", "node3", "--yes"]).expect(0);
     run(Command::new("cp").arg("-a").args([&real, &copy]), b"").expect(0);
@@ -57,15 +57,15 @@ fn a_clone_is_reported_and_does_not_shut_out_the_real_node() {
     cluster.ctl(&["start", "node3", "--yes"]).expect(0);
     for node in ["node2", "node1"] {
         cluster.wait_healthy();
-        cluster.ask(node, &format!("leader transfer {node} --timeout 20s")).expect(0);
-        cluster.ask("node3", "put /k v --timeout 20s").expect(0);
+        cluster.paxos(node, &format!("leader transfer {node} --timeout 20s")).expect(0);
+        cluster.paxos("node3", "put /k v --timeout 20s").expect(0);
     }
     cluster.ctl(&["stop", "node3", "--yes"]).expect(0);
     let clone = Process::start(&copy, &format!("127.0.0.1:{}", ports[2]), false);
     status_with(&copy, "fenced");
 
     cluster.ctl(&["start", "node3", "--yes"]).expect(0);
-    cluster.ask("node3", "get /k --timeout 30s").expect(0);
+    cluster.paxos("node3", "get /k --timeout 30s").expect(0);
     for directory in [&cluster.directory("node1"), &real, &copy] {
         let status = status_with(directory, &format!("listens at 127.0.0.2:{}", ports[2]));
         assert!(status.contains("two processes") && status.contains("127.0.0.1"), "{status}");
@@ -77,13 +77,13 @@ fn a_clone_is_reported_and_does_not_shut_out_the_real_node() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the unit tests of transport::processes"]
 fn both_ends_of_a_one_way_link_give_the_advice_that_repairs_it() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     cluster.ctl(&["stop", "node3", "--yes"]).expect(0);
     status_with(&cluster.directory("node1"), "start node3");
     let (office, hidden) = (cluster.directory("node3"), format!("127.0.0.1:{}", free_port()));
     let process = Process::start(&office, &hidden, false);
-    cluster.ask("node1", "put /k v --timeout 20s").expect(0);
+    cluster.paxos("node1", "put /k v --timeout 20s").expect(0);
     for (node, peers) in [("node1", "node1"), ("node2", "node2"), ("node3", "node1 and node2")] {
         let status = status_with(&cluster.directory(node), &format!("but {peers} cannot connect"));
         assert!(status.contains("if node3 is behind NAT, set paxos_dials_out"), "{status}");

@@ -1,16 +1,16 @@
 //! Inventories that change: nodes join, leave and are replaced by `paxos-ctl deploy`, while clients
 //! write.
 
-use crate::{alone, beside_others, steady};
+use crate::{permit, stable_leader};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use support::time_limits;
-use support::workload::{Workload, lies, stored};
+use support::workload::{Workload, contradictions, stored};
 use support::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until, run,
+    ALL_ROLES, CLUSTER, ChildGuard, Cluster, Quorums, free_port, inventory, poll_until, run,
 };
 
 /// The longest write pause that a membership change may cause if no node fails.
@@ -34,11 +34,11 @@ pub fn write_inventory(cluster: &Cluster, ports: &[u16], names: &[&str]) {
 fn deploy(cluster: &mut Cluster, names: &[&'static str], flags: &[&str]) {
     let words = [&["deploy", "--yes"], flags].concat();
     let done = cluster.ctl(&words).expect(0);
-    println!("deploy {flags:?} took {:?}:\n{}", done.took, done.said());
+    println!("deploy {flags:?} took {:?}:\n{}", done.took, done.output());
     cluster.nodes = names.to_vec();
     fs::write(cluster.ssh_config(), cluster.ctl(&["ssh-config"]).expect(0).stdout).unwrap();
     let plan = cluster.ctl(&["plan"]);
-    assert_eq!(plan.exit(), 0, "{}", plan.said());
+    assert_eq!(plan.code(), 0, "{}", plan.output());
 }
 
 #[track_caller]
@@ -55,15 +55,15 @@ pub fn has_acceptors(cluster: &Cluster, count: usize) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of members"]
 fn a_cluster_grows_and_shrinks_with_its_inventory() {
-    let _alone = alone();
+    let _permit = permit::exclusive();
     let ports: [u16; 5] = std::array::from_fn(|_| free_port());
     let list = |cluster: &Cluster, names: &[&str]| {
         write_inventory(cluster, &ports, names);
-        cluster.edit_inventory(|text| steady::inventory(&text));
+        cluster.edit_inventory(|text| stable_leader::inventory(&text));
     };
-    let mut cluster = Cluster::planned(NAMES[..3].to_vec());
+    let mut cluster = Cluster::undeployed(NAMES[..3].to_vec());
     list(&cluster, &NAMES[..3]);
-    cluster.found_by(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
+    cluster.deploy_inventory(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
     let work = Workload::start_at(&cluster, &["node3", "node1", "node2"]);
     let begun = Instant::now();
 
@@ -74,7 +74,7 @@ fn a_cluster_grows_and_shrinks_with_its_inventory() {
     // Leaving a node out of the inventory does not remove it from the cluster.
     list(&cluster, &NAMES[2..]);
     let plan = cluster.ctl(&["plan"]).expect(0);
-    assert!(plan.out().contains("--remove node1"), "{}", plan.said());
+    assert!(plan.stdout().contains("--remove node1"), "{}", plan.output());
     deploy(&mut cluster, &NAMES[2..], &["--remove", "node1,node2", "--purge"]);
     has_acceptors(&cluster, 3);
     for gone in &NAMES[..2] {
@@ -83,11 +83,17 @@ fn a_cluster_grows_and_shrinks_with_its_inventory() {
 
     let gap = work.longest_gap(begun, Instant::now());
     time_limits::check("the longest pause of the writers", gap, PAUSE_MAX);
-    steady::assert_no_leader_was_lost(&cluster, &cluster.nodes);
+    stable_leader::assert_no_leader_was_lost(&cluster, &cluster.nodes);
     let history = work.finish();
     for node in &cluster.nodes {
-        let lies = lies(&history, &stored(&cluster, node));
-        assert!(lies.is_empty(), "{} of {} at {node}: {:?}", lies.len(), history.len(), lies[0]);
+        let contradictions = contradictions(&history, &stored(&cluster, node));
+        assert!(
+            contradictions.is_empty(),
+            "{} of {} at {node}: {:?}",
+            contradictions.len(),
+            history.len(),
+            contradictions[0]
+        );
     }
 }
 
@@ -101,7 +107,7 @@ fn kill_at(cluster: &Cluster, flags: &[&str], step: &str) {
     let before = runs().len();
     let mut command = cluster.ctl_command(&[&["deploy", "--yes"], flags].concat());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut child = Guarded(command.spawn().expect("the program is built"));
+    let mut child = ChildGuard(command.spawn().expect("the program is built"));
     child.wait_for_step(step, || {
         let now = runs();
         let text = now.last().and_then(|run| fs::read_to_string(run).ok()).unwrap_or_default();
@@ -114,11 +120,11 @@ fn kill_at(cluster: &Cluster, flags: &[&str], step: &str) {
 #[test]
 #[ignore = "slow, so .ci/run runs it; see the tests of interrupted runs"]
 fn deployments_that_were_killed_are_continued_and_nodes_move() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let mut ports: [u16; 5] = std::array::from_fn(|_| free_port());
-    let mut cluster = Cluster::planned(NAMES[..3].to_vec());
+    let mut cluster = Cluster::undeployed(NAMES[..3].to_vec());
     write_inventory(&cluster, &ports, &NAMES[..3]);
-    cluster.found_by(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
+    cluster.deploy_inventory(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
     cluster.ssh("node1", "paxos put k v").expect(0);
     write_inventory(&cluster, &ports, &NAMES[..4]);
     for step in ["add to the members", "start with an empty log", "catch up and become"] {
@@ -127,7 +133,7 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
     cluster.ctl(&["resume", "--yes"]).expect(0);
     deploy(&mut cluster, &NAMES[..4], &[]);
     has_acceptors(&cluster, 4);
-    assert_eq!(cluster.ssh("node4", "paxos get k").expect(0).out(), "v\n");
+    assert_eq!(cluster.ssh("node4", "paxos get k").expect(0).stdout(), "v\n");
 
     write_inventory(&cluster, &ports, &NAMES[1..4]);
     kill_at(&cluster, &["--remove", "node1"], "node1: remove from the members");
@@ -153,10 +159,10 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
         fs::remove_dir_all(cluster.directory(lost)).unwrap();
     }
     let lost = ["recover", "--lost", "node2,node3"];
-    let look = cluster.ctl(&lost).expect(2).out();
+    let look = cluster.ctl(&lost).expect(2).stdout();
     assert!(look.contains("--from node4"), "{look}");
     cluster.ctl(&[&lost[..], &["--from", "node4", "--confirm", CLUSTER]].concat()).expect(0);
-    assert_eq!(cluster.ssh("node4", "paxos get k").expect(0).out(), "v\n");
+    assert_eq!(cluster.ssh("node4", "paxos get k").expect(0).stdout(), "v\n");
     write_inventory(&cluster, &ports, &["node4", "node5"]);
     deploy(&mut cluster, &["node4", "node5"], &[]);
     has_acceptors(&cluster, 2);
@@ -164,14 +170,14 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
 
 #[test]
 fn a_wiped_node_begins_with_an_empty_log() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let work = Workload::start(&cluster);
     cluster.kill("node2");
     fs::remove_dir_all(cluster.directory("node2")).unwrap();
     let plan = cluster.ctl(&["plan"]);
-    assert_eq!(plan.exit(), 78, "{}", plan.said());
-    assert!(plan.out().contains("--replace node2"), "{}", plan.said());
+    assert_eq!(plan.code(), 78, "{}", plan.output());
+    assert!(plan.stdout().contains("--replace node2"), "{}", plan.output());
     cluster.ctl(&["deploy", "--yes", "--replace", "node2"]).expect(0);
     cluster.wait_healthy();
     // With node3 down, a quorum needs the vote of the wiped node.
@@ -181,21 +187,27 @@ fn a_wiped_node_begins_with_an_empty_log() {
     cluster.wait_healthy();
     let history = work.finish();
     for node in &cluster.nodes {
-        let lies = lies(&history, &stored(&cluster, node));
-        assert!(lies.is_empty(), "{} of {} at {node}: {:?}", lies.len(), history.len(), lies[0]);
+        let contradictions = contradictions(&history, &stored(&cluster, node));
+        assert!(
+            contradictions.is_empty(),
+            "{} of {} at {node}: {:?}",
+            contradictions.len(),
+            history.len(),
+            contradictions[0]
+        );
     }
 }
 
 #[test]
 fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let (directory, copy) = (cluster.directory("node2"), cluster.path("copy"));
     cluster.kill("node2");
     run(Command::new("cp").arg("-a").arg(&directory).arg(&copy), b"").expect(0);
-    cluster.start("node2");
+    cluster.start_node("node2");
     // Make node2 the leader, because peers know least about a leader's own votes.
-    let transfer = || cluster.ssh("node1", "paxos leader transfer node2").exit();
+    let transfer = || cluster.ssh("node1", "paxos leader transfer node2").code();
     poll_until("node2 leads", || (transfer() == 0).then_some(()));
     // Without node3 the write needs the vote that the copy lacks.
     cluster.kill("node3");
@@ -203,13 +215,13 @@ fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
     cluster.kill("node2");
     fs::remove_dir_all(&directory).unwrap();
     fs::rename(&copy, &directory).unwrap();
-    cluster.start("node2");
+    cluster.start_node("node2");
     let is_fenced = || Some(cluster.status("node2")?.to_string().contains("fenced: this"));
     poll_until("it is fenced", || is_fenced()?.then_some(()));
-    assert_ne!(cluster.ssh("node1", "paxos put other v --timeout 1s").exit(), 0);
+    assert_ne!(cluster.ssh("node1", "paxos put other v --timeout 1s").code(), 0);
 
-    cluster.start("node3");
-    let replace = || cluster.ssh("node1", "paxos members replace node2").exit();
+    cluster.start_node("node3");
+    let replace = || cluster.ssh("node1", "paxos members replace node2").code();
     poll_until("it is replaced", || (replace() == 0).then_some(()));
     cluster.kill("node3");
     cluster.ssh("node2", "paxos put k after --if-value before --timeout 30s").expect(0);
@@ -219,17 +231,17 @@ fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of members"]
 fn a_number_of_voters_is_kept_by_later_deployments() {
-    let _share = beside_others();
-    let cluster = Cluster::found_with(&NAMES.map(|node| (node, ALL_ROLES)), Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&NAMES.map(|node| (node, ALL_ROLES)), Quorums::Majority);
     let scaled = cluster.ctl(&["scale", "3", "--yes", "-o", "json"]).expect(0).json();
     assert_eq!((&scaled["voters"], &scaled["changes"]), (&3.into(), &2.into()), "{scaled}");
     has_acceptors(&cluster, 3);
-    let plan = cluster.ctl(&["plan"]).expect(0).out();
+    let plan = cluster.ctl(&["plan"]).expect(0).stdout();
     assert!(plan.contains("3 of 5 nodes vote"), "{plan}");
     cluster.ctl(&["verify", "--passive"]).expect(0);
     cluster.ctl(&["scale", "6", "--yes"]).expect(78);
     cluster.ctl(&["scale", "5", "--yes"]).expect(0);
     has_acceptors(&cluster, 5);
-    let plan = cluster.ctl(&["plan"]).expect(0).out();
+    let plan = cluster.ctl(&["plan"]).expect(0).stdout();
     assert!(!plan.contains("nodes vote"), "{plan}");
 }

@@ -1,15 +1,15 @@
 //! Tests that an operation that cannot finish is rejected before it stops a node or installs a
 //! file.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use std::net::TcpListener;
 use support::{Cluster, NODES, free_port, poll_until};
 
 #[test]
 fn a_node_stops_writing_to_a_log_file_that_was_replaced() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let directory = cluster.directory("node3");
     let (segment, copy) = (directory.join("log/00000000000000000001.log"), directory.join("copy"));
     fs::copy(&segment, &copy).unwrap();
@@ -23,8 +23,8 @@ fn a_node_stops_writing_to_a_log_file_that_was_replaced() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of refused plans"]
 fn a_deleted_log_uses_up_the_margin() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let pids = NODES.map(|node| cluster.pid(node));
     fs::remove_dir_all(cluster.directory("node3").join("log")).unwrap();
     poll_until("node1 reports the deleted log", || {
@@ -33,7 +33,7 @@ fn a_deleted_log_uses_up_the_margin() {
         (is_named && status["margin"]["nodes"] == 0 && status["health"] == "degraded").then_some(())
     });
     cluster.ctl(&["restart", "node3"]).expect(78);
-    let said = cluster.ctl(&["restart", "node2"]).expect(69).said();
+    let said = cluster.ctl(&["restart", "node2"]).expect(69).output();
     assert!(said.contains("the log of node3"), "{said}");
     assert_eq!(NODES.map(|node| cluster.pid(node)), pids);
     cluster.ctl(&["restart", "node2", "--force"]).expect(0);
@@ -41,8 +41,8 @@ fn a_deleted_log_uses_up_the_margin() {
 
 #[test]
 fn a_node_that_would_not_start_again_is_not_stopped() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let pids = NODES.map(|node| cluster.pid(node));
     let (settings, certificate) = ("config.yaml", "keys/peer-cert.pub");
     let text = fs::read_to_string(cluster.directory("node3").join(settings)).unwrap();
@@ -56,7 +56,7 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
         let path = cluster.directory("node3").join(name);
         let right = fs::read(&path).unwrap();
         wrong.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
-        let said = cluster.ctl(&["restart"]).expect(78).said();
+        let said = cluster.ctl(&["restart"]).expect(78).output();
         assert!(said.contains("node3 would not start") && said.contains(why), "{said}");
         fs::write(path, right).unwrap();
     }
@@ -66,15 +66,15 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other test of refused plans"]
 fn plan_refuses_what_deploy_could_not_finish() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let right = fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
     let third = right.lines().find(|line| line.contains("node3:")).unwrap();
     let refused = |line: &str, flags: &[&str], exit: i32, why: &str| {
         cluster.edit_inventory(|_| right.replace(third, line));
         let pids = NODES.map(|node| cluster.pid(node));
         for words in [["deploy", "--dry-run"], ["deploy", "--yes"]] {
-            let said = cluster.ctl(&[&words, flags].concat()).expect(exit).said();
+            let said = cluster.ctl(&[&words, flags].concat()).expect(exit).output();
             assert!(said.contains(why), "{line}: {said}");
         }
         assert_eq!(NODES.map(|node| cluster.pid(node)), pids, "{line}");
@@ -95,9 +95,10 @@ fn plan_refuses_what_deploy_could_not_finish() {
     let status = cluster.ctl(&["status", "-o", "json"]).json();
     let differences = status["differences"].as_array().unwrap();
     assert!(differences.len() == 1 && differences[0]["in_inventory"].is_null(), "{status}");
-    assert!(cluster.ctl(&["status"]).out().contains("not listed"));
+    assert!(cluster.ctl(&["status"]).stdout().contains("not listed"));
 
-    let removed = cluster.ctl(&["deploy", "--yes", "--remove", "node3", "--purge"]).expect(0).out();
+    let removed =
+        cluster.ctl(&["deploy", "--yes", "--remove", "node3", "--purge"]).expect(0).stdout();
     assert!(removed.contains("clients need a new ssh_config"), "{removed}");
     refused(&third.replace("paxos_id: 3", "paxos_id: 9"), &[], 78, "another name");
     assert!(!cluster.directory("node3").exists());

@@ -2,10 +2,10 @@
 //!
 //! `PAXOS_TEST_TIME_LIMITS=1 cargo test --release --test clusters replaced:: -- --ignored`
 
-use crate::alone;
 use crate::history::{Clients, Pace};
 use crate::linearizable::{Event, unexplained};
 use crate::membership::joining::{PAUSE_MAX, has_acceptors, write_inventory};
+use crate::permit;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -71,10 +71,10 @@ impl Run {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of members"]
 fn five_nodes_are_replaced_shrunk_to_three_grown_to_seven_and_lose_a_disk() {
-    let _alone = alone();
-    let (cluster, ports) = (Cluster::planned(NAMES[..5].to_vec()), NAMES.map(|_| free_port()));
+    let _permit = permit::exclusive();
+    let (cluster, ports) = (Cluster::undeployed(NAMES[..5].to_vec()), NAMES.map(|_| free_port()));
     write_inventory(&cluster, &ports, &NAMES[..5]);
-    cluster.found_by(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
+    cluster.deploy_inventory(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
     let mut run =
         Run { cluster, ports, writers: BTreeMap::new(), writes: Vec::new(), events: Vec::new() };
     let steps = NAMES[1..10].windows(5).chain([&NAMES[7..10], &NAMES[7..]]);

@@ -7,7 +7,7 @@
 mod shell;
 mod transcript;
 
-use crate::beside_others;
+use crate::permit;
 use shell::Shell;
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const OPTIONAL_PROGRAMS: [&str; 2] = ["etcdctl", "python3"];
 const NOT_LOCAL: [&str; 3] = ["deploy inventory/my.yaml", "inventory/kubernetes.yaml", "kubectl"];
 
 fn follow(page: &str, pause: Duration) {
-    let _machine = beside_others();
+    let _permit = permit::ordinary();
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();
     let steps = transcript::steps(&text);
     assert!(steps.len() > 15, "the commands of {page} were not found");

@@ -1,6 +1,6 @@
 //! A reader's shell, in a temporary directory that looks like a built clone of the repository.
 
-use crate::steady;
+use crate::stable_leader;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::io::Write;
@@ -8,10 +8,10 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use support::{Cluster, Guarded, RUN_LIMIT, free_port, paxos_ctl, poll_within};
+use support::{COMMAND_TIMEOUT, ChildGuard, Cluster, free_port, paxos_ctl, poll_within};
 
 pub struct Shell {
-    bash: Guarded,
+    bash: ChildGuard,
     /// Owns the directory, and kills the nodes in it when it is dropped.
     clone: Cluster,
     commands_run: usize,
@@ -20,7 +20,7 @@ pub struct Shell {
 impl Shell {
     pub fn open() -> Shell {
         let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let clone = Cluster::planned(Vec::new());
+        let clone = Cluster::undeployed(Vec::new());
         for folder in ["home", "inventory", "target/release"] {
             fs::create_dir_all(clone.path(folder)).unwrap();
         }
@@ -31,12 +31,12 @@ impl Shell {
         let read = |name| with_free_ports(&fs::read_to_string(repository.join(name)).unwrap());
         fs::write(clone.path(local), read(local)).unwrap();
         // `verify` fails if other tests delay this cluster's leader until it is replaced.
-        fs::write(clone.path(roles), steady::inventory(&read(roles))).unwrap();
+        fs::write(clone.path(roles), stable_leader::inventory(&read(roles))).unwrap();
         let mut bash = Command::new("bash");
         bash.current_dir(clone.path("")).stdin(Stdio::piped()).process_group(0).env_clear();
         bash.env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", clone.path("home"));
         bash.env("PYTHONDONTWRITEBYTECODE", "1");
-        Shell { bash: Guarded(bash.spawn().unwrap()), clone, commands_run: 0 }
+        Shell { bash: ChildGuard(bash.spawn().unwrap()), clone, commands_run: 0 }
     }
 
     /// Returns the exit code of a command line, and its standard output and error together.
@@ -48,7 +48,7 @@ impl Shell {
             "{{ {command}\n}} </dev/null >{output} 2>&1; code=$?; echo $code >{exit}; (exit $code)"
         );
         writeln!(self.bash.0.stdin.as_ref().unwrap(), "{script}").unwrap();
-        let code = poll_within(RUN_LIMIT, &format!("`{command}` exits"), || {
+        let code = poll_within(COMMAND_TIMEOUT, &format!("`{command}` exits"), || {
             fs::read_to_string(self.clone.path(&exit)).ok()?.trim().parse().ok()
         });
         (code, fs::read_to_string(self.clone.path(&output)).unwrap())

@@ -5,7 +5,7 @@
 //! other processes die with it. A fake `kubelet` restarts the node, and a fake `kubectl` runs
 //! commands in the container.
 
-use crate::beside_others;
+use crate::permit;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -14,7 +14,7 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use support::skip::skip;
-use support::{CLUSTER, Cluster, Guarded, Ran, free_port, paxos_ctl, poll_until, run};
+use support::{CLUSTER, ChildGuard, Cluster, CommandOutput, free_port, paxos_ctl, poll_until, run};
 
 const PODS: [&str; 3] = ["paxos-0", "paxos-1", "paxos-2"];
 
@@ -27,7 +27,7 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/pods")
 
 /// The pods and their cluster. `kubelets` is dropped first, so that killed nodes are not restarted.
 struct Pods {
-    kubelets: Vec<Guarded>,
+    kubelets: Vec<ChildGuard>,
     cluster: Cluster,
 }
 
@@ -45,7 +45,7 @@ impl Pods {
             skip("no namespaces can be made here, or there is no nsenter");
             return None;
         }
-        let mut pods = Pods { kubelets: Vec::new(), cluster: Cluster::planned(PODS.into()) };
+        let mut pods = Pods { kubelets: Vec::new(), cluster: Cluster::undeployed(PODS.into()) };
         let ports = PODS.map(|_| free_port());
         let hosts = PODS.iter().zip(1..).zip(ports);
         let hosts: String = hosts
@@ -113,7 +113,7 @@ impl Pods {
     fn run_kubelet(&mut self, pod: &str) {
         let mut kubelet = Command::new(Path::new(FOLDER).join("kubelet"));
         let kubelet = kubelet.arg(self.folder(pod)).stdin(Stdio::null());
-        self.kubelets.push(Guarded(kubelet.spawn().unwrap()));
+        self.kubelets.push(ChildGuard(kubelet.spawn().unwrap()));
     }
 
     fn pid(&self, pod: &str) -> Option<String> {
@@ -128,13 +128,13 @@ impl Pods {
     }
 
     #[track_caller]
-    fn ctl(&self, words: &[&str]) -> Ran {
+    fn ctl(&self, words: &[&str]) -> CommandOutput {
         run(self.cluster.ctl_command(words).env("PATH", self.path()), b"")
     }
 
     /// `paxos-ctl keys WORDS…`.
     #[track_caller]
-    fn keys(&self, words: &[&str]) -> Ran {
+    fn keys(&self, words: &[&str]) -> CommandOutput {
         let mut command = self.cluster.ctl_command(&["keys"]);
         let inventory = self.cluster.path("inventory.yaml");
         let mut plain = Command::new(command.get_program());
@@ -149,14 +149,14 @@ impl Pods {
     fn must_pass_a_check(&self) {
         let report = self.ctl(&["check"]);
         for check in ["reach", "program", "directory", "port", "cluster", "link"] {
-            let rows = report.out();
+            let rows = report.stdout();
             let rows = rows.lines().filter(|line| line.split_whitespace().nth(1) == Some(check));
             let verdicts = rows.map(|line| line.split_whitespace().nth(2));
             assert_eq!(
                 verdicts.collect::<Vec<_>>(),
                 [Some("pass"); 3],
                 "{check}: {}",
-                report.said()
+                report.output()
             );
         }
     }
@@ -185,7 +185,7 @@ impl Pods {
 
     /// Runs a command on a node with the standard OpenSSH client.
     #[track_caller]
-    fn ssh(&self, pod: &str, words: &str) -> Ran {
+    fn ssh(&self, pod: &str, words: &str) -> CommandOutput {
         let mut ssh = self.cluster.ssh_with(&self.cluster.path("keys/ssh_config"));
         run(ssh.arg(pod).args(words.split(' ')).env("PATH", self.path()), b"")
     }
@@ -237,20 +237,20 @@ fn private_keys(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
-    let _running = beside_others();
+    let _permit = permit::ordinary();
     let Some(pods) = Pods::started() else { return };
     poll_until("all containers run", || {
         PODS.iter().all(|pod| pods.pid(pod).is_some()).then_some(())
     });
     let waiting = pods.ctl(&["status"]).expect(69);
     assert_eq!(
-        waiting.out().matches("it is waiting for credentials").count(),
+        waiting.stdout().matches("it is waiting for credentials").count(),
         3,
         "{}",
-        waiting.said()
+        waiting.output()
     );
 
-    let plan = pods.ctl(&["plan"]).expect(2).out();
+    let plan = pods.ctl(&["plan"]).expect(2).stdout();
     for done_by_others in ["send the program", "settings", ": start", ": restart"] {
         assert!(!plan.contains(done_by_others), "{plan}");
     }
@@ -270,19 +270,19 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
     pods.keys(&["revoke", "bob"]).expect(0);
     pods.must_renew_into_a_secret();
     // Ignore the exit code, because a leader change on a busy machine fails another check.
-    let verified = pods.ctl(&["verify", "--passive"]).out();
+    let verified = pods.ctl(&["verify", "--passive"]).stdout();
     assert!(verified.contains("\nproposer-reachable  pass"), "{verified}");
     let before = pods.pid("paxos-1").unwrap();
     pods.ctl(&["restart", "paxos-1"]).expect(0);
     assert_ne!(pods.pid("paxos-1").unwrap(), before);
-    assert_eq!(pods.ssh("paxos-1", "paxos get k").expect(0).out(), "before\n");
+    assert_eq!(pods.ssh("paxos-1", "paxos get k").expect(0).stdout(), "before\n");
     pods.ctl(&["plan"]).expect(0);
 
-    let logs = pods.ctl(&["logs", "paxos-1", "-n", "500"]).expect(0).out();
+    let logs = pods.ctl(&["logs", "paxos-1", "-n", "500"]).expect(0).stdout();
     assert_eq!(logs.matches(" ready ").count(), 2, "{logs}");
-    let versions = pods.ctl(&["exec", "--", "paxos", "version"]).expect(0).out();
+    let versions = pods.ctl(&["exec", "--", "paxos", "version"]).expect(0).stdout();
     assert_eq!(versions.lines().filter(|line| line.starts_with("paxos-")).count(), 3, "{versions}");
-    let shell = pods.ctl(&["exec", "--limit", "paxos-0", "--", "ls"]).expect(1).said();
+    let shell = pods.ctl(&["exec", "--limit", "paxos-0", "--", "ls"]).expect(1).output();
     assert!(shell.contains("kubectl --context --its-name --namespace demo debug"), "{shell}");
     for (words, instead) in [
         (&["stop"][..], "scale statefulset/paxos --replicas=0"),
@@ -292,7 +292,7 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
         (&["destroy", "--confirm", CLUSTER], "delete statefulset/paxos"),
         (&["destroy", "--confirm", CLUSTER], "delete pvc data-paxos-0 data-paxos-1"),
     ] {
-        let refused = pods.ctl(words).expect(64).said();
+        let refused = pods.ctl(words).expect(64).output();
         assert!(refused.contains(instead), "{words:?}: {refused}");
     }
     pods.ctl(&["status"]).expect(0);
@@ -301,7 +301,7 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
 #[test]
 #[ignore = "slow, so .ci/run runs it; see the other tests of pods"]
 fn a_slow_kubectl_deploys_and_a_pod_survives_its_fs_group() {
-    let _running = beside_others();
+    let _permit = permit::ordinary();
     let Some(pods) = Pods::started() else { return };
     poll_until("all containers run", || {
         PODS.iter().all(|pod| pods.pid(pod).is_some()).then_some(())
@@ -309,10 +309,10 @@ fn a_slow_kubectl_deploys_and_a_pod_survives_its_fs_group() {
     let status =
         || pods.ctl(&["exec", "--limit", "paxos-0", "--", "paxos", "--socket", SOCKET, "status"]);
     poll_until("it says why it waits", || {
-        status().said().contains("is waiting for credentials").then_some(())
+        status().output().contains("is waiting for credentials").then_some(())
     });
     fs::write(pods.cluster.path("bin/slow"), "2").unwrap();
-    let deployed = pods.ctl(&["deploy", "--yes"]).expect(0).said();
+    let deployed = pods.ctl(&["deploy", "--yes"]).expect(0).output();
     assert!(deployed.contains("raise the cluster version"), "{deployed}");
     fs::remove_file(pods.cluster.path("bin/slow")).unwrap();
 
@@ -325,7 +325,7 @@ fn a_slow_kubectl_deploys_and_a_pod_survives_its_fs_group() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of pods"]
 fn a_problem_of_a_pod_is_reported_with_its_remedy() {
-    let _running = beside_others();
+    let _permit = permit::ordinary();
     let Some(pods) = Pods::started() else { return };
     // One working pod is enough, so each of the others gets a different problem.
     let hosts = ["paxos-0", "paxos-1", "paxos-2", "paxos-3"].into_iter().zip(1..);
@@ -334,7 +334,7 @@ fn a_problem_of_a_pod_is_reported_with_its_remedy() {
     fs::remove_file(pods.folder("paxos-1").join("root/usr/bin/paxos")).unwrap();
     fs::write(pods.folder("paxos-2").join("hangs"), "").unwrap();
     poll_until("the first runs", || pods.pid("paxos-0"));
-    let status = pods.ctl(&["status"]).expect(69).out();
+    let status = pods.ctl(&["status"]).expect(69).stdout();
     for (pod, part) in [
         ("paxos-0", "it is waiting for credentials"),
         ("paxos-1", "executable file not found"),
@@ -345,15 +345,15 @@ fn a_problem_of_a_pod_is_reported_with_its_remedy() {
         assert!(line.is_some_and(|line| line.contains(part)), "{pod}: {status}");
     }
     let absent = pods.ctl(&["exec", "--limit", "paxos-3", "--", "paxos", "version"]);
-    let absent = absent.expect(1).said();
+    let absent = absent.expect(1).output();
     assert!(absent.contains("not found; ") && !absent.contains("exit 1"), "{absent}");
     let empty = pods.cluster.path("nothing but a shell");
     fs::create_dir(&empty).unwrap();
     symlink("/bin/sh", empty.join("sh")).unwrap();
     let without = run(pods.cluster.ctl_command(&["deploy", "--yes"]).env("PATH", empty), b"");
     assert!(
-        without.exit() != 0 && without.said().contains("install kubectl"),
+        without.code() != 0 && without.output().contains("install kubectl"),
         "{}",
-        without.said()
+        without.output()
     );
 }

@@ -1,13 +1,14 @@
 //! A cluster of real processes is backed up under load, destroyed, and restored as another one.
 
-use crate::beside_others;
+use crate::permit;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use support::workload::Workload;
 use support::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, Ran, free_port, inventory, poll_until, run,
+    ALL_ROLES, CLUSTER, ChildGuard, Cluster, CommandOutput, Quorums, free_port, inventory,
+    poll_until, run,
 };
 
 /// The keys below a prefix, with their revisions.
@@ -16,7 +17,7 @@ fn keys(cluster: &Cluster, node: &str, prefix: &str) -> Value {
 }
 
 /// `paxos snapshot info FILE` with the program that a node runs.
-fn info(cluster: &Cluster, file: &Path) -> Ran {
+fn info(cluster: &Cluster, file: &Path) -> CommandOutput {
     let mut program = Command::new(cluster.directory("node1").join("paxos"));
     run(program.args(["snapshot", "info"]).arg(file).args(["-o", "json"]), b"")
 }
@@ -25,7 +26,7 @@ fn info(cluster: &Cluster, file: &Path) -> Ran {
 fn restore_in_two_runs(cluster: &Cluster, file: &str) {
     let mut command = cluster.ctl_command(&["restore", file, "--yes"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut child = Guarded(command.spawn().expect("the program is built"));
+    let mut child = ChildGuard(command.spawn().expect("the program is built"));
     let journal = || {
         let runs = fs::read_dir(cluster.path("keys/runs")).into_iter().flatten().flatten();
         runs.filter_map(|run| fs::read_to_string(run.path()).ok()).collect::<String>()
@@ -38,8 +39,8 @@ fn restore_in_two_runs(cluster: &Cluster, file: &str) {
 
 #[test]
 fn a_cluster_goes_on_elsewhere_from_its_backup() {
-    let _share = beside_others();
-    let old = Cluster::found();
+    let _permit = permit::ordinary();
+    let old = Cluster::start();
     let lines: String = (0..200).map(|n| format!("put /kept/{n} value{n}\n")).collect();
     old.ssh_input("node1", "paxos batch --window 50", lines.as_bytes()).expect(0);
     old.ssh("node2", "paxos delete /kept/7").expect(0);
@@ -68,7 +69,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     // `restore` rejects an existing cluster and a damaged file.
     old.ctl(&["restore", path, "--yes"]).expect(78);
     old.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
-    let new = Cluster::planned(vec!["node1", "node2", "node3"]);
+    let new = Cluster::undeployed(vec!["node1", "node2", "node3"]);
     let [first, second] = ["node1", "node2"].map(|node| (node, ALL_ROLES));
     let nodes = [first, second, ("node3", "acceptor"), ("node4", ALL_ROLES)];
     let ports = nodes.map(|_| free_port());
@@ -81,7 +82,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
     fs::write(&copy, &damaged).unwrap();
-    let refused = new.ctl(&["restore", copy.to_str().unwrap(), "--yes"]).expect(65).said();
+    let refused = new.ctl(&["restore", copy.to_str().unwrap(), "--yes"]).expect(65).output();
     assert!(refused.contains("is damaged at byte"), "{refused}");
     assert!(!new.path("keys").exists(), "something was changed");
 
@@ -102,7 +103,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
         assert!(!new.directory(node).join("restore.snapshot").exists());
         new.kill(node);
     }
-    new.nodes.iter().for_each(|node| new.start(node));
+    new.nodes.iter().for_each(|node| new.start_node(node));
     new.wait_healthy();
     assert_eq!(keys(&new, "node2", "/kept/7").as_array().unwrap().len(), 1 + 10);
     new.ctl(&["restore", path, "--yes"]).expect(78);

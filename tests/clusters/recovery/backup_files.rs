@@ -1,20 +1,20 @@
 //! Backups into and out of pipes, links, folders and compressed files.
 
-use crate::beside_others;
 use crate::coordination::shell;
+use crate::permit;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use support::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
+use support::{ALL_ROLES, Cluster, CommandOutput, Quorums, poll_until, run};
 
 fn one_node() -> Cluster {
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     cluster.ssh("node1", "paxos put k secret").expect(0);
     cluster
 }
 
 /// Runs a script with umask 0, in which `paxos` and `paxos-ctl` are configured for the cluster.
 #[track_caller]
-fn sh(cluster: &Cluster, script: &str) -> Ran {
+fn sh(cluster: &Cluster, script: &str) -> CommandOutput {
     let mut command = shell(cluster, &format!("set -e; umask 0; {script}"));
     command.env("XDG_STATE_HOME", cluster.path("state"));
     command.env("PAXOS_INVENTORY", cluster.path("inventory.yaml"));
@@ -31,7 +31,7 @@ fn names(cluster: &Cluster, folder: &str) -> Vec<String> {
 
 #[test]
 fn a_backup_arrives_whole_and_private_wherever_it_is_sent() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     for script in [
         "paxos-ctl backup - > out",
@@ -64,20 +64,20 @@ fn a_backup_arrives_whole_and_private_wherever_it_is_sent() {
         ("ssh -tt -F ssh_config node1 paxos snapshot save", "terminal"),
         ("ssh -F ssh_config node1 paxos snapshot save out", "without ssh"),
     ] {
-        let said = sh(&cluster, script).expect(64).said();
+        let said = sh(&cluster, script).expect(64).output();
         assert!(said.contains(why), "{script}: {said}");
     }
     sh(&cluster, "head -c 500000 /dev/zero | paxos put large -").expect(0);
     for command in ["paxos snapshot save", "paxos-ctl backup -"] {
         let cut = sh(&cluster, &format!("{{ {command} || echo $? > status; }} | true; cat status"));
-        assert_eq!(cut.expect(0).out(), "1\n", "{command}");
+        assert_eq!(cut.expect(0).stdout(), "1\n", "{command}");
         fs::remove_file(cluster.path("status")).unwrap();
     }
 }
 
 #[test]
 fn backups_of_a_lost_cluster_outlast_those_of_its_empty_successor() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let older = "cp one all/paxos-20200101T000000Z.snapshot; cp one all/paxos-monday.snapshot";
     sh(&cluster, &format!("mkdir all; paxos-ctl backup one; {older}")).expect(0);
@@ -88,14 +88,14 @@ fn backups_of_a_lost_cluster_outlast_those_of_its_empty_successor() {
 
     sh(&cluster, "paxos-ctl destroy --confirm probe; paxos-ctl deploy --yes").expect(0);
     let told = sh(&cluster, "paxos-ctl backup one -o json").expect(0);
-    assert!(told.said().contains("is from another cluster"), "{}", told.said());
+    assert!(told.output().contains("is from another cluster"), "{}", told.output());
     let aside = told.json()["kept"].as_str().unwrap().to_owned();
-    assert!(sh(&cluster, &format!("paxos export --from {aside}")).out().contains("secret"));
+    assert!(sh(&cluster, &format!("paxos export --from {aside}")).stdout().contains("secret"));
     sh(&cluster, "paxos-ctl backup all --keep 1; paxos-ctl backup all --keep 1").expect(0);
     let now = names(&cluster, "all");
     assert!(now.len() == 4 && kept.iter().all(|name| now.contains(name)), "{now:?}");
 
-    let units = sh(&cluster, "paxos-ctl backup all --keep 7 --schedule 03:15").expect(0).out();
+    let units = sh(&cluster, "paxos-ctl backup all --keep 7 --schedule 03:15").expect(0).stdout();
     let folder = cluster.path("all").canonicalize().unwrap();
     let command = format!(" --keep=7 {}/\n", folder.display());
     assert!(units.contains("OnCalendar=03:15\n") && units.contains(&command), "{units}");
@@ -104,12 +104,12 @@ fn backups_of_a_lost_cluster_outlast_those_of_its_empty_successor() {
 
 #[test]
 fn an_hourly_schedule_leaves_the_daily_one_and_its_backups_alone() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let schedule = |words: &str| {
         let script = format!("mkdir -p u; paxos-ctl backup {words} --keep 2 --into u >/dev/null");
         let seen = r"cd u; grep -o 'OnCalendar=.*\|/all/.*' * | sed 's/paxos-backup-probe//'";
-        sh(&cluster, &format!("{script} && {seen}")).expect(0).out().replace('\n', " ")
+        sh(&cluster, &format!("{script} && {seen}")).expect(0).stdout().replace('\n', " ")
     };
     let daily = ".service:/all/ .timer:OnCalendar=daily ";
     let hourly = ".hourly.service:/all/hourly/ .hourly.timer:OnCalendar=hourly ";
@@ -118,7 +118,8 @@ fn an_hourly_schedule_leaves_the_daily_one_and_its_backups_alone() {
         assert_eq!(schedule(&format!("all/ --schedule {again}")), format!("{hourly}{daily}"));
     }
     let linked = "mkdir all; ln -s all link; paxos-ctl backup link/ --keep 2 --schedule 04:00";
-    let units = sh(&cluster, &format!("{linked} --into u -o json; rm u/*04-00*")).expect(0).out();
+    let units =
+        sh(&cluster, &format!("{linked} --into u -o json; rm u/*04-00*")).expect(0).stdout();
     assert!(units.contains("/link/04-00/"), "{units}");
     let replaced = schedule("all/ --schedule 03:15 --replace");
     assert_eq!(replaced, format!("{hourly}{}", daily.replace("daily", "03:15")));
@@ -126,10 +127,11 @@ fn an_hourly_schedule_leaves_the_daily_one_and_its_backups_alone() {
 
 #[test]
 fn status_and_top_show_the_age_of_the_last_backup() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let shown = || {
-        ["paxos status", "paxos-ctl status", "paxos top"].map(|it| sh(&cluster, it).expect(0).out())
+        ["paxos status", "paxos-ctl status", "paxos top"]
+            .map(|it| sh(&cluster, it).expect(0).stdout())
     };
     let ages = || {
         ["paxos status -o json", "paxos-ctl status -o json"]
@@ -148,7 +150,7 @@ fn status_and_top_show_the_age_of_the_last_backup() {
 
 #[test]
 fn a_folder_keeps_sound_backups_and_those_with_newer_writes() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let [sound, cut] = [1, 2].map(|day| format!("a/b/paxos-2020010{day}T000000Z.snapshot"));
     let script = format!(
@@ -173,39 +175,39 @@ fn a_folder_keeps_sound_backups_and_those_with_newer_writes() {
 
 #[test]
 fn a_compressed_backup_is_restored_from_a_pipe_with_a_warning_of_its_size() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let fill = "for k in a b c; do head -c 1000000 /dev/zero | paxos put $k -; done";
     sh(&cluster, &format!("{fill}; paxos-ctl backup - | gzip > b.gz")).expect(0);
     for script in ["paxos snapshot info b.gz", "gunzip < b.gz | paxos snapshot info -"] {
-        assert!(sh(&cluster, script).expect(0).out().contains("keys     4\n"), "{script}");
+        assert!(sh(&cluster, script).expect(0).stdout().contains("keys     4\n"), "{script}");
     }
     sh(&cluster, "head -c 2000 b.gz | paxos snapshot info /dev/stdin").expect(65);
     assert!(
-        sh(&cluster, "paxos-ctl restore b.gz --dry-run").expect(78).said().contains("is valid")
+        sh(&cluster, "paxos-ctl restore b.gz --dry-run").expect(78).output().contains("is valid")
     );
 
     sh(&cluster, "paxos-ctl destroy --confirm probe").expect(0);
     let limit = "  vars:\n    paxos_settings: {store_bytes_max: 2MiB}\n";
     cluster.edit_inventory(|text| text.replace("  vars:\n", limit));
-    let plan = sh(&cluster, "paxos-ctl restore b.gz --dry-run").expect(2).out();
+    let plan = sh(&cluster, "paxos-ctl restore b.gz --dry-run").expect(2).stdout();
     assert!(plan.contains("store_bytes_max is 2.0 MiB") && plan.contains(", taken 20"), "{plan}");
     assert!(!cluster.path("keys").exists(), "a dry run changed something");
     let done = sh(&cluster, "cat b.gz | paxos-ctl restore - --yes -o json").expect(0).json();
     assert!(done["warning"].as_str().unwrap().contains("store_bytes_max"), "{done}");
-    assert_eq!(cluster.ask("node1", "get k").expect(0).out(), "secret\n");
+    assert_eq!(cluster.paxos("node1", "get k").expect(0).stdout(), "secret\n");
     assert!(!cluster.path("keys/restore.snapshot").exists());
 }
 
 #[test]
 fn the_right_to_back_up_allows_nothing_else_and_only_a_stored_backup_counts() {
-    let _share = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let last = || {
         let page = poll_until("it answers", || {
-            Some(cluster.ask("node1", "metrics")).filter(|asked| asked.exit() == 0)
+            Some(cluster.paxos("node1", "metrics")).filter(|asked| asked.code() == 0)
         });
-        let page = page.out();
+        let page = page.stdout();
         let mut lines = page.lines();
         let line = lines.find_map(|it| it.strip_prefix("paxos_last_backup_timestamp_seconds "));
         line.unwrap().parse::<u64>().unwrap()
@@ -226,6 +228,6 @@ fn the_right_to_back_up_allows_nothing_else_and_only_a_stored_backup_counts() {
     let confirmed = last();
     assert!(confirmed > 0 && names(&cluster, "folder").len() == 1);
     cluster.kill("node1");
-    cluster.start("node1");
+    cluster.start_node("node1");
     assert_eq!(last(), confirmed);
 }

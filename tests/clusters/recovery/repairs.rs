@@ -1,6 +1,6 @@
 //! Tests that repair commands still work during the fault that they repair, such as a full disk.
 
-use crate::beside_others;
+use crate::permit;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -34,13 +34,13 @@ impl Drop for Disk<'_> {
 
 #[test]
 fn a_node_with_a_full_disk_runs_after_a_restart() {
-    let _share = beside_others();
-    let cluster = Cluster::planned(NODES.to_vec());
+    let _permit = permit::ordinary();
+    let cluster = Cluster::undeployed(NODES.to_vec());
     let Some(disk) = Disk::mount(&cluster) else {
         return skip("only root can mount a small disk");
     };
     let (nodes, ports) = (NODES.map(|node| (node, ALL_ROLES)), NODES.map(|_| free_port()));
-    cluster.found_by(&inventory(&nodes, &ports, Quorums::Majority));
+    cluster.deploy_inventory(&inventory(&nodes, &ports, Quorums::Majority));
     cluster.ssh("node1", "paxos put k v").expect(0);
     disk.fill();
     cluster.ctl(&["restart", "node1"]).expect(0);
@@ -54,7 +54,7 @@ fn a_node_with_a_full_disk_runs_after_a_restart() {
     other.args(["-c", script]).arg(&cluster.program).args(restart.get_args());
     other.current_dir(cluster.path("")).env("XDG_STATE_HOME", cluster.path("state"));
     disk.fill();
-    assert!(run(&mut other, b"").expect(78).said().contains("No space left"));
+    assert!(run(&mut other, b"").expect(78).output().contains("No space left"));
     assert_eq!(cluster.pid("node1"), pid);
 
     cluster.keys(&["issue", "bob", "--role", "read"]).expect(0);

@@ -1,11 +1,11 @@
 //! Tests each listener of a sidecar against the HTTP behaviour of real clients and load balancers.
 
 use super::{Response, Sidecar, one_node, request};
-use crate::beside_others;
+use crate::permit;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
-use support::{Cluster, PATIENCE, free_port, poll_until};
+use support::{Cluster, WAIT_TIMEOUT, free_port, poll_until};
 
 const TOKEN: &str = "authorization: Bearer token\r\n";
 
@@ -37,7 +37,7 @@ impl Ports {
 
 fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }
 
@@ -64,7 +64,7 @@ fn skip_head(stream: impl Read) -> impl BufRead {
 
 #[test]
 fn a_client_that_closes_its_sending_side_gets_its_answer() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let Ports { sidecar, api, health, etcd } = &Ports::open(&cluster, 256);
     let pipelined = format!("PUT /v1/kv/k HTTP/1.1\r\n{TOKEN}content-length: 1\r\n\r\nv").repeat(2);
@@ -94,7 +94,7 @@ fn a_client_that_closes_its_sending_side_gets_its_answer() {
 
 #[test]
 fn a_wait_for_a_lock_outlasts_a_half_close_and_ends_with_its_client() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let Ports { sidecar, api, .. } = &Ports::open(&cluster, 256);
     let [holder, waiter] = [(); 2].map(|()| {
@@ -133,7 +133,7 @@ fn a_wait_for_a_lock_outlasts_a_half_close_and_ends_with_its_client() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of the HTTP API"]
 fn watches_of_clients_that_are_gone_make_room_and_a_burst_is_answered() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let Ports { sidecar, api, etcd, .. } = &Ports::open(&cluster, 2);
     let create = br#"{"create_request":{"key":"dw=="}}"#;
@@ -162,7 +162,7 @@ fn watches_of_clients_that_are_gone_make_room_and_a_burst_is_answered() {
 
 #[test]
 fn a_body_that_is_not_the_whole_value_is_refused_and_its_client_reads_why() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let Ports { sidecar, api, health, etcd } = &Ports::open(&cluster, 256);
     sidecar.ask_with("PUT /v1/kv/k", "content-encoding: Identity\r\n", b"whole").expect(200);
@@ -196,7 +196,7 @@ fn a_body_that_is_not_the_whole_value_is_refused_and_its_client_reads_why() {
 
 #[test]
 fn conditions_hold_in_all_their_forms() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &[]);
     // NOW stands for the key's ETag.
@@ -259,7 +259,7 @@ fn conditions_hold_in_all_their_forms() {
 
 #[test]
 fn values_and_health_pages_are_found_in_the_usual_ways() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let Ports { sidecar, api, health, etcd } = &Ports::open(&cluster, 256);
     sidecar.ask_with("PUT /v1/kv/k", "", b"v").expect(200);

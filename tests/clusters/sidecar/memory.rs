@@ -2,10 +2,10 @@
 //! send or leave unread.
 
 use super::{Response, Sidecar, one_node};
-use crate::{alone, beside_others};
+use crate::permit;
 use std::io::Read;
 use std::process::{Command, Stdio};
-use support::{Guarded, poll_until};
+use support::{ChildGuard, poll_until};
 
 const MIB: usize = 1 << 20;
 
@@ -28,10 +28,10 @@ impl Sidecar {
     }
 
     /// Starts a `paxos` command and reads only the first byte of its output.
-    fn stalled(&self, words: &[&str], input: Stdio) -> Guarded {
+    fn stalled(&self, words: &[&str], input: Stdio) -> ChildGuard {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.env("PAXOS_SOCKET", self.folder.join("paxos.sock")).args(words);
-        let mut program = Guarded(command.stdin(input).stdout(Stdio::piped()).spawn().unwrap());
+        let mut program = ChildGuard(command.stdin(input).stdout(Stdio::piped()).spawn().unwrap());
         program.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         program
     }
@@ -39,7 +39,7 @@ impl Sidecar {
 
 #[test]
 fn large_bodies_wait_for_memory_on_both_sockets() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let (sidecar, value) = (&Sidecar::start(&cluster, &[]), &vec![0; MIB]);
     std::thread::scope(|scope| {
@@ -56,7 +56,7 @@ fn large_bodies_wait_for_memory_on_both_sockets() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of a sidecar's memory"]
 fn unread_answers_take_little_memory_and_their_clients_make_way() {
-    let _alone = alone();
+    let _permit = permit::exclusive();
     let cluster = one_node();
     let (sidecar, value) = (Sidecar::start(&cluster, &[]), vec![b'v'; MIB]);
     for key in 0..8 {
@@ -94,7 +94,7 @@ fn unread_answers_take_little_memory_and_their_clients_make_way() {
 
 #[test]
 fn a_list_on_the_socket_is_that_of_a_node_and_waits_for_its_reader() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let log = std::fs::File::create(cluster.path("sidecar.log")).unwrap();
     let sidecar = Sidecar::start_logging(&cluster, &[], log.into());

@@ -2,7 +2,7 @@
 //! grants, and SIGHUP reloads the credentials.
 
 use super::{Sidecar, one_node, swap_secret};
-use crate::beside_others;
+use crate::permit;
 use rustix::process::Signal;
 use std::fs;
 use std::process::Command;
@@ -20,7 +20,7 @@ impl Sidecar {
 
 #[test]
 fn the_examples_work_with_the_right_that_the_page_issues() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     if Command::new("curl").arg("--version").output().is_err() {
         return support::skip::skip("it needs curl");
     }
@@ -38,7 +38,7 @@ fn the_examples_work_with_the_right_that_the_page_issues() {
     let mut shell = Command::new("sh");
     shell.current_dir(&sidecar.folder).env("no_proxy", "*");
     let ran = run(&mut shell, script.join("\n").replace("/run/paxos/", "").as_bytes()).expect(0);
-    assert_eq!(ran.out().lines().collect::<Vec<_>>(), shown);
+    assert_eq!(ran.stdout().lines().collect::<Vec<_>>(), shown);
 
     let words = PAGE.split_whitespace().chain(EXAMPLE.split_whitespace());
     let paths = words.filter_map(|word| word.strip_prefix("http://paxos/v1/kv/"));
@@ -51,7 +51,7 @@ fn the_examples_work_with_the_right_that_the_page_issues() {
 
 #[test]
 fn a_hangup_reloads_the_credentials_and_the_token_and_is_logged() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let (token, log) = (cluster.path("token"), cluster.path("sidecar.log"));
     fs::write(&token, "one").unwrap();

@@ -1,14 +1,14 @@
 //! Tests what happens to open connections when a sidecar's certificate is replaced.
 
 use super::{Sidecar, one_node, swap_secret, wait_for_writes, write_during};
-use crate::beside_others;
+use crate::permit;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
-use support::{Guarded, poll_until};
+use support::{ChildGuard, poll_until};
 
 #[test]
 fn open_connections_survive_a_renewal_and_lose_permissions_that_are_removed() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &[]);
     let certify = |rights: &str| {
@@ -20,12 +20,13 @@ fn open_connections_survive_a_renewal_and_lose_permissions_that_are_removed() {
     };
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
     command.env("PAXOS_SOCKET", sidecar.folder.join("paxos.sock")).arg("batch");
-    let mut batch = Guarded(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut batch =
+        ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let mut responses = BufReader::new(batch.0.stdout.take().unwrap()).lines();
     let mut batch_writes = |key: &str| {
         let _may_have_exited = writeln!(batch.0.stdin.as_mut().unwrap(), "put {key} v");
         responses.next();
-        cluster.ssh("node1", &format!("paxos get {key}")).exit() == 0
+        cluster.ssh("node1", &format!("paxos get {key}")).code() == 0
     };
     let [mut kept, removed] = ["own/k", "pay/k"].map(|key| {
         let mut lines = sidecar.stream(&format!("GET /v1/watch/{key}"), "");

@@ -2,13 +2,13 @@
 //! limits, and while the sidecar shuts down.
 
 use super::{Response, Sidecar, one_node};
-use crate::beside_others;
+use crate::permit;
 use paxos_ssh::wire::local::{PieceKind, piece_header};
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
-use support::{Guarded, PATIENCE, poll_until};
+use support::{ChildGuard, WAIT_TIMEOUT, poll_until};
 
 fn grant(sidecar: &Sidecar) -> String {
     let granted = sidecar.ask("POST /v1/lease?ttl=1h").expect(200).json();
@@ -19,14 +19,14 @@ fn grant(sidecar: &Sidecar) -> String {
 #[track_caller]
 fn ask(sidecar: &Sidecar, target: &str) -> Response {
     let stream = sidecar.send(target, "", b"");
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     Response::read(stream)
 }
 
 /// Sends a command to the socket as text, as the Python client does, and leaves its input open.
 fn send_command(sidecar: &Sidecar, line: &str) -> UnixStream {
     let mut stream = UnixStream::connect(sidecar.folder.join("paxos.sock")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let header = piece_header(PieceKind::Command, line.len());
     stream.write_all(&[&header, line.as_bytes()].concat()).unwrap();
     stream
@@ -42,10 +42,11 @@ fn unfinished_write(sidecar: &Sidecar) -> UnixStream {
 }
 
 /// Starts `paxos WORDS` on the socket, and waits for its first line.
-fn running(sidecar: &Sidecar, words: &str, input: &[u8]) -> Guarded {
+fn running(sidecar: &Sidecar, words: &str, input: &[u8]) -> ChildGuard {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
     command.env("PAXOS_SOCKET", sidecar.folder.join("paxos.sock")).args(words.split(' '));
-    let mut child = Guarded(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut child =
+        ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     child.0.stdin.as_mut().unwrap().write_all(input).unwrap();
     let line = BufReader::new(child.0.stdout.as_mut().unwrap()).lines().next();
     assert!(line.is_some(), "paxos {words} ended");
@@ -54,7 +55,7 @@ fn running(sidecar: &Sidecar, words: &str, input: &[u8]) -> Guarded {
 
 #[test]
 fn waits_over_http_leave_connections_for_renewals_and_releases() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &["--connections-max=5"]);
     let [holder, first, second, third, late] = [(); 5].map(|()| grant(&sidecar));
@@ -80,7 +81,7 @@ fn waits_over_http_leave_connections_for_renewals_and_releases() {
 
 #[test]
 fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &["--connections-max=5"]);
     let lease = grant(&sidecar);
@@ -99,19 +100,19 @@ fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
         ("--timeout 2s watch k --initial --limit 1", 75),
         ("--timeout 2s lock other --wait 0s", 69),
     ] {
-        let said = paxos(words).expect(exit).said();
+        let said = paxos(words).expect(exit).output();
         assert!(said.contains("connections_max"), "{words}: {said}");
     }
     paxos(&format!("lease renew {lease}")).expect(0);
     paxos(&format!("lease revoke {lease}")).expect(0);
     // A renewal needs no permit, so it reaches the node, which reports that the lease is gone.
-    let said = paxos(&format!("lease renew {lease} --keep")).said();
+    let said = paxos(&format!("lease renew {lease} --keep")).output();
     assert!(said.contains("there is no lease"), "{said}");
 }
 
 #[test]
 fn renewals_and_releases_do_not_count_towards_requests_max() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
     let [first, second] = [(); 2].map(|()| grant(&sidecar));
@@ -128,7 +129,7 @@ fn renewals_and_releases_do_not_count_towards_requests_max() {
 
 #[test]
 fn a_shutdown_ends_streams_at_once_and_serves_renewals_while_it_waits() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let mut sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
     let [holder, waiter, other] = [(); 3].map(|()| grant(&sidecar));
@@ -136,7 +137,7 @@ fn a_shutdown_ends_streams_at_once_and_serves_renewals_while_it_waits() {
     let wait = format!("lock job --lease {waiter}");
     let commands = ["watch k", "elect job --observe", &wait, "batch", "logs --follow"];
     let streams = commands.map(|words| send_command(&sidecar, &format!("paxos {words}")));
-    let queued = || cluster.ssh("node1", "paxos list job/ --count").out();
+    let queued = || cluster.ssh("node1", "paxos list job/ --count").stdout();
     poll_until("the waiter is in the queue", || (queued() == "2\n").then_some(()));
     // None of the streams holds the only request permit.
     let unfinished = unfinished_write(&sidecar);
@@ -155,7 +156,7 @@ fn a_shutdown_ends_streams_at_once_and_serves_renewals_while_it_waits() {
 
 #[test]
 fn a_release_is_completed_although_its_client_has_gone() {
-    let _others = beside_others();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &[]);
     for lease in [(); 10].map(|()| grant(&sidecar)) {

@@ -1,7 +1,7 @@
 //! A leader that is flooded with gossip, and the clients that write to it meanwhile.
 
 use super::health::{ANSWER_MAX, Probed};
-use crate::alone;
+use crate::permit;
 use bytes::{Bytes, BytesMut};
 use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
@@ -181,9 +181,9 @@ fn told(cluster: &Cluster, at: &str) -> Option<serde_json::Value> {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of gossip"]
 fn a_leader_flooded_with_gossip_serves_as_before() {
-    let _alone = alone();
+    let _permit = permit::exclusive();
     let nodes = [NODES.map(|node| (node, ALL_ROLES)).as_slice(), &[("edge", "")]].concat();
-    let cluster = Cluster::found_with(&nodes, Quorums::Majority);
+    let cluster = Cluster::start_with(&nodes, Quorums::Majority);
     for node in &cluster.nodes {
         let edge = poll_until("gossip tells of the client", || told(&cluster, node));
         assert_eq!((&edge["state"], &edge["gossip"]["health"]), (&"up".into(), &"healthy".into()));
@@ -224,7 +224,7 @@ fn a_leader_flooded_with_gossip_serves_as_before() {
     assert!(flooded < beside * 2, "the 99th percentile went from {beside:?} to {flooded:?}");
     assert!(health.delay("health of the leader, flooded half of the time") < ANSWER_MAX);
     assert_eq!(ballot(), before, "an election was held");
-    let metrics = cluster.ssh(leader, "paxos metrics").expect(0).out();
+    let metrics = cluster.ssh(leader, "paxos metrics").expect(0).stdout();
     let refused = metrics.lines().find(|line| line.starts_with("paxos_ssh_gossip_refused_total"));
     assert!(refused.is_some_and(|line| !line.ends_with(" 0")), "{refused:?}");
 }

@@ -2,7 +2,7 @@
 //! in `docs/reference/health.md`.
 
 use super::three_nodes::flood::Flood;
-use crate::{beside_one, beside_others, steady};
+use crate::{permit, stable_leader};
 use paxos_ssh::cli::daemon;
 use paxos_ssh::config::Settings;
 use paxos_ssh::disk::files::Handle;
@@ -21,7 +21,7 @@ use support::failover::Pauses;
 use support::skip::skip;
 use support::time_limits;
 use support::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, NODES, PATIENCE, Quorums, pause, poll_until, run,
+    ALL_ROLES, CLUSTER, ChildGuard, Cluster, NODES, Quorums, WAIT_TIMEOUT, pause, poll_until, run,
 };
 
 /// How much slower than the baseline a node may respond, in any state. The baseline is a listener
@@ -46,7 +46,7 @@ const PAGES: [&str; 4] = ["/livez", "/readyz", "/startupz", "/metrics"];
 fn exchange(address: SocketAddr, request: &str, took: &mut Pauses) -> io::Result<String> {
     let begun = Instant::now();
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.write_all(request.as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -190,7 +190,7 @@ fn node_on_a_faulty_disk() {
 /// A node of a cluster, stopped and started again on a disk with faults.
 struct Faulty<'a> {
     directory: PathBuf,
-    process: Guarded,
+    process: ChildGuard,
     probed: Probed,
     cluster: &'a Cluster,
 }
@@ -208,7 +208,7 @@ impl<'a> Faulty<'a> {
         let log = fs::OpenOptions::new().append(true).open(directory.join("paxos.log"));
         let log = log.expect("it has a log");
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("a file")).stderr(log);
-        let process = Guarded(command.spawn().expect("it can be started"));
+        let process = ChildGuard(command.spawn().expect("it can be started"));
         Faulty { directory, process, probed: Probed::new(cluster, node), cluster }
     }
 
@@ -242,7 +242,7 @@ fn write_many(cluster: &Cluster, node: &str) {
         let _infallible = writeln!(lines, "put lag/{} {number}", number % 100);
     }
     let written = cluster.ssh_input(node, "paxos batch --window 1024", lines.as_bytes()).expect(0);
-    assert!(!written.out().contains("\"ok\":false"), "a write failed");
+    assert!(!written.stdout().contains("\"ok\":false"), "a write failed");
 }
 
 /// Starts a stopped node far behind the others, and returns its table row while it catches up.
@@ -264,8 +264,8 @@ fn start_lagging<'a>(cluster: &'a Cluster, node: &str) -> (Faulty<'a>, String) {
 
 #[test]
 fn every_state_has_its_answers() {
-    let _share = beside_one();
-    let cluster = steady::three_nodes();
+    let _permit = permit::timed();
+    let cluster = stable_leader::three_nodes();
     // The node that gets the faults must not lead, and the test writes through the first.
     cluster.ssh(NODES[1], &format!("paxos leader transfer {}", NODES[0])).expect(0);
     let (mut leader, mut follower) =
@@ -288,7 +288,7 @@ fn every_state_has_its_answers() {
 
     let node = NODES[2];
     cluster.signal(node, Signal::TERM);
-    cluster.wait_gone(node);
+    cluster.wait_for_exit(node);
     let mut faulty = Faulty::start(&cluster, node, &["unread"]);
     faulty.probed.wait("/startupz", "[-]log: reading the log, 0 %");
     rows.insert(0, faulty.probed.row("starts: reads its log"));
@@ -304,7 +304,7 @@ fn every_state_has_its_answers() {
     faulty.probed.wait("/readyz", "[-]vote");
     rows.push(faulty.probed.row("disk full"));
     cluster.ssh(node, "paxos put served yes").expect(0);
-    assert_eq!(cluster.ssh(node, "paxos get served").expect(0).out(), "yes\n");
+    assert_eq!(cluster.ssh(node, "paxos get served").expect(0).stdout(), "yes\n");
     faulty.end("full");
     faulty.probed.wait("/readyz", "[+]vote ok\n");
 
@@ -345,19 +345,19 @@ fn compare(rows: &[String]) {
 /// socket.
 #[test]
 fn a_node_waits_for_its_keys_and_goes_on_by_itself() {
-    let _share = beside_others();
-    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     for (flag, line) in [("--live", "loops"), ("--ready", "caught_up"), ("--startup", "log")] {
-        let answer = cluster.ssh("node1", &format!("paxos health {flag}")).expect(0).out();
+        let answer = cluster.ssh("node1", &format!("paxos health {flag}")).expect(0).stdout();
         assert!(answer.contains(&format!("[+]{line} ok\n")), "{answer}");
     }
     let directory = cluster.directory("node1");
     let paxos = || Command::new(directory.join("paxos"));
     let socket = directory.join("paxos.sock");
     let here = run(paxos().arg("--socket").arg(&socket).args(["health", "--ready"]), b"").expect(0);
-    assert!(here.out().ends_with("ok\n"), "{}", here.said());
+    assert!(here.stdout().ends_with("ok\n"), "{}", here.output());
     cluster.signal("node1", Signal::TERM);
-    cluster.wait_gone("node1");
+    cluster.wait_for_exit("node1");
 
     // Simulate a pod with a new, empty volume.
     let (keys, later) = (directory.join("keys"), directory.join("keys.later"));
@@ -365,7 +365,7 @@ fn a_node_waits_for_its_keys_and_goes_on_by_itself() {
     fs::remove_dir_all(directory.join("log")).expect("it had a log");
     let mut command = paxos();
     command.args(["node", "--wait-for-keys", "--config"]).arg(directory.join("config.yaml"));
-    let mut process = Guarded(command.stderr(Stdio::null()).spawn().expect("it ran from here"));
+    let mut process = ChildGuard(command.stderr(Stdio::null()).spawn().expect("it ran from here"));
     let mut probed = Probed::new(&cluster, "node1");
     assert_eq!(probed.wait("/startupz", "[+]keys ok: waiting for paxos-ctl deploy"), 200);
     assert_eq!(probed.wait("/readyz", "[-]keys: waiting for paxos-ctl deploy"), 503);

@@ -1,10 +1,12 @@
-//! Tests that measure time, and so run alongside at most one other test (see
-//! [`beside_one`](crate::beside_one)). The runner starts tests in name order and this module sorts
-//! last, so these tests wait only once for the others to finish.
+//! Tests that measure time. They take [`permit::timed`](crate::permit::timed) or an exclusive
+//! permit, so that other tests do not disturb them.
 
+mod autopilot;
 mod gossip;
 mod health;
-mod of_other_modules;
+mod leader_replacement;
+mod revocation;
 mod roles;
+mod sidecar;
 pub mod soak;
 mod three_nodes;

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Far longer than a local link takes to come up, but short enough that a failure is reported soon.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An upper bound on link-up events: two links to one peer, plus some reconnections.
 const LINKS_MAX: usize = 16;
@@ -176,7 +176,7 @@ impl Scene {
         let peers = Peers::start(options, seen);
         let address = self.address.to_string();
         peers.set_members(vec![PeerAddress { id: NodeId(1), name: "node1".to_owned(), address }]);
-        let up = tokio::time::timeout(PATIENCE, sees.recv()).await.unwrap();
+        let up = tokio::time::timeout(WAIT_TIMEOUT, sees.recv()).await.unwrap();
         assert_eq!(up, Some(NodeId(1)));
     }
 

@@ -34,7 +34,7 @@ const ME: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
 /// Far longer than an election or a write takes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Answer = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
@@ -93,9 +93,9 @@ impl Node {
         self.driver.finish();
     }
 
-    /// Advances time, syncing after every tick, until `done` holds or `PATIENCE` elapses.
+    /// Advances time, syncing after every tick, until `done` holds or `WAIT_TIMEOUT` elapses.
     fn pass_until(&mut self, done: impl Fn(&Node) -> bool) -> bool {
-        let end = self.clock.now() + PATIENCE;
+        let end = self.clock.now() + WAIT_TIMEOUT;
         while !done(self) && self.clock.now() < end {
             self.clock.advance(TICK);
             self.hear(Event::Tick);
@@ -113,7 +113,7 @@ impl Node {
     fn begin(&mut self, operation: Operation) -> Answer {
         let answer = Answer::default();
         let told = Arc::clone(&answer);
-        let (caller, deadline) = (caller("alice"), self.clock.now() + PATIENCE);
+        let (caller, deadline) = (caller("alice"), self.clock.now() + WAIT_TIMEOUT);
         let reply = Box::new(move |outcome| *told.lock().unwrap() = Some(outcome));
         self.hear(Event::Write(Write { caller, operation, request_id: None, deadline, reply }));
         answer
@@ -255,7 +255,7 @@ fn the_smallest_limit_counts_while_its_node_is_there() {
     assert!(!node.status().is_ailing, "nothing is wrong with this node");
     assert!(matches!(node.write(delete("a")), Ok(Outcome::Deleted { .. })));
     for _ in 0..2 {
-        node.pass(PATIENCE);
+        node.pass(WAIT_TIMEOUT);
     }
     assert_eq!(node.refusal("b"), None, "it is gone");
 
@@ -270,21 +270,21 @@ fn the_smallest_limit_counts_while_its_node_is_there() {
 fn a_node_announces_its_space_only_while_little_is_left() {
     let mut node = Node::leading(true);
     node.limit(1);
-    node.pass(PATIENCE);
+    node.pass(WAIT_TIMEOUT);
     assert_eq!(node.told(), [], "older programs do not know this message");
     node.limit(1 << 20);
     for to in [2, 3] {
         node.write(Operation::RaiseVersion { to }).unwrap();
     }
-    node.pass(PATIENCE);
+    node.pass(WAIT_TIMEOUT);
     assert_eq!(node.told(), []);
     node.limit(1);
-    node.pass(PATIENCE);
+    node.pass(WAIT_TIMEOUT);
     let (told, memory) = (node.told(), node.memory());
     assert!((2..=3).contains(&told.len()), "{told:?}");
     assert_eq!((told[0].store_bytes, told[0].store_bytes_max), (memory, memory + 1));
     node.limit(1 << 20);
-    node.pass(PATIENCE);
+    node.pass(WAIT_TIMEOUT);
     let told = node.told();
     assert!(told.len() == 1 && told[0].store_bytes_max > 1 << 20, "{told:?}");
 }

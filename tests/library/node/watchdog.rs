@@ -33,7 +33,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use support::disk::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use support::disk::{Faults, SMALL, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
 
 /// A stall threshold shorter than in production, to keep the tests fast.
 const LIMIT: Duration = Duration::from_millis(100);
@@ -170,7 +170,7 @@ impl Node {
                 }
             }
         };
-        let exit = tokio::time::timeout(PATIENCE, all).await.expect("the session hangs");
+        let exit = tokio::time::timeout(WAIT_TIMEOUT, all).await.expect("the session hangs");
         (exit, String::from_utf8(out).unwrap())
     }
 
@@ -183,7 +183,7 @@ impl Node {
             if wanted(&status) {
                 return (exit, status);
             }
-            assert!(started.elapsed() < PATIENCE, "{what}: still {status}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "{what}: still {status}");
             tokio::task::yield_now().await;
         }
     }
@@ -214,7 +214,7 @@ async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
     );
 
     node.gate.set(true);
-    let (handle, deadline) = (node.handle.clone(), Instant::now() + PATIENCE);
+    let (handle, deadline) = (node.handle.clone(), Instant::now() + WAIT_TIMEOUT);
     let writing =
         tokio::spawn(async move { Backend::replicate(&handle, "local", put(), deadline).await });
     let is_named = |status: &Value| status["stalled"][0]["loop"] == "node";
@@ -238,7 +238,7 @@ async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
     }
     // A leader's shutdown waits for this transfer, so the transfer must time out.
     let transfer = Backend::transfer(&node.handle, None, Instant::now());
-    let transferred = tokio::time::timeout(PATIENCE, transfer).await.expect("it hangs, too");
+    let transferred = tokio::time::timeout(WAIT_TIMEOUT, transfer).await.expect("it hangs, too");
     assert!(matches!(transferred, Err(RequestError::UnknownOutcome(_))), "{transferred:?}");
 
     node.gate.set(false);
@@ -269,7 +269,7 @@ fn a_sync_that_does_not_come_back_is_named_and_its_end_is_seen() {
     let until = |what: &str, holds: &dyn Fn() -> bool| {
         let started = Instant::now();
         while !holds() {
-            assert!(started.elapsed() < PATIENCE, "{what}: {:?}", watchdog.stalls());
+            assert!(started.elapsed() < WAIT_TIMEOUT, "{what}: {:?}", watchdog.stalls());
             std::thread::yield_now();
         }
     };

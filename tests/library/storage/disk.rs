@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
-use support::disk::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use support::disk::{Barrier, Faults, SMALL, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
 use tempfile::TempDir;
 
 /// Sizes from the file format, duplicated here so that a format change fails the tests.
@@ -55,7 +55,7 @@ impl Opened {
     fn wait_durable(&mut self, end: LogPosition) {
         self.log.sync();
         loop {
-            match self.events.recv_timeout(PATIENCE).expect("an event comes") {
+            match self.events.recv_timeout(WAIT_TIMEOUT).expect("an event comes") {
                 LogEvent::Durable { position, .. } if position >= end => return,
                 _ => {}
             }
@@ -80,7 +80,7 @@ pub(crate) fn try_open(
         SMALL,
         files,
         metrics.clone(),
-        beat_of(&Watchdog::default(), PATIENCE),
+        beat_of(&Watchdog::default(), WAIT_TIMEOUT),
         on_event,
     );
     let (log, recovered) = opened?;
@@ -284,7 +284,7 @@ impl Opened {
     /// The next entries that were read for a peer.
     pub(crate) fn read_back(&self) -> ReadBack {
         loop {
-            let event = self.events.recv_timeout(PATIENCE).expect("an event comes");
+            let event = self.events.recv_timeout(WAIT_TIMEOUT).expect("an event comes");
             if let LogEvent::ReadBack(read) = event {
                 return read;
             }
@@ -367,7 +367,7 @@ fn a_read_that_hangs_holds_up_neither_writes_nor_the_end() {
     log.write(vec![accepted(4, b"four")]);
     let began = Instant::now();
     drop(log);
-    assert!(began.elapsed() < PATIENCE / 2, "the log waits for a disk that hangs");
+    assert!(began.elapsed() < WAIT_TIMEOUT / 2, "the log waits for a disk that hangs");
     disk.0.close(false);
     assert_eq!(open(directory.path()).recovered.end, LogPosition(6));
 }
@@ -696,7 +696,7 @@ impl Faults for Gate {
             self.syncs.fetch_add(1, Ordering::SeqCst);
             self.entered.lock().unwrap().send(()).unwrap();
             // A failed test never opens the gate; its log must still be able to shut down.
-            let _ = self.leave.lock().unwrap().recv_timeout(PATIENCE);
+            let _ = self.leave.lock().unwrap().recv_timeout(WAIT_TIMEOUT);
         }
         file.sync()
     }
@@ -716,7 +716,7 @@ fn appends_during_a_sync_share_the_next() {
     let mut log = try_open(directory.path(), owner(), faulty(gate.clone())).unwrap();
     gate.closed.store(true, Ordering::SeqCst);
     log.append(vec![genesis()]);
-    was_entered.recv_timeout(PATIENCE).unwrap();
+    was_entered.recv_timeout(WAIT_TIMEOUT).unwrap();
     for slot in 1..=50 {
         log.append(vec![accepted(slot, b"value"), Record::Chosen(Slot(slot))]);
     }
@@ -724,8 +724,8 @@ fn appends_during_a_sync_share_the_next() {
     assert_eq!(log.log.read(Slot(50), Slot(50), 1).unwrap(), [entry(b"value")]);
     assert!(log.events.try_recv().is_err(), "nothing is durable while the sync runs");
     may_leave.send(()).unwrap();
-    was_entered.recv_timeout(PATIENCE).unwrap();
-    let LogEvent::Durable { position, .. } = log.events.recv_timeout(PATIENCE).unwrap() else {
+    was_entered.recv_timeout(WAIT_TIMEOUT).unwrap();
+    let LogEvent::Durable { position, .. } = log.events.recv_timeout(WAIT_TIMEOUT).unwrap() else {
         panic!("durability is reported");
     };
     assert_eq!(position, LogPosition(1));
@@ -777,14 +777,14 @@ fn a_full_disk_loses_nothing_and_recovers_when_space_returns() {
         records.extend(batch.clone());
         log.append(batch);
     }
-    assert_eq!(log.events.recv_timeout(PATIENCE).unwrap(), LogEvent::Full);
+    assert_eq!(log.events.recv_timeout(WAIT_TIMEOUT).unwrap(), LogEvent::Full);
     assert_eq!(log.log.read(Slot(200), Slot(200), 1).unwrap(), [entry(&[200; 400])]);
     assert!(log.events.try_recv().is_err(), "nothing becomes durable without room");
     let metrics = log.metrics.clone();
     assert_eq!((metrics.disk_full.get(), metrics.segments.get()), (1, 1));
     assert!(metrics.queued_bytes.get() > 200 * 400);
     disk.full.store(false, Ordering::SeqCst);
-    assert_eq!(log.events.recv_timeout(PATIENCE).unwrap(), LogEvent::Room);
+    assert_eq!(log.events.recv_timeout(WAIT_TIMEOUT).unwrap(), LogEvent::Room);
     log.wait_durable(LogPosition(records.len() as u64));
     drop(log);
     assert_eq!((metrics.disk_full.get(), metrics.queued_bytes.get()), (0, 0));
@@ -806,7 +806,7 @@ fn a_log_without_room_ends_when_its_node_does_and_keeps_what_was_durable() {
     log.write(vec![genesis()]);
     disk.full.store(true, Ordering::SeqCst);
     log.append(vec![accepted(1, &[1; 400])]);
-    assert_eq!(log.events.recv_timeout(PATIENCE).unwrap(), LogEvent::Full);
+    assert_eq!(log.events.recv_timeout(WAIT_TIMEOUT).unwrap(), LogEvent::Full);
     drop(log);
     assert_eq!(open(directory.path()).recovered, replayed(&[genesis()]));
 }
@@ -821,7 +821,7 @@ fn a_queue_that_is_too_long_is_reported() {
         LogSettings { segment_bytes: 16 << 20 },
         faulty(disk.clone()),
         LogMetrics::default(),
-        beat_of(&Watchdog::default(), PATIENCE),
+        beat_of(&Watchdog::default(), WAIT_TIMEOUT),
         |_| {},
     )
     .unwrap();

@@ -25,7 +25,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use support::disk::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use support::disk::{Barrier, Faults, SMALL, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
 
 /// The offset of the format version in a segment's header.
 const VERSION_AT: usize = 8;
@@ -45,7 +45,7 @@ fn try_open_after(
     settings: LogSettings,
     history: Vec<Record<Bytes>>,
 ) -> Result<Stepped, LogError> {
-    let (metrics, beat) = (LogMetrics::default(), beat_of(&Watchdog::default(), PATIENCE));
+    let (metrics, beat) = (LogMetrics::default(), beat_of(&Watchdog::default(), WAIT_TIMEOUT));
     let kernel = Arc::new(Kernel);
     let opened = open_stepped(directory, owner(), settings, kernel, metrics.clone(), beat)?;
     let (log, writer, recovered) = opened;
@@ -357,7 +357,7 @@ fn choose_and_truncate(log: &mut Opened, slots: RangeInclusive<u64>) {
 fn write_until_segments_are(log: &mut Opened, directory: &Path, most: usize) {
     let begun = Instant::now();
     while segments(directory).len() > most {
-        assert!(begun.elapsed() < PATIENCE, "nothing is deleted");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "nothing is deleted");
         log.write(vec![Record::Promised(ballot(101))]);
         std::thread::sleep(Duration::from_millis(5));
     }

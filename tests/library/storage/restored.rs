@@ -28,7 +28,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
-use support::disk::{PATIENCE, SMALL, beat_of, genesis, owner};
+use support::disk::{SMALL, WAIT_TIMEOUT, beat_of, genesis, owner};
 
 const ME: NodeId = NodeId(1);
 
@@ -102,7 +102,7 @@ fn begin(directory: &Path) -> (Recovered<Bytes>, Result<(), FoundingError>) {
 
 fn open(directory: &Path) -> (DiskLog, Recovered<Bytes>, Receiver<LogEvent>) {
     let (sender, events) = sync_channel(8);
-    let beat = beat_of(&Watchdog::default(), PATIENCE);
+    let beat = beat_of(&Watchdog::default(), WAIT_TIMEOUT);
     let on_event = move |event| _ = sender.try_send(event);
     let (path, metrics) = (directory.join("log"), LogMetrics::default());
     let opened = open_with(&path, owner(), SMALL, Arc::new(Kernel), metrics, beat, on_event);
@@ -157,7 +157,7 @@ fn a_crash_between_the_first_two_records_leaves_no_node_that_begins_with_nothing
     assert!(recovered.genesis.is_none());
     log.append(vec![genesis()]);
     log.sync();
-    events.recv_timeout(PATIENCE).unwrap();
+    events.recv_timeout(WAIT_TIMEOUT).unwrap();
     drop(log);
     let (recovered, begun) = begin(directory.path());
     begun.unwrap();

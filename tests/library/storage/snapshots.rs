@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
-use support::disk::{Faults, PATIENCE, beat_of, faulty, genesis};
+use support::disk::{Faults, WAIT_TIMEOUT, beat_of, faulty, genesis};
 
 const CLUSTER: ClusterId = ClusterId(5);
 
@@ -512,7 +512,7 @@ fn a_thread_writes_the_newest_snapshot_and_reports_it() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path().join("data").join("store");
     let (sender, events) = channel();
-    let beat = beat_of(&Watchdog::default(), PATIENCE);
+    let beat = beat_of(&Watchdog::default(), WAIT_TIMEOUT);
     let on_event = move |event| _ = sender.send(event);
     let opened = open(&directory, CLUSTER, true, Arc::new(Kernel), beat, on_event);
     let mut snapshots = opened.unwrap();
@@ -522,15 +522,15 @@ fn a_thread_writes_the_newest_snapshot_and_reports_it() {
         snapshots.take(filled.snapshot());
     }
     loop {
-        match events.recv_timeout(PATIENCE).unwrap() {
+        match events.recv_timeout(WAIT_TIMEOUT).unwrap() {
             SnapshotEvent::Taken { slot, .. } if slot == filled.store.applied() => break,
             SnapshotEvent::Taken { .. } => {}
             other => panic!("{other:?}"),
         }
     }
     snapshots.read_for_peer(PieceWanted { to: NodeId(2), slot: None, offset: 0 });
-    let piece = events.recv_timeout(PATIENCE).unwrap();
+    let piece = events.recv_timeout(WAIT_TIMEOUT).unwrap();
     assert!(matches!(piece, SnapshotEvent::Piece(NodeId(2), _)), "{piece:?}");
     drop(snapshots);
-    assert!(events.recv_timeout(PATIENCE).is_err(), "the thread has ended");
+    assert!(events.recv_timeout(WAIT_TIMEOUT).is_err(), "the thread has ended");
 }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::{fs, io};
-use support::disk::{Faults, PATIENCE, beat_of, faulty, genesis, owner};
+use support::disk::{Faults, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
 use tempfile::TempDir;
 
 const TINY: u64 = 8 << 10;
@@ -52,7 +52,8 @@ impl Faults for Counting {
 type Opened = (DiskLog, Writer, Recovered<Bytes>);
 
 fn open(directory: &Path, segment_bytes: u64, disk: Arc<Counting>) -> Result<Opened, LogError> {
-    let (beat, settings) = (beat_of(&Watchdog::default(), PATIENCE), LogSettings { segment_bytes });
+    let (beat, settings) =
+        (beat_of(&Watchdog::default(), WAIT_TIMEOUT), LogSettings { segment_bytes });
     open_stepped(directory, owner(), settings, faulty(disk), LogMetrics::default(), beat)
 }
 

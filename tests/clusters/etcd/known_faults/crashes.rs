@@ -2,15 +2,15 @@
 
 use super::rig::with_rig;
 use super::{changes_from, compact, equal_stores, put_op, retried, revision_of, write};
-use crate::etcd::api::client::Client;
-use crate::etcd::api::messages::{
-    DeleteRequest, Done, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchResponse,
-};
-use crate::etcd::api::methods::Method;
-use crate::etcd::api::status::{Status, UNAVAILABLE};
 use crate::etcd::services::one_node;
 use crate::etcd::{Server, Stream, all_keys, block_on};
 use bytes::Bytes;
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::messages::{
+    DeleteRequest, Done, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchResponse,
+};
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,7 +24,7 @@ const DELETE: i32 = 1;
 
 fn crash(cluster: &Cluster, nodes: &[&'static str]) {
     nodes.iter().for_each(|node| cluster.kill(node));
-    nodes.iter().for_each(|node| cluster.start(node));
+    nodes.iter().for_each(|node| cluster.start_node(node));
 }
 
 #[derive(Default)]
@@ -84,7 +84,7 @@ fn crashes_under_load_leave_equal_stores() {
 
 #[test]
 fn a_single_node_keeps_acknowledged_writes() {
-    let _others = crate::beside_others();
+    let _permit = crate::permit::ordinary();
     let cluster = one_node();
     let sidecars = [(); 2].map(|()| Server::sidecar(&cluster));
     block_on(async {

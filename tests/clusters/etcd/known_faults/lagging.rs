@@ -5,14 +5,14 @@ use super::{
     PROGRESS, advance, changes_from, compact, equal_stores, expect_events, read_all, retried,
     revision_of, write,
 };
-use crate::etcd::api::client::Client;
-use crate::etcd::api::messages::{
-    Done, Empty, GrantRequest, PutRequest, RangeRequest, Renewed, WatchCreate, WatchResponse,
-};
-use crate::etcd::api::methods::Method;
-use crate::etcd::api::status::Status;
 use crate::etcd::users::log_in;
 use crate::etcd::{Stream, all_changes, all_keys, ask_for_progress, create};
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::messages::{
+    Done, Empty, GrantRequest, PutRequest, RangeRequest, Renewed, WatchCreate, WatchResponse,
+};
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::Status;
 use rustix::process::Signal;
 use support::NODES;
 use tokio::task::JoinHandle;
@@ -41,7 +41,7 @@ fn a_watch_gets_each_event_once_across_a_snapshot() {
             expect_events(stream, 11..=20).await;
         }
         rig.cluster.kill(NODES[BEHIND]);
-        rig.cluster.start(NODES[BEHIND]);
+        rig.cluster.start_node(NODES[BEHIND]);
         write(&clients[BEHIND], 21..=21, 1).await;
         expect_events(&mut streams[BEHIND], 21..=21).await;
         expect_events(&mut Stream::watch(&clients[BEHIND], changes_from(2)).await, 2..=21).await;

@@ -6,16 +6,16 @@ mod lagging;
 mod rig;
 mod streams;
 
-use super::api::client::Client;
-use super::api::frames::Message;
-use super::api::messages::{
+use super::{Stream, all_changes, all_keys, with_timeout};
+use futures::future::join_all;
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::frames::Message;
+use paxos_ssh::internal::etcd::messages::{
     AtRevision, Compare, Done, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
     WatchCreate, WatchResponse,
 };
-use super::api::methods::Method;
-use super::api::status::{Status, UNAVAILABLE};
-use super::{Stream, all_changes, all_keys, soon};
-use futures::future::join_all;
+use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
 use std::ops::RangeInclusive;
 
 /// The `watch_id` of a requested progress notification.
@@ -35,7 +35,7 @@ async fn retried<A: Message>(
             }
         }
     };
-    soon(Box::pin(asking)).await
+    with_timeout(Box::pin(asking)).await
 }
 
 async fn read_all(client: &Client, serializable: bool) -> RangeResponse {
@@ -60,7 +60,7 @@ async fn equal_stores(clients: &[Client]) -> RangeResponse {
             }
         }
     };
-    soon(level).await
+    with_timeout(level).await
 }
 
 fn put_op(key: String, bytes: usize) -> RequestOp {

@@ -5,13 +5,13 @@
 //! connections, and each sidecar is given the real port of its own node.
 
 use super::{equal_stores, put_op, retried};
-use crate::etcd::api::client::Client;
-use crate::etcd::api::messages::{Done, TxnRequest};
-use crate::etcd::api::methods::Method;
 use crate::etcd::{Server, block_on};
 use crate::wall_clock::soak::proxy::{Network, Ports};
 use crate::wall_clock::soak::rig::inventory;
 use crate::wall_clock::soak::stream::Shape;
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::messages::{Done, TxnRequest};
+use paxos_ssh::internal::etcd::methods::Method;
 use std::fs;
 use support::{Cluster, NODES, free_port, poll_until};
 
@@ -33,7 +33,7 @@ fn peers(node: usize) -> [usize; 2] {
 
 /// Runs a test with a client for each node. The store is empty, at revision 1.
 pub(super) fn with_rig(test: impl AsyncFnOnce(&Rig, &[Client])) {
-    let _others = crate::beside_others();
+    let _permit = crate::permit::ordinary();
     let rig = Rig::found();
     let sidecars = [0, 1, 2].map(|node| rig.sidecar(&[node], "--etcd-auth=none"));
     block_on(async {
@@ -45,10 +45,10 @@ pub(super) fn with_rig(test: impl AsyncFnOnce(&Rig, &[Client])) {
 
 impl Rig {
     fn found() -> Rig {
-        let cluster = Cluster::planned(NODES.to_vec());
+        let cluster = Cluster::undeployed(NODES.to_vec());
         let ports = NODES.map(|_| Ports { known: free_port(), own: free_port() });
         let network = Network::around(&cluster, &ports);
-        cluster.found_by(&inventory(&ports));
+        cluster.deploy_inventory(&inventory(&ports));
         let mut config = fs::read_to_string(cluster.ssh_config()).unwrap();
         for (node, Ports { known, own }) in ports.iter().enumerate() {
             config = config.replace(&format!("Port {known}\n"), &format!("Port {own}\n"));
@@ -100,7 +100,7 @@ impl Rig {
 
     fn metric(&self, node: usize, name: &str) -> u64 {
         poll_until(name, || {
-            let page = self.cluster.ssh(NODES[node], "paxos metrics --format prometheus").out();
+            let page = self.cluster.ssh(NODES[node], "paxos metrics --format prometheus").stdout();
             page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
         })
     }

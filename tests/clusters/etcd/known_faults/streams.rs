@@ -2,10 +2,10 @@
 
 use super::rig::with_rig;
 use super::{PROGRESS, advance, changes_from, compact, retried, write};
-use crate::etcd::api::client::Client;
-use crate::etcd::api::messages::{Done, RangeRequest, WatchCreate, WatchResponse};
-use crate::etcd::api::methods::Method;
 use crate::etcd::{Stream, all_keys, ask_for_progress, create};
+use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::messages::{Done, RangeRequest, WatchCreate, WatchResponse};
+use paxos_ssh::internal::etcd::methods::Method;
 use std::collections::BTreeMap;
 
 /// The revisions up to `LAST` take 10 MiB: several pages, and more than a stream buffers.

@@ -3,12 +3,12 @@
 use super::PROPOSERS;
 use super::losses::waiting;
 use crate::history::Clients;
-use crate::times_from_environment;
+use crate::number_from_environment;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 use support::failover::Pauses;
 use support::workload::{self, Workload};
-use support::{ALL_ROLES, Cluster, PATIENCE, Quorums, poll_until};
+use support::{ALL_ROLES, Cluster, Quorums, WAIT_TIMEOUT, poll_until};
 
 /// Every kind of node there is.
 const MIXED: [(&str, &str); 8] = [
@@ -31,8 +31,8 @@ const ANSWERS_BETWEEN: usize = 300;
 /// Writes through three kinds of node while nodes are killed and restarted one at a time. Every
 /// second victim is the leader.
 pub fn one_after_the_other() {
-    let cluster = Cluster::found_with(&MIXED, Quorums::Majority);
-    let length = times_from_environment("PAXOS_TEST_ROLE_SECONDS", 10);
+    let cluster = Cluster::start_with(&MIXED, Quorums::Majority);
+    let length = number_from_environment("PAXOS_TEST_ROLE_SECONDS", 10);
     let end = Instant::now() + Duration::from_secs(length.into());
     let work = Workload::start_at(&cluster, &WRITERS);
     work.next_acknowledged(Instant::now());
@@ -48,8 +48,8 @@ pub fn one_after_the_other() {
         let killed = Instant::now();
         cluster.signal(victim, Signal::KILL);
         pauses.add(work.next_acknowledged(killed));
-        cluster.wait_gone(victim);
-        cluster.start(victim);
+        cluster.wait_for_exit(victim);
+        cluster.start_node(victim);
         poll_until(&format!("{victim} is back"), || {
             cluster.status(victim).filter(|status| status["health"] == "healthy")
         });
@@ -70,24 +70,24 @@ pub fn one_after_the_other() {
 /// Restarts all proposers at once, so that each has a new incarnation and knows no leader. A
 /// request that was already pending must still complete.
 pub fn all_proposers_at_once(cluster: &Cluster) {
-    let times = times_from_environment("PAXOS_TEST_DEADLOCKS", 3);
+    let times = number_from_environment("PAXOS_TEST_DEADLOCKS", 3);
     let mut waited = Pauses::default();
     let mut elected = Pauses::default();
     for round in 0..times {
         PROPOSERS.iter().for_each(|node| cluster.signal(node, Signal::KILL));
-        PROPOSERS.iter().for_each(|node| cluster.wait_gone(node));
+        PROPOSERS.iter().for_each(|node| cluster.wait_for_exit(node));
         let node = ["c1", "a1", "l1"][round as usize % 3];
         std::thread::scope(|scope| {
-            let limit = PATIENCE.as_secs();
+            let limit = WAIT_TIMEOUT.as_secs();
             let put = format!("paxos put deadlock/{round} v --timeout {limit}s");
             let begun = Instant::now();
             let put = scope.spawn(move || cluster.ssh(node, &put));
             waiting(cluster, node);
             let started = Instant::now();
-            PROPOSERS.iter().for_each(|node| cluster.start(node));
+            PROPOSERS.iter().for_each(|node| cluster.start_node(node));
             let put = put.join().expect("it does not panic");
             let now = Instant::now();
-            assert!(!put.said().to_lowercase().contains("not the leader"), "{}", put.said());
+            assert!(!put.output().to_lowercase().contains("not the leader"), "{}", put.output());
             put.expect(0);
             waited.add(now - begun);
             elected.add(now - started);
@@ -117,8 +117,8 @@ pub fn disturb(cluster: &Cluster, clients: &Clients) {
             cluster.signal(victim, signal);
             more(ANSWERS_BETWEEN);
             if signal == Signal::KILL {
-                cluster.wait_gone(victim);
-                cluster.start(victim);
+                cluster.wait_for_exit(victim);
+                cluster.start_node(victim);
             } else {
                 cluster.signal(victim, Signal::CONT);
             }

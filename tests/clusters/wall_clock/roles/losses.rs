@@ -3,23 +3,23 @@
 use super::{ACCEPTORS, LEARNERS, ON_THE_WAY, PROPOSERS};
 use std::time::Duration;
 use support::time_limits;
-use support::{Cluster, PATIENCE, Ran, poll_until};
+use support::{Cluster, CommandOutput, WAIT_TIMEOUT, poll_until};
 
 /// The error that no client may ever get.
 const NEVER: &str = "not the leader";
 
 /// Sends a request and asserts that it succeeds.
 #[track_caller]
-fn served(cluster: &Cluster, node: &str, words: &str) -> Ran {
+fn served(cluster: &Cluster, node: &str, words: &str) -> CommandOutput {
     let ran = cluster.ssh(node, &format!("{words} --timeout 20s"));
-    assert!(!ran.said().to_lowercase().contains(NEVER), "{}", ran.said());
+    assert!(!ran.output().to_lowercase().contains(NEVER), "{}", ran.output());
     ran.expect(0)
 }
 
 /// Restarts these nodes and waits until the cluster is healthy.
 #[track_caller]
 fn start(cluster: &Cluster, nodes: &[&'static str]) {
-    nodes.iter().for_each(|node| cluster.start(node));
+    nodes.iter().for_each(|node| cluster.start_node(node));
     cluster.wait_healthy();
 }
 
@@ -33,7 +33,7 @@ pub fn any_one_node_may_die(cluster: &Cluster) {
         for node in ["c1", "a1", "p1", "l1"].into_iter().filter(|node| *node != victim) {
             let key = format!("without-{victim}/{node}");
             served(cluster, node, &format!("paxos put {key} v"));
-            assert_eq!(served(cluster, node, &format!("paxos get {key}")).out(), "v\n");
+            assert_eq!(served(cluster, node, &format!("paxos get {key}")).stdout(), "v\n");
         }
         let status = cluster.status("c1").expect("it answers");
         assert_eq!(status["health"], "degraded", "without {victim}: {status}");
@@ -46,7 +46,7 @@ pub fn a_leader_and_an_acceptor_may_die(cluster: &Cluster) {
     let victims = [cluster.leader(), "a2"];
     victims.into_iter().for_each(|node| cluster.kill(node));
     served(cluster, "c1", "paxos put without-two v");
-    assert_eq!(served(cluster, "a1", "paxos get without-two").out(), "v\n");
+    assert_eq!(served(cluster, "a1", "paxos get without-two").stdout(), "v\n");
     start(cluster, &victims);
 }
 
@@ -60,10 +60,10 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
     for node in ["c1", "p1", "a1"] {
         let put = cluster.ssh(node, &format!("paxos put lost/{node} v --timeout 1s"));
         time_limits::check("the refusal", put.took, Duration::from_secs(1) + ON_THE_WAY);
-        match put.exit() {
+        match put.code() {
             69 => certainly_not.push(node),
             74 => perhaps.push(node),
-            _ => panic!("exit {}: {}", put.exit(), put.said()),
+            _ => panic!("exit {}: {}", put.code(), put.output()),
         }
         let get = cluster.ssh(node, "paxos get kept --timeout 1s").expect(69);
         time_limits::check("the refusal", get.took, Duration::from_secs(1) + ON_THE_WAY);
@@ -75,7 +75,7 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
     assert!(status["why"].as_str().is_some_and(|why| why.contains("store")), "{status}");
     // Requests sent now wait, and complete when a learner is back.
     std::thread::scope(|scope| {
-        let limit = PATIENCE.as_secs();
+        let limit = WAIT_TIMEOUT.as_secs();
         let put = format!("paxos put waited v --timeout {limit}s");
         let put = scope.spawn(move || cluster.ssh("c1", &put));
         let get = format!("paxos get kept --timeout {limit}s");
@@ -84,11 +84,11 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
         waiting(cluster, "p1");
         start(cluster, &LEARNERS);
         put.join().expect("it does not panic").expect(0);
-        assert_eq!(get.join().expect("it does not panic").expect(0).out(), "v\n");
+        assert_eq!(get.join().expect("it does not panic").expect(0).stdout(), "v\n");
     });
     for node in ["c1", "l1", "l2", "p1"] {
-        assert_eq!(served(cluster, node, "paxos get kept").out(), "v\n");
-        assert_eq!(served(cluster, node, "paxos get waited").out(), "v\n");
+        assert_eq!(served(cluster, node, "paxos get kept").stdout(), "v\n");
+        assert_eq!(served(cluster, node, "paxos get waited").stdout(), "v\n");
         for other in &certainly_not {
             cluster.ssh(node, &format!("paxos get lost/{other}")).expect(3);
         }
@@ -99,7 +99,7 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
 #[track_caller]
 pub fn waiting(cluster: &Cluster, node: &str) {
     poll_until(&format!("a request waits at {node}"), || {
-        let page = cluster.ssh(node, "paxos metrics").out();
+        let page = cluster.ssh(node, "paxos metrics").stdout();
         let counts = page.lines().filter(|line| line.contains("requests_pending"));
         let mut counts = counts.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok());
         counts.any(|count| count > 0).then_some(())
@@ -115,7 +115,7 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
     others.iter().for_each(|node| cluster.kill(node));
     for (number, node) in [leader, left].into_iter().enumerate() {
         served(cluster, node, &format!("paxos put two/{number} v"));
-        assert_eq!(served(cluster, node, &format!("paxos get two/{number}")).out(), "v\n");
+        assert_eq!(served(cluster, node, &format!("paxos get two/{number}")).stdout(), "v\n");
     }
     for node in [leader, left] {
         let status = poll_until("it misses the three", || {
@@ -131,9 +131,9 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
 
     // Without their leader, neither two nor three nodes can elect another.
     cluster.kill(leader);
-    cluster.start(others[0]);
+    cluster.start_node(others[0]);
     let put = cluster.ssh(left, "paxos put nobody v --timeout 2s");
-    assert!([69, 74].contains(&put.exit()), "{}", put.said());
+    assert!([69, 74].contains(&put.code()), "{}", put.output());
     let status = poll_until("it says why nobody leads", || {
         let status = cluster.status(left)?;
         let why = status["why"].as_str()?;
@@ -141,22 +141,22 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
         (status["health"] == "no_quorum" && said).then_some(status)
     });
     assert!(status["leader"].is_null(), "{status}");
-    cluster.start(others[1]);
+    cluster.start_node(others[1]);
     poll_until("three are there", || {
         cluster.status(left).filter(|status| status["quorum"]["reachable"] == 3)
     });
     let refused = cluster.ssh(left, "paxos put nobody v --timeout 2s").expect(69);
     time_limits::check("the refusal", refused.took, Duration::from_secs(2) + ON_THE_WAY);
-    assert_eq!(cluster.ssh(left, "paxos health").exit(), 69);
+    assert_eq!(cluster.ssh(left, "paxos health").code(), 69);
 
     // Four nodes can elect a leader, and the writes that only two had accepted survive.
-    cluster.start(others[2]);
+    cluster.start_node(others[2]);
     served(cluster, left, "paxos put four v");
     for node in [left, others[0], others[1], others[2]] {
         for key in ["two/0", "two/1", "four"] {
-            assert_eq!(served(cluster, node, &format!("paxos get {key}")).out(), "v\n");
+            assert_eq!(served(cluster, node, &format!("paxos get {key}")).stdout(), "v\n");
         }
     }
     start(cluster, &[leader]);
-    assert_eq!(served(cluster, leader, "paxos get four").out(), "v\n");
+    assert_eq!(served(cluster, leader, "paxos get four").stdout(), "v\n");
 }

@@ -11,7 +11,7 @@ mod kills;
 mod losses;
 mod serving;
 
-use crate::{beside_one, beside_others, history, linearizable, steady, times_from_environment};
+use crate::{history, linearizable, number_from_environment, permit, stable_leader};
 use std::time::Duration;
 use support::{ALL_ROLES, Cluster, Quorums};
 
@@ -47,8 +47,8 @@ const FIVE: [(&str, &str); 5] = [
 #[test]
 #[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
 fn every_node_serves_whatever_its_role() {
-    let _share = beside_one();
-    let cluster = Cluster::found_with(&APART, Quorums::Majority);
+    let _permit = permit::timed();
+    let cluster = Cluster::start_with(&APART, Quorums::Majority);
     serving::every_node_says_what_it_is(&cluster);
     serving::every_node_takes_and_gives(&cluster);
     serving::long_lists_are_whole(&cluster);
@@ -60,32 +60,32 @@ fn every_node_serves_whatever_its_role() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the flexible quorums of the model checker"]
 fn a_small_quorum_keeps_writing_but_cannot_elect_a_leader() {
-    let _share = beside_one();
+    let _permit = permit::timed();
     let quorums = Quorums::Sizes { phase1: 4, phase2: 2 };
-    losses::two_of_five_write_on(&steady::found(&FIVE, quorums));
+    losses::two_of_five_write_on(&stable_leader::start(&FIVE, quorums));
 }
 
 #[test]
 #[ignore = "slow, so .ci/run runs it; see a_leader_may_die_hang_or_resign"]
 fn writes_happen_once_while_nodes_of_every_role_die() {
-    let _share = beside_one();
+    let _permit = permit::timed();
     kills::one_after_the_other();
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the simulator, and the other tests of roles"]
 fn a_request_outlives_all_proposers() {
-    let _share = beside_others();
-    kills::all_proposers_at_once(&Cluster::found_with(&APART, Quorums::Majority));
+    let _permit = permit::ordinary();
+    kills::all_proposers_at_once(&Cluster::start_with(&APART, Quorums::Majority));
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the simulator, and the other tests of roles"]
 fn client_histories_are_linearizable() {
-    let _share = beside_others();
-    let cluster = Cluster::found_with(&APART, Quorums::Majority);
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&APART, Quorums::Majority);
     let nodes = ["c1", "a1", "l1", "p1", "l2", "p2"];
-    let rounds = times_from_environment("PAXOS_TEST_HISTORIES", 1);
+    let rounds = number_from_environment("PAXOS_TEST_HISTORIES", 1);
     let mut record = history::Clients::record(&cluster, &nodes, |clients| {
         (0..rounds).for_each(|_| kills::disturb(&cluster, clients));
     });

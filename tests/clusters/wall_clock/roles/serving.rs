@@ -30,9 +30,9 @@ pub fn every_node_says_what_it_is(cluster: &Cluster) {
         }
         assert_eq!(status["members"].as_array().map(Vec::len), Some(APART.len()), "{status}");
         assert_eq!(status["health"], "healthy", "{status}");
-        let table = cluster.ssh(node, "paxos status").expect(0).out();
+        let table = cluster.ssh(node, "paxos status").expect(0).stdout();
         assert_eq!(table.contains("no store here"), !LEARNERS.contains(&node), "{table}");
-        assert_eq!(cluster.ssh(node, "paxos health").expect(0).out(), "healthy\n");
+        assert_eq!(cluster.ssh(node, "paxos health").expect(0).stdout(), "healthy\n");
     }
 }
 
@@ -53,8 +53,8 @@ pub fn every_node_takes_and_gives(cluster: &Cluster) {
         );
         let ran = cluster.ssh_input(writer, "paxos batch", batch.as_bytes()).expect(0);
         let answers: Vec<serde_json::Value> =
-            ran.out().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-        assert_eq!(answers.len(), 8, "{}", ran.said());
+            ran.stdout().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        assert_eq!(answers.len(), 8, "{}", ran.output());
         for (line, answer) in answers.iter().enumerate() {
             assert_eq!(answer["ok"] == true, line != 6, "line {line} at {writer}: {answer}");
         }
@@ -67,7 +67,7 @@ pub fn every_node_takes_and_gives(cluster: &Cluster) {
             .collect();
         assert_eq!(keys, ["k/1", "k/2"], "{writer}");
         assert_eq!(answers[6]["error"]["code"], "not_found", "{writer}");
-        let listed = cluster.ssh(reader, "paxos list k").expect(0).out();
+        let listed = cluster.ssh(reader, "paxos list k").expect(0).stdout();
         assert_eq!(listed, format!("k\t{value}x\nk/1\t{value}\n"), "{reader}");
     }
 }
@@ -83,9 +83,13 @@ pub fn long_lists_are_whole(cluster: &Cluster) {
     cluster.ssh_input("a1", "paxos batch --window 256", puts.as_bytes()).expect(0);
     for node in ["c1", "a2", "p1", "l1"] {
         let listed = cluster.ssh(node, "paxos list many/").expect(0);
-        assert!(listed.out() == expected, "at {node}: {} lines", listed.out().lines().count());
+        assert!(
+            listed.stdout() == expected,
+            "at {node}: {} lines",
+            listed.stdout().lines().count()
+        );
         let part = "paxos list many/ --after many/00997 --limit 1500 --keys-only";
-        let part = cluster.ssh(node, part).expect(0).out();
+        let part = cluster.ssh(node, part).expect(0).stdout();
         let wanted = (998..LISTED).map(|number| format!("many/{number:05}\n"));
         assert!(part == wanted.collect::<String>(), "at {node}: {} lines", part.lines().count());
     }

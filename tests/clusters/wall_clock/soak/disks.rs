@@ -119,7 +119,7 @@ impl Drop for Disks {
 
 /// Returns whether the node reports a full disk.
 pub fn is_full(cluster: &Cluster, node: &str) -> bool {
-    cluster.ssh(node, "paxos metrics").out().contains("\npaxos_log_disk_full 1")
+    cluster.ssh(node, "paxos metrics").stdout().contains("\npaxos_log_disk_full 1")
 }
 
 fn log(cluster: &Cluster, node: &str) -> PathBuf {

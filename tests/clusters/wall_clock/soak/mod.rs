@@ -32,7 +32,7 @@ use self::rig::{NODES, Rig};
 use self::stage::{Stage, last_until};
 use self::stream::Shape;
 use crate::history::{Clients, Pace, Record};
-use crate::{alone, linearizable};
+use crate::{linearizable, permit};
 use std::time::{Duration, Instant, SystemTime};
 use support::failover::Pauses;
 use support::random::Random;
@@ -205,14 +205,14 @@ fn judge(rig: &Rig, history: &[Write], mut record: Record) {
     );
     for at in &held {
         let lost = truth::lost(history, &at.once);
-        let lies = workload::lies(history, &at.once);
-        let first: Vec<&String> = lies.iter().take(10).collect();
+        let contradictions = workload::contradictions(history, &at.once);
+        let first: Vec<&String> = contradictions.iter().take(10).collect();
         assert!(
-            lies.is_empty(),
+            contradictions.is_empty(),
             "{}: {} lost, {} lies: {first:#?}",
             at.node,
             lost.len(),
-            lies.len()
+            contradictions.len()
         );
         let same = at.once == held[0].once && at.shared == held[0].shared;
         assert!(same, "{} holds something else than {}", at.node, held[0].node);
@@ -237,7 +237,7 @@ fn judge(rig: &Rig, history: &[Write], mut record: Record) {
 #[test]
 #[ignore = "slow, so .ci/run runs it; see a_leader_may_die_hang_or_resign"]
 fn what_clients_are_told_is_true_whatever_goes_wrong() {
-    let _alone = alone();
+    let _permit = permit::exclusive();
     let seed = seed();
     let length = Duration::from_secs(from_environment("PAXOS_TEST_SOAK_SECONDS").unwrap_or(12));
     println!("seed {seed}, {} s of faults", length.as_secs());

@@ -221,7 +221,7 @@ mod tests {
         node: TcpStream,
     }
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
     const A_WHILE: Duration = Duration::from_millis(200);
 
     fn line() -> Line {
@@ -231,7 +231,7 @@ mod tests {
         let client = TcpStream::connect(("127.0.0.1", ports.known)).expect("it listens");
         let (node, _) = listener.accept().expect("it is passed on");
         for stream in [&client, &node] {
-            stream.set_read_timeout(Some(PATIENCE)).expect("it is no zero");
+            stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("it is no zero");
         }
         Line { network, ports, client, node }
     }
@@ -255,7 +255,7 @@ mod tests {
         node.write_all(b"back").expect("the kernel takes it");
         assert_eq!(read(&mut client, 4), b"back");
         network.heal();
-        node.set_read_timeout(Some(PATIENCE)).expect("it is no zero");
+        node.set_read_timeout(Some(WAIT_TIMEOUT)).expect("it is no zero");
         assert_eq!(read(&mut node, 6), b"onetwo");
         drop(client);
         assert_eq!(node.read(&mut [0; 8]).expect("it is closed in order"), 0);

@@ -4,7 +4,7 @@ use super::faults::Kind;
 use crate::linearizable::Event;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use support::workload::{Told, Write};
+use support::workload::{Outcome, Write};
 
 /// An injected fault, with its start time and the time when all faults of its round were healed.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub struct Pause {
 
 /// The times at which writes were acknowledged, in order.
 pub fn acknowledgements(history: &[Write]) -> Vec<Instant> {
-    let done = history.iter().filter(|write| matches!(write.told, Told::Done(_)));
+    let done = history.iter().filter(|write| matches!(write.outcome, Outcome::Applied(_)));
     let mut times: Vec<Instant> = done.map(|write| write.ended).collect();
     times.sort();
     times

@@ -23,13 +23,13 @@ impl Rig {
     /// Creates the cluster and waits until it is healthy. `fills_disks` is `Ok` to mount fillable
     /// disks, or otherwise the reason for omitting them.
     pub fn found(fills_disks: Result<(), String>) -> Rig {
-        let mut cluster = Cluster::planned(NODES.to_vec());
-        cluster.keep_when_it_fails();
+        let mut cluster = Cluster::undeployed(NODES.to_vec());
+        cluster.keep_on_failure();
         let ports = NODES.map(|_| Ports { known: free_port(), own: free_port() });
         let network = Network::around(&cluster, &ports);
         let disks = fills_disks.and_then(|()| Disks::mount(&cluster));
         let rig = Rig { cluster, network, disks };
-        rig.cluster.found_by(&inventory(&ports));
+        rig.cluster.deploy_inventory(&inventory(&ports));
         rig
     }
 }
@@ -37,7 +37,7 @@ impl Rig {
 impl Drop for Rig {
     fn drop(&mut self) {
         // Disks must be unused when they are unmounted; the cluster's directory is removed last.
-        self.cluster.end();
+        self.cluster.kill_all();
         if let Ok(disks) = &self.disks
             && std::thread::panicking()
         {

@@ -137,9 +137,9 @@ impl Stage<'_> {
         match fault.kind {
             Kind::Killed | Kind::TwoKilled | Kind::AllKilled => {
                 for node in victims(fault.kind, met) {
-                    self.cluster.wait_gone(self.name(*node));
+                    self.cluster.wait_for_exit(self.name(*node));
                     self.network.refuse(*node, false);
-                    self.cluster.start(self.name(*node));
+                    self.cluster.start_node(self.name(*node));
                 }
             }
             Kind::Frozen => self.cluster.signal(self.name(met[0]), Signal::CONT),

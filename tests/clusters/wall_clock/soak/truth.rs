@@ -12,7 +12,7 @@ use crate::history::Clients;
 use crate::linearizable::{self, Event, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
-use support::workload::{self, Stored, Told, Write};
+use support::workload::{self, Outcome, Stored, Write};
 use support::{Cluster, poll_until};
 
 /// The final data of one node.
@@ -69,8 +69,9 @@ pub fn last_reads(events: &[Event], held: &Held) -> Vec<Event> {
 
 /// Returns the keys of acknowledged writes that are missing from the store.
 pub fn lost<'a>(history: &'a [Write], stored: &BTreeMap<String, Stored>) -> Vec<&'a str> {
-    let is_lost =
-        |write: &&Write| matches!(write.told, Told::Done(_)) && !stored.contains_key(&write.key);
+    let is_lost = |write: &&Write| {
+        matches!(write.outcome, Outcome::Applied(_)) && !stored.contains_key(&write.key)
+    };
     history.iter().filter(is_lost).map(|write| write.key.as_str()).collect()
 }
 
@@ -104,12 +105,12 @@ pub fn planted_lies_are_found(history: &[Write], held: &Held, events: &mut [Even
     let key = linearizable::plant_stale_read(events).expect("values were read twice");
     assert!(!explained(events, &key), "a stale read of {key} is not found");
 
-    let done = history.iter().find(|write| matches!(write.told, Told::Done(_)));
+    let done = history.iter().find(|write| matches!(write.outcome, Outcome::Applied(_)));
     let key = &done.expect("something was acknowledged").key;
     let mut without = held.once.clone();
     without.remove(key);
     assert_eq!(lost(history, &without), [key], "a lost write is not missed");
-    assert_eq!(workload::lies(history, &without).len(), 1, "a lost write is no lie");
+    assert_eq!(workload::contradictions(history, &without).len(), 1, "a lost write is no lie");
 }
 
 fn explained(events: &[Event], key: &str) -> bool {

@@ -8,8 +8,8 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use support::terminal::AtTerminal;
-use support::{Cluster, Guarded, NODES, free_port, poll_until, run};
+use support::terminal::TerminalProcess;
+use support::{ChildGuard, Cluster, NODES, free_port, poll_until, run};
 
 /// The maximum size of a value.
 const VALUE_BYTES_MAX: usize = 3 << 19;
@@ -51,12 +51,12 @@ pub const CHECKS: &[Check] = &[
 fn status_is_healthy_everywhere(cluster: &Cluster) {
     let mut leaders = Vec::new();
     for node in NODES {
-        assert!(cluster.ssh(node, "paxos status").expect(0).out().contains("healthy"));
+        assert!(cluster.ssh(node, "paxos status").expect(0).stdout().contains("healthy"));
         let status = cluster.ssh(node, "paxos status -o json").expect(0).json();
         assert_eq!(status["node"], node);
         assert_eq!(status["quorum"]["reachable"], 3, "{status}");
         leaders.push(status["leader"].clone());
-        assert_eq!(cluster.ssh(node, "paxos health").expect(0).out().trim(), "healthy");
+        assert_eq!(cluster.ssh(node, "paxos health").expect(0).stdout().trim(), "healthy");
     }
     assert!(leaders.iter().all(|leader| leader.is_string() && *leader == leaders[0]));
     let overview = cluster.ctl(&["status", "-o", "json"]).expect(0).json();
@@ -70,7 +70,7 @@ fn what_one_node_takes_another_gives(cluster: &Cluster) {
         cluster.ssh(writer, &format!("paxos put k {value}")).expect(0);
         for reader in NODES {
             let got = cluster.ssh(reader, "paxos get k").expect(0);
-            assert_eq!(got.out(), format!("{value}\n"), "written at {writer}, read at {reader}");
+            assert_eq!(got.stdout(), format!("{value}\n"), "written at {writer}, read at {reader}");
         }
     }
     let same = cluster.ssh("node2", "paxos put k v9 --if-value v2 -o json").expect(0);
@@ -86,7 +86,7 @@ fn what_one_node_takes_another_gives(cluster: &Cluster) {
     assert_eq!(again["revision"], first["revision"], "the retry was applied as well");
     let other = cluster.ssh("node3", "paxos put once other --request-id r1 -o json").expect(64);
     assert_eq!(other.json()["error"]["code"], "usage");
-    assert_eq!(cluster.ssh("node3", "paxos get once").expect(0).out(), "v\n");
+    assert_eq!(cluster.ssh("node3", "paxos get once").expect(0).stdout(), "v\n");
 }
 
 fn the_longest_request_id_serves(cluster: &Cluster) {
@@ -107,13 +107,13 @@ fn standard_input_keeps_every_byte(cluster: &Cluster) {
     let config = cluster.ssh_config();
     let line = "echo '{\"a\": 1}' | ssh -F \"$1\" -o BatchMode=yes node1 paxos put k -";
     run(Command::new("sh").args(["-c", line, "sh"]).arg(&config), b"").expect(0);
-    assert_eq!(cluster.ssh("node2", "paxos get k --raw").expect(0).out(), "{\"a\": 1}\n");
+    assert_eq!(cluster.ssh("node2", "paxos get k --raw").expect(0).stdout(), "{\"a\": 1}\n");
 }
 
 fn a_value_over_the_limit_is_refused(cluster: &Cluster) {
     let value = vec![b'x'; VALUE_BYTES_MAX + 1];
     let put = cluster.ssh_input("node1", "paxos put large -", &value).expect(64);
-    assert!(put.said().contains("too_large"), "{}", put.said());
+    assert!(put.output().contains("too_large"), "{}", put.output());
     let key = "k".repeat(5000);
     cluster.ssh("node1", &format!("paxos put {key} v")).expect(64);
     cluster.ssh("node1", "paxos get large").expect(3);
@@ -135,8 +135,8 @@ fn wrong_words_change_nothing(cluster: &Cluster) {
     ] {
         // Bypass the local shell, so that the node itself must report the syntax error.
         let ran = run(cluster.ssh_with(&cluster.ssh_config()).args(["node1", words]), b"");
-        assert_eq!(ran.exit(), 64, "{words}: {}", ran.said());
-        assert!(ran.said().contains("hint") || ran.said().contains("help"), "{}", ran.said());
+        assert_eq!(ran.code(), 64, "{words}: {}", ran.output());
+        assert!(ran.output().contains("hint") || ran.output().contains("help"), "{}", ran.output());
     }
     let error = cluster.ssh("node1", "paxos frobnicate -o json").expect(64).json();
     assert_eq!(error["ok"], false);
@@ -149,15 +149,15 @@ fn without_a_command_there_is_help(cluster: &Cluster) {
     for flags in [&["-T"][..], &["-tt"], &[]] {
         let mut ssh = cluster.ssh_with(&cluster.ssh_config());
         let ran = run(ssh.args(flags).arg("node1"), b"").expect(64);
-        assert!(ran.said().contains("ssh NODE paxos status"), "{flags:?}: {}", ran.said());
+        assert!(ran.output().contains("ssh NODE paxos status"), "{flags:?}: {}", ran.output());
     }
 }
 
 /// `ssh -F … WORDS…`, typed at a terminal.
-fn at_terminal(cluster: &Cluster, words: &[&str]) -> AtTerminal {
+fn at_terminal(cluster: &Cluster, words: &[&str]) -> TerminalProcess {
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     ssh.args(words);
-    AtTerminal::start(ssh)
+    TerminalProcess::start(ssh)
 }
 
 fn what_is_typed_at_a_terminal_arrives(cluster: &Cluster) {
@@ -166,11 +166,11 @@ fn what_is_typed_at_a_terminal_arrives(cluster: &Cluster) {
     put.press(b"one\r");
     put.until_shown("one\r\n");
     put.press(b"twi\x7fo\r\x04");
-    let (exit, screen, said) = put.end();
+    let (exit, screen, said) = put.finish();
     assert_eq!(exit, Some(0), "{screen}{said}");
     assert!(screen.contains("\r\nrevision "), "{screen:?}");
     let got = cluster.ssh("node2", "paxos get typed --raw").expect(0);
-    assert_eq!(got.out(), "one\ntwo\n");
+    assert_eq!(got.stdout(), "one\ntwo\n");
 }
 
 fn an_interrupt_stops_a_command(cluster: &Cluster) {
@@ -179,7 +179,7 @@ fn an_interrupt_stops_a_command(cluster: &Cluster) {
     put.press(b"one\r");
     put.until_shown("one\r\n");
     put.press(b"\x03");
-    let (exit, screen, said) = put.end();
+    let (exit, screen, said) = put.finish();
     assert_eq!(exit, Some(130), "{screen}{said}");
     assert!(screen.contains("^C\r\n"), "{screen:?}");
     cluster.ssh("node1", "paxos get stopped").expect(3);
@@ -190,11 +190,11 @@ fn lines_begin_at_the_left_of_a_terminal(cluster: &Cluster) {
         let ends = |end| text.matches(end).count();
         assert!(ends("\n") > 1 && ends("\n") == ends("\r\n"), "{text:?}");
     };
-    let (exit, screen, _) = at_terminal(cluster, &["-t", "node1", "paxos status"]).end();
+    let (exit, screen, _) = at_terminal(cluster, &["-t", "node1", "paxos status"]).finish();
     assert_eq!(exit, Some(0));
     no_staircase(&screen);
     // Without a command the client asks for a terminal as well.
-    let (exit, _, said) = at_terminal(cluster, &["node1"]).end();
+    let (exit, _, said) = at_terminal(cluster, &["node1"]).finish();
     assert_eq!(exit, Some(64));
     assert!(said.contains("ssh NODE paxos status"), "{said}");
     assert!(!said.contains("PTY allocation"), "{said}");
@@ -214,9 +214,9 @@ fn one_connection_serves_many(cluster: &Cluster) {
     };
     let mut master = over(&["-M", "-N", "node1"]);
     master.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let _master = Guarded(master.spawn().expect("ssh can be started"));
+    let _master = ChildGuard(master.spawn().expect("ssh can be started"));
     poll_until("the shared connection stands", || {
-        (run(&mut over(&["-O", "check", "node1"]), b"").exit() == 0).then_some(())
+        (run(&mut over(&["-O", "check", "node1"]), b"").code() == 0).then_some(())
     });
     std::thread::scope(|threads| {
         for number in 0..8 {
@@ -226,7 +226,7 @@ fn one_connection_serves_many(cluster: &Cluster) {
         }
     });
     let got = run(&mut over(&["node1", "paxos get mux7"]), b"").expect(0);
-    assert_eq!(got.out(), "v\n");
+    assert_eq!(got.stdout(), "v\n");
     // A failed command and a refused shell do not close the shared connection.
     run(&mut over(&["node1", "paxos nonsense"]), b"").expect(64);
     run(&mut over(&["node1"]), b"").expect(64);
@@ -258,12 +258,12 @@ fn config_with(cluster: &Cluster, name: &str, lines: &str) -> PathBuf {
 }
 
 /// Starts a private `ssh-agent` with these keys, and returns the process and its socket.
-fn agent(cluster: &Cluster, name: &str, keys: &[&Path]) -> (Guarded, PathBuf) {
+fn agent(cluster: &Cluster, name: &str, keys: &[&Path]) -> (ChildGuard, PathBuf) {
     let socket = cluster.path(name);
     let mut agent = Command::new("ssh-agent");
     agent.args(["-D", "-a"]).arg(&socket);
     agent.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let agent = Guarded(agent.spawn().expect("ssh-agent can be started"));
+    let agent = ChildGuard(agent.spawn().expect("ssh-agent can be started"));
     poll_until("the agent listens", || UnixStream::connect(&socket).ok());
     for key in keys {
         run(Command::new("ssh-add").env("SSH_AUTH_SOCK", &socket).arg(key), b"").expect(0);
@@ -278,7 +278,7 @@ fn a_key_in_an_agent_serves(cluster: &Cluster) {
     let config = config_with(cluster, "agent_config", &lines);
     let ssh = |words: &[&str]| run(cluster.ssh_with(&config).arg("node2").args(words), b"");
     ssh(&["paxos", "put", "agent", "v"]).expect(0);
-    assert_eq!(ssh(&["paxos", "get", "agent"]).expect(0).out(), "v\n");
+    assert_eq!(ssh(&["paxos", "get", "agent"]).expect(0).stdout(), "v\n");
     run(Command::new("ssh-add").env("SSH_AUTH_SOCK", &socket).arg("-D"), b"").expect(0);
     ssh(&["paxos", "get", "agent"]).expect(SSH_FAILED);
 }
@@ -298,8 +298,8 @@ fn new_key(cluster: &Cluster, name: &str) -> PathBuf {
 fn assert_denied(cluster: &Cluster, config: &Path) {
     let before = cluster.ssh("node1", "paxos list --keys-only -o json").expect(0).json();
     let ran = run(cluster.ssh_with(config).args(["node1", "paxos put denied v"]), b"");
-    assert_eq!(ran.exit(), SSH_FAILED, "{}", ran.said());
-    assert!(ran.said().contains("Permission denied (publickey)"), "{}", ran.said());
+    assert_eq!(ran.code(), SSH_FAILED, "{}", ran.output());
+    assert!(ran.output().contains("Permission denied (publickey)"), "{}", ran.output());
     let after = cluster.ssh("node1", "paxos list --keys-only -o json").expect(0).json();
     assert_eq!(after["revision"], before["revision"]);
 }
@@ -338,7 +338,7 @@ fn ports_are_not_forwarded(cluster: &Cluster) {
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     ssh.args(["-N", "-L", &forward, "node1"]);
     ssh.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let _ssh = Guarded(ssh.spawn().expect("ssh can be started"));
+    let _ssh = ChildGuard(ssh.spawn().expect("ssh can be started"));
     let mut stream = poll_until("ssh listens", || TcpStream::connect(("127.0.0.1", near)).ok());
     let mut bytes = Vec::new();
     // `ssh` closes the connection when the node refuses to forward it.
@@ -348,8 +348,8 @@ fn ports_are_not_forwarded(cluster: &Cluster) {
     // `-W` makes the same forwarding request as `ProxyJump`.
     let to = format!("127.0.0.1:{port}");
     let ran = run(cluster.ssh_with(&cluster.ssh_config()).args(["-W", &to, "node1"]), b"x");
-    assert_eq!(ran.exit(), SSH_FAILED, "{}", ran.said());
-    assert!(ran.said().contains("prohibited"), "{}", ran.said());
+    assert_eq!(ran.code(), SSH_FAILED, "{}", ran.output());
+    assert!(ran.output().contains("prohibited"), "{}", ran.output());
     assert!(target.accept().is_err(), "the node opened a connection");
     cluster.ssh("node1", "paxos health").expect(0);
 }
@@ -358,8 +358,8 @@ fn no_port_is_opened_at_the_node(cluster: &Cluster) {
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     ssh.args(["-o", "ExitOnForwardFailure=yes", "-R", "0:127.0.0.1:1", "node1"]);
     let ran = run(ssh.arg("paxos version"), b"");
-    assert_eq!(ran.exit(), SSH_FAILED, "{}", ran.said());
-    assert!(ran.said().contains("remote port forwarding failed"), "{}", ran.said());
+    assert_eq!(ran.code(), SSH_FAILED, "{}", ran.output());
+    assert!(ran.output().contains("remote port forwarding failed"), "{}", ran.output());
 }
 
 fn an_agent_is_not_forwarded(cluster: &Cluster) {
@@ -367,16 +367,20 @@ fn an_agent_is_not_forwarded(cluster: &Cluster) {
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     ssh.env("SSH_AUTH_SOCK", &socket).args(["-A", "-X", "-v", "node1", "paxos version"]);
     let ran = run(&mut ssh, b"").expect(0);
-    assert!(ran.said().contains("Requesting authentication agent forwarding"), "{}", ran.said());
+    assert!(
+        ran.output().contains("Requesting authentication agent forwarding"),
+        "{}",
+        ran.output()
+    );
     // A server would open this channel type to use the forwarded agent.
-    assert!(!ran.said().contains("auth-agent@openssh.com"), "{}", ran.said());
+    assert!(!ran.output().contains("auth-agent@openssh.com"), "{}", ran.output());
 }
 
 fn an_unknown_subsystem_is_refused(cluster: &Cluster) {
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     let ran = run(ssh.args(["-s", "node1", "sftp"]), b"");
-    assert_ne!(ran.exit(), 0, "{}", ran.said());
-    assert!(ran.said().contains("subsystem request failed"), "{}", ran.said());
+    assert_ne!(ran.code(), 0, "{}", ran.output());
+    assert!(ran.output().contains("subsystem request failed"), "{}", ran.output());
 }
 
 fn the_log_calls_members_by_their_names(cluster: &Cluster) {

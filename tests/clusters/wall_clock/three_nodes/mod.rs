@@ -8,7 +8,7 @@ pub(super) mod flood;
 mod numbers;
 mod protocol;
 
-use crate::{alone, beside_one, beside_others, steady, times_from_environment};
+use crate::{number_from_environment, permit, stable_leader};
 use rustix::process::Signal;
 use std::fs;
 use std::process::{Command, Stdio};
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use support::failover::{self, Pauses};
 use support::time_limits;
 use support::workload::{self, Workload};
-use support::{Cluster, Guarded, NODES, Ran, poll_until};
+use support::{ChildGuard, Cluster, CommandOutput, NODES, poll_until};
 
 /// An allowance for the round trip on a busy machine, added to a request's timeout.
 const ON_THE_WAY: Duration = Duration::from_secs(4);
@@ -28,8 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of three nodes"]
 fn an_operator_with_a_stock_ssh_client_is_served() {
-    let _share = beside_others();
-    let cluster = steady::three_nodes();
+    let _permit = permit::ordinary();
+    let cluster = stable_leader::three_nodes();
     let mut failed = Vec::new();
     for (name, check) in endpoints::CHECKS {
         // Run the remaining checks even if this one fails.
@@ -43,12 +43,12 @@ fn an_operator_with_a_stock_ssh_client_is_served() {
 
 #[test]
 fn a_leader_may_die_hang_or_resign() {
-    let _share = beside_one();
-    let cluster = Cluster::found();
+    let _permit = permit::timed();
+    let cluster = Cluster::start();
     let work = Workload::start(&cluster);
     work.next_acknowledged(Instant::now());
     let [mut kills, mut freezes, mut stops, mut transfers]: [Pauses; 4] = Default::default();
-    let times = times_from_environment("PAXOS_TEST_KILLS", 3);
+    let times = number_from_environment("PAXOS_TEST_KILLS", 3);
     let repeat = |what, times, pauses: &mut Pauses, fault: fn(&Cluster, &Workload) -> _| {
         (0..times).for_each(|_| pauses.add(fault(&cluster, &work)));
         println!("{}", pauses.line(what));
@@ -76,19 +76,19 @@ fn a_leader_may_die_hang_or_resign() {
 fn refused(cluster: &Cluster, node: &str, key: &str) -> i32 {
     let put = cluster.ssh(node, &format!("paxos put {key} v --timeout 1s"));
     time_limits::check("the refusal", put.took, Duration::from_secs(1) + ON_THE_WAY);
-    assert!([69, 74].contains(&put.exit()), "exit {}: {}", put.exit(), put.said());
-    put.exit()
+    assert!([69, 74].contains(&put.code()), "exit {}: {}", put.code(), put.output());
+    put.code()
 }
 
 #[track_caller]
-fn get(cluster: &Cluster, node: &str, key: &str) -> Ran {
+fn get(cluster: &Cluster, node: &str, key: &str) -> CommandOutput {
     cluster.ssh(node, &format!("paxos get {key}"))
 }
 
 #[test]
 fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
-    let _share = beside_one();
-    let cluster = Cluster::found();
+    let _permit = permit::timed();
+    let cluster = Cluster::start();
     cluster.ssh("node1", "paxos put before v").expect(0);
 
     // Only the leader survives. Its proposals may still be chosen later, so writes can exit with
@@ -107,8 +107,8 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
     let status = poll_until("it says that there is no quorum", || {
         cluster.status(left).filter(|status| status["health"] == "no_quorum")
     });
-    assert_eq!(cluster.ssh(left, "paxos status").exit(), 69);
-    assert_eq!(cluster.ssh(left, "paxos health").exit(), 69);
+    assert_eq!(cluster.ssh(left, "paxos status").code(), 69);
+    assert_eq!(cluster.ssh(left, "paxos health").code(), 69);
     for field in ["why", "next"] {
         assert!(status[field].as_str().is_some_and(|text| !text.is_empty()), "{field}: {status}");
     }
@@ -126,17 +126,17 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
     let read = cluster.ssh(left, "paxos get before --timeout 1s").expect(69);
     time_limits::check("the refusal", read.took, Duration::from_secs(1) + ON_THE_WAY);
     let stale = cluster.ssh(left, "paxos get before --consistency local").expect(0);
-    assert_eq!(stale.out(), "v\n");
+    assert_eq!(stale.stdout(), "v\n");
 
     cluster.deploy().expect(0);
     cluster.wait_healthy();
     for node in NODES {
-        assert_eq!(get(&cluster, node, "before").expect(0).out(), "v\n");
+        assert_eq!(get(&cluster, node, "before").expect(0).stdout(), "v\n");
         for key in &certainly_not {
-            assert_eq!(get(&cluster, node, key).exit(), 3, "{key} was certainly not applied");
+            assert_eq!(get(&cluster, node, key).code(), 3, "{key} was certainly not applied");
         }
         for key in &perhaps {
-            assert!([0, 3].contains(&get(&cluster, node, key).exit()));
+            assert!([0, 3].contains(&get(&cluster, node, key).code()));
         }
     }
 
@@ -149,32 +149,32 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
     refused(&cluster, left, "alone");
     let mut returned = start_by_hand(&cluster, last);
     poll_until("two of three serve again", || {
-        (cluster.ssh(left, "paxos put again v").exit() == 0).then_some(())
+        (cluster.ssh(left, "paxos put again v").code() == 0).then_some(())
     });
-    assert_eq!(cluster.ssh(left, "paxos status").exit(), 2, "degraded: one is missing");
+    assert_eq!(cluster.ssh(left, "paxos status").code(), 2, "degraded: one is missing");
     returned.0.kill().expect("it runs");
 }
 
 /// `paxos node --config …` as a child of ours.
-fn start_by_hand(cluster: &Cluster, node: &str) -> Guarded {
+fn start_by_hand(cluster: &Cluster, node: &str) -> ChildGuard {
     let directory = cluster.directory(node);
     let log = fs::OpenOptions::new().append(true).create(true).open(directory.join("paxos.log"));
     let mut command = Command::new(directory.join("paxos"));
     command.arg("node").arg("--config").arg(directory.join("config.yaml"));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("a log can be written"));
-    Guarded(command.spawn().expect("it was started from here before"))
+    ChildGuard(command.spawn().expect("it was started from here before"))
 }
 
 /// An overloaded leader must stay responsive to its peers and to the operator.
 #[test]
 #[ignore = "long, so .ci/run runs it; see every_state_has_its_answers"]
 fn a_leader_under_a_flood_of_requests_stays_leader() {
-    let _alone = alone();
-    let cluster = Cluster::found();
+    let _permit = permit::exclusive();
+    let cluster = Cluster::start();
     let leader = cluster.leader();
     let ballots = || NODES.map(|node| cluster.status(node).expect("it answers")["ballot"].clone());
     let before = ballots();
-    let seconds = times_from_environment("PAXOS_TEST_FLOOD_SECONDS", 5);
+    let seconds = number_from_environment("PAXOS_TEST_FLOOD_SECONDS", 5);
     let flood = flood::Flood::start(&cluster, leader);
     let until_then = Instant::now() + Duration::from_secs(seconds.into());
     let mut looks = Pauses::default();
@@ -197,12 +197,12 @@ fn a_leader_under_a_flood_of_requests_stays_leader() {
 
 #[test]
 fn all_killed_at_once_lose_nothing_and_deploying_again_changes_nothing() {
-    let _share = beside_others();
-    let cluster = Cluster::found();
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
     let pids = || NODES.map(|node| cluster.pid(node).expect("it runs"));
     let before = pids();
     let again = cluster.deploy().expect(0);
-    assert!(again.out().contains("nothing to do"), "{}", again.said());
+    assert!(again.stdout().contains("nothing to do"), "{}", again.output());
     assert_eq!(pids(), before, "nothing was restarted");
 
     let work = Workload::start(&cluster);
@@ -218,13 +218,13 @@ fn all_killed_at_once_lose_nothing_and_deploying_again_changes_nothing() {
     let history = work.finish();
     println!("writes (done, unknown, not applied): {:?}", workload::count(&history));
     workload::check(&cluster, &history);
-    assert!(cluster.deploy().expect(0).out().contains("nothing to do"));
+    assert!(cluster.deploy().expect(0).stdout().contains("nothing to do"));
 }
 
 #[test]
 fn a_node_that_lost_its_log_does_not_vote() {
-    let _share = beside_one();
-    let cluster = Cluster::found();
+    let _permit = permit::timed();
+    let cluster = Cluster::start();
     cluster.ssh("node1", "paxos put before v").expect(0);
     cluster.kill("node3");
     // Start node3 with its keys and settings but without its log, so it has forgotten its promises.
@@ -238,13 +238,13 @@ fn a_node_that_lost_its_log_does_not_vote() {
     drop(blank);
     fs::remove_dir_all(cluster.directory("node3")).expect("it had a directory");
     let refusal = cluster.deploy();
-    assert_ne!(refusal.exit(), 0, "{}", refusal.said());
+    assert_ne!(refusal.code(), 0, "{}", refusal.output());
     for word in ["node3", "log is gone", "cannot vote again"] {
-        assert!(refusal.said().contains(word), "no {word}: {}", refusal.said());
+        assert!(refusal.output().contains(word), "no {word}: {}", refusal.output());
     }
     assert_eq!(cluster.pid("node3"), None, "it was not founded anew");
     // The other nodes were deployed: two of three serve.
-    assert_eq!(get(&cluster, "node2", "before").expect(0).out(), "v\n");
+    assert_eq!(get(&cluster, "node2", "before").expect(0).stdout(), "v\n");
     cluster.ssh("node1", "paxos put after v").expect(0);
-    assert_eq!(cluster.ssh("node1", "paxos status").exit(), 2);
+    assert_eq!(cluster.ssh("node1", "paxos status").code(), 2);
 }

@@ -102,7 +102,7 @@ const VALUE_BYTES: usize = 200_000;
 
 /// Returns a node's metrics by registered name, summed over labels. A histogram yields its count.
 fn page(cluster: &Cluster, node: &str) -> BTreeMap<String, f64> {
-    let text = cluster.ssh(node, "paxos metrics").expect(0).out();
+    let text = cluster.ssh(node, "paxos metrics").expect(0).stdout();
     let mut series = BTreeMap::new();
     let (mut name, mut sample) = (String::new(), String::new());
     for line in text.lines() {
@@ -201,7 +201,7 @@ pub fn every_series_is_counted(cluster: &Cluster) {
 pub fn a_new_leader_is_counted_where_it_leads(cluster: &Cluster) {
     let killed = cluster.leader();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != killed).collect();
-    let text = |node: &&str| cluster.ssh(node, "paxos metrics").expect(0).out();
+    let text = |node: &&str| cluster.ssh(node, "paxos metrics").expect(0).stdout();
     let before: Vec<String> = others.iter().map(text).collect();
     cluster.ssh_input(killed, "paxos put counted -", &[b'v'; VALUE_BYTES]).expect(0);
     let traffic: Vec<String> = others.iter().map(text).collect();

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use support::{Cluster, Guarded, NODES, poll_until};
+use support::{ChildGuard, Cluster, NODES, poll_until};
 
 /// Writes through the leader. Returns the leader's name and the slot of that write or a later one.
 fn write(cluster: &Cluster) -> (&'static str, u64) {
@@ -27,7 +27,7 @@ fn covers(event: &Value, slot: u64) -> bool {
 pub fn a_write_can_be_followed_to_its_votes(cluster: &Cluster) {
     let (leader, slot) = write(cluster);
     let all = "paxos logs --protocol --lines 32768 -o json";
-    let told = events(&cluster.ssh(leader, all).expect(0).out());
+    let told = events(&cluster.ssh(leader, all).expect(0).stdout());
     let of = |event: &str, what: &str| {
         let is = |e: &&Value| e["event"] == event && e["what"] == what && covers(e, slot);
         told.iter().filter(is).cloned().collect::<Vec<_>>()
@@ -40,9 +40,9 @@ pub fn a_write_can_be_followed_to_its_votes(cluster: &Cluster) {
     let times: Vec<&str> = told.iter().filter_map(|event| event["at"].as_str()).collect();
     assert!(times.len() == told.len() && times.is_sorted());
     let shown = cluster.ssh(leader, "paxos logs --protocol --grep Accepted --lines 5").expect(0);
-    assert!(shown.out().lines().count() == 5 && shown.out().contains("Accepted  ballot "));
+    assert!(shown.stdout().lines().count() == 5 && shown.stdout().contains("Accepted  ballot "));
     let other = cluster.ssh(leader, "paxos logs --protocol --node nobody");
-    assert_eq!(other.exit(), 64, "{}", other.said());
+    assert_eq!(other.code(), 64, "{}", other.output());
 }
 
 pub fn a_slot_tells_how_it_was_chosen(cluster: &Cluster) {
@@ -59,22 +59,22 @@ pub fn a_slot_tells_how_it_was_chosen(cluster: &Cluster) {
     assert_eq!((&summary["chosen"], &summary["proposer"]), (&true.into(), &leader.into()));
     assert!(summary["voters"].as_array().is_some_and(|voters| voters.len() >= 2), "{summary}");
     assert_eq!(report["silent"], Value::Array(Vec::new()));
-    let table = cluster.ssh(elsewhere, &format!("paxos trace {slot}")).expect(0).out();
+    let table = cluster.ssh(elsewhere, &format!("paxos trace {slot}")).expect(0).stdout();
     assert!(table.contains(&format!("slot {slot}: chosen under ballot ")), "{table}");
     let missing = cluster.ssh(elsewhere, "paxos trace 999999999").expect(3);
-    assert!(missing.said().contains("are chosen so far"), "{}", missing.said());
+    assert!(missing.output().contains("are chosen so far"), "{}", missing.output());
 }
 
 /// A program whose lines are read as they come.
 struct Following {
-    child: Guarded,
+    child: ChildGuard,
     lines: std::sync::mpsc::Receiver<String>,
 }
 
 impl Following {
     fn start(command: &mut Command) -> Following {
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-        let mut child = Guarded(child.expect("it starts"));
+        let mut child = ChildGuard(child.expect("it starts"));
         let out = BufReader::new(child.0.stdout.take().expect("it was piped"));
         let (sender, lines) = std::sync::mpsc::sync_channel(1024);
         std::thread::spawn(move || {

@@ -128,7 +128,7 @@ fn a_request_id_that_was_used_does_not_spare_the_check_of_the_right_to_a_lease()
     let lease = node.grant(&app, 60);
     node.put(&app, "app/k", Attach::Lease(lease)).unwrap();
     let mut ask = |request| {
-        let pending = node.hand_in(&stranger, request, Some("id"), PATIENCE);
+        let pending = node.hand_in(&stranger, request, Some("id"), WAIT_TIMEOUT);
         node.wait_for(&pending)
     };
     ask(Request::txn(Txn::of(vec![Op::put("db/k", "")]))).unwrap();

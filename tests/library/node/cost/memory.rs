@@ -89,7 +89,7 @@ fn a_client_that_acknowledges_nothing_cannot_fill_the_store_with_outcomes() {
         for first in (0..8_000).step_by(1_000) {
             let sequences = first..first + 1_000;
             let all: Vec<_> = sequences
-                .map(|at| node.hand_in(&app, delete(), Some(&id(session, at, 0)), PATIENCE))
+                .map(|at| node.hand_in(&app, delete(), Some(&id(session, at, 0)), WAIT_TIMEOUT))
                 .collect();
             node.pass_until(|_| all.iter().all(Pending::is_answered));
             refused +=
@@ -99,7 +99,7 @@ fn a_client_that_acknowledges_nothing_cannot_fill_the_store_with_outcomes() {
     assert!(refused > 0 && node.store().memory() < 8 << 20, "{refused}, {}", node.store().memory());
     for (session, sequence, acknowledged) in [(0, 7_000, 0), (5, 8_000, 8_000)] {
         let pending =
-            node.hand_in(&app, delete(), Some(&id(session, sequence, acknowledged)), PATIENCE);
+            node.hand_in(&app, delete(), Some(&id(session, sequence, acknowledged)), WAIT_TIMEOUT);
         assert!(node.wait_for(&pending).is_ok(), "a repetition, or a write that acknowledges");
     }
 }

@@ -40,7 +40,7 @@ const ME: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
 /// Far longer than an election or a write takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request that was handed to the node.
 #[derive(Clone, Default)]
@@ -122,7 +122,7 @@ impl Node {
             caller: caller("operator"),
             operation: Operation::RaiseVersion { to },
             request_id: None,
-            deadline: self.driver.now() + PATIENCE,
+            deadline: self.driver.now() + WAIT_TIMEOUT,
             reply: Box::new(drop),
         }));
         self.pass_until(|node| node.store().cluster_version() == to);
@@ -171,7 +171,7 @@ impl Node {
 
     #[track_caller]
     fn pass_until(&mut self, done: impl Fn(&Node) -> bool) {
-        let end = self.driver.now() + 2 * PATIENCE;
+        let end = self.driver.now() + 2 * WAIT_TIMEOUT;
         while !done(self) {
             assert!(self.driver.now() < end, "it does not happen");
             self.tick();
@@ -204,7 +204,7 @@ impl Node {
     }
 
     fn begin(&mut self, caller: &Caller, request: Request) -> Pending {
-        self.hand_in(caller, request, None, PATIENCE)
+        self.hand_in(caller, request, None, WAIT_TIMEOUT)
     }
 
     #[track_caller]

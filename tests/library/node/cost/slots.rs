@@ -66,7 +66,7 @@ fn a_repetition_is_not_refused_for_what_it_would_cost_now() {
         let mut node = Node::at(version);
         let write = comparing(&vec![all_exist("app/"); COMPARES + 1], "done");
         let under = |id, node: &mut Node| {
-            let pending = node.hand_in(&admin(), write.clone(), Some(id), PATIENCE);
+            let pending = node.hand_in(&admin(), write.clone(), Some(id), WAIT_TIMEOUT);
             node.wait_for(&pending)
         };
         let first = under("once", &mut node);

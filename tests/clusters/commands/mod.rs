@@ -1,0 +1,10 @@
+//! Tests individual commands of `paxos-ctl` and `paxos`, and how they behave at a terminal.
+
+mod bench;
+mod cluster_selection;
+mod progress;
+mod prompts;
+mod signals;
+mod top;
+mod trace;
+mod verify;

@@ -1,0 +1,92 @@
+//! Tests logins that prompt on the terminal, as `ssh` does for the passphrase of a bastion.
+
+use crate::coordination::shell;
+use crate::permit;
+use std::fs;
+use std::path::Path;
+use support::terminal::TerminalProcess;
+use support::{Cluster, poll_until};
+
+/// A proxy command that waits for a line from the terminal, and then fails. It records when it has
+/// the terminal. It sets the terminal's modes first, as a passphrase prompt does, but leaves the
+/// echo on, so that other logins are not held back.
+const PROMPT: &str = "stty sane </dev/tty; echo begin $$ >>$1
+    (read -r line </dev/tty); echo end >>$1; exit 1";
+
+/// Runs `command` with a controlling terminal.
+fn at_terminal(cluster: &Cluster, command: &str) -> TerminalProcess {
+    TerminalProcess::start(shell(cluster, &format!("exec setsid --ctty --wait sh -c '{command}'")))
+}
+
+/// Creates a cluster and the script `PROMPT`. Returns the proxy command that runs the script.
+fn with_prompt() -> (Cluster, String) {
+    let cluster = Cluster::start();
+    let [script, events] = ["prompt", "events"].map(|name| cluster.path(name));
+    fs::write(&script, PROMPT).unwrap();
+    fs::write(&events, "").unwrap();
+    (cluster, format!("sh {} {}", script.display(), events.display()))
+}
+
+fn use_proxy(cluster: &Cluster, proxy: &str) {
+    let generated = fs::read_to_string(cluster.ssh_config()).unwrap();
+    fs::write(cluster.path("config"), format!("ProxyCommand {proxy}\n{generated}")).unwrap();
+}
+
+fn events(cluster: &Cluster) -> Vec<String> {
+    fs::read_to_string(cluster.path("events")).unwrap().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn an_abandoned_prompt_does_not_outlive_paxos() {
+    let _permit = permit::ordinary();
+    let (cluster, proxy) = with_prompt();
+    use_proxy(&cluster, &proxy);
+    for ending in ["paxos", "timeout --foreground --signal KILL 3 paxos"] {
+        fs::write(cluster.path("events"), "").unwrap();
+        let script = format!("{ending} -F config status --timeout 4s; echo over; head -n 1");
+        let mut terminal = at_terminal(&cluster, &script);
+        terminal.until_shown("over");
+        let events = events(&cluster);
+        assert!(!events.is_empty(), "{ending}");
+        for pid in events.iter().filter_map(|event| event.strip_prefix("begin ")) {
+            let process = Path::new("/proc").join(pid).join("cwd");
+            poll_until("the login is gone", || (!process.exists()).then_some(()));
+        }
+        terminal.press(b"typed\n");
+        // The terminal echoes the line, and `head` prints it.
+        assert_eq!(terminal.finish().1.matches("typed").count(), 2, "{ending}");
+    }
+}
+
+#[test]
+fn logins_prompt_one_after_another() {
+    let _permit = permit::ordinary();
+    let (cluster, proxy) = with_prompt();
+    use_proxy(&cluster, &proxy);
+    let hosts = [1, 2, 3].map(|id| format!("127.0.0.{id}: {{paxos_id: {id}}}")).join(", ");
+    let variables =
+        format!("paxos_cluster: far, ansible_ssh_common_args: -oProxyCommand='{proxy}'");
+    let inventory = format!("all: {{vars: {{{variables}}}, hosts: {{{hosts}}}}}");
+    fs::write(cluster.path("far.yaml"), inventory).unwrap();
+    for command in ["paxos -F config status --timeout 1m", "paxos-ctl check far.yaml"] {
+        fs::write(cluster.path("events"), "").unwrap();
+        // The pause gives every login time to start before the first prompt is answered. The
+        // signals are ignored as within `$(…)` at an interactive shell.
+        let script =
+            format!("trap \"\" TTIN TTOU; (sleep 3; echo go) & {command} >/dev/null; echo over");
+        let mut terminal = at_terminal(&cluster, &script);
+        terminal.until_shown("go");
+        let mut answered = 0;
+        poll_until("the command has ended", || {
+            let events = events(&cluster);
+            let is_in_turn = |(at, it): (usize, &String)| (at % 2 == 1) == (it == "end");
+            assert!(events.iter().enumerate().all(is_in_turn), "{command}: {events:?}");
+            if events.len() > 2 * answered {
+                terminal.press(b"\n");
+                answered += 1;
+            }
+            terminal.screen().contains("over").then_some(())
+        });
+        assert!(answered >= 3, "{command}: {answered}");
+    }
+}

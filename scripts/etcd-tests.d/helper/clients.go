@@ -1,4 +1,4 @@
-// The clients that tests get from the helper. They are etcd's own Go client.
+// Creates the clients that tests use, with etcd's own Go client library.
 
 package integration
 
@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Tests of refused handshakes wait for this time to pass.
+// Keep this short: tests in which the TLS handshake must fail wait for the whole timeout.
 const dialTimeout = 5 * time.Second
 
 var (
@@ -28,7 +28,7 @@ var (
 	testTLSInfoExpiredIP = fixture("fixtures-expired/", "server-ip")
 )
 
-// fixture returns one of the certificates that come with the tests.
+// fixture returns the paths of a certificate, its key and its CA, which are part of etcd's tests.
 func fixture(folder, name string) (files transport.TLSInfo) {
 	files.TrustedCAFile = MustAbsPath(folder + "ca.crt")
 	files.CertFile = MustAbsPath(folder + name + ".crt")
@@ -36,7 +36,8 @@ func fixture(folder, name string) (files transport.TLSInfo) {
 	return files
 }
 
-// grpcAPI has the raw gRPC clients of a connection. etcd's toGRPC fills it in this order.
+// grpcAPI holds the raw gRPC clients of a connection. Do not reorder the fields: etcd's toGRPC
+// function sets them by position.
 type grpcAPI struct {
 	Cluster     pb.ClusterClient
 	KV          pb.KVClient
@@ -67,7 +68,7 @@ func NewClientV3(members ...*member) (*clientv3.Client, error) {
 type ClusterV3 struct {
 	*cluster
 	clients []*clientv3.Client
-	// The client of all members, once a test has asked for it.
+	// A client that is connected to all members. ClusterClient creates it on first use.
 	balanced *clientv3.Client
 }
 
@@ -94,7 +95,7 @@ func (c *ClusterV3) randomIndex() int                  { return rand.Intn(len(c.
 func (c *ClusterV3) RandClient() *clientv3.Client      { return c.Client(c.randomIndex()) }
 func (c *ClusterV3) Client(index int) *clientv3.Client { return c.clients[index] }
 
-// TakeClient leaves it to the test to close that client.
+// TakeClient makes the test responsible for closing a member's client. Terminate then skips it.
 func (c *ClusterV3) TakeClient(index int) { c.clients[index] = nil }
 
 func (c *ClusterV3) ClusterClient() (_ *clientv3.Client, err error) {
@@ -106,25 +107,25 @@ func (c *ClusterV3) ClusterClient() (_ *clientv3.Client, err error) {
 
 type clientFactory = func() *clientv3.Client
 
-// newFactory returns a function that connects to a random one of the members, and adds the new
-// client to `made`. Tests call it from several goroutines.
-func newFactory(members []*member, made *[]*clientv3.Client) clientFactory {
+// newFactory returns a function that connects to a random member, and appends the new client to
+// `all`. Tests call that function from several goroutines.
+func newFactory(members []*member, all *[]*clientv3.Client) clientFactory {
 	var lock sync.Mutex
 	return func() *clientv3.Client {
 		client := must(NewClientV3(members[rand.Intn(len(members))]))
 		lock.Lock()
 		defer lock.Unlock()
-		*made = append(*made, client)
+		*all = append(*all, client)
 		return client
 	}
 }
 
-func MakeSingleNodeClients(_ testutil.TB, c *ClusterV3, made *[]*clientv3.Client) clientFactory {
-	return newFactory(c.Members[:1], made)
+func MakeSingleNodeClients(_ testutil.TB, c *ClusterV3, all *[]*clientv3.Client) clientFactory {
+	return newFactory(c.Members[:1], all)
 }
 
-func MakeMultiNodeClients(_ testutil.TB, c *ClusterV3, made *[]*clientv3.Client) clientFactory {
-	return newFactory(c.Members, made)
+func MakeMultiNodeClients(_ testutil.TB, c *ClusterV3, all *[]*clientv3.Client) clientFactory {
+	return newFactory(c.Members, all)
 }
 
 func CloseClients(_ testutil.TB, clients []*clientv3.Client) {

@@ -1,5 +1,6 @@
-// These files replace cluster.go of etcd's integration tests. They provide the names that the tests
-// use, but each member is one of our nodes with a sidecar in front of it.
+// The files in this folder replace cluster.go of etcd's integration tests, which starts etcd
+// clusters. They provide the types and functions that the tests call, under etcd's names, but each
+// member is one of our nodes with a sidecar in front of it.
 
 package integration
 
@@ -20,7 +21,7 @@ const (
 	RequestWaitTimeout = 5 * time.Second
 	// Tests multiply these two to get the election timeout. Ours is 250 to 500 ms by default.
 	electionTicks, tickDuration = 50, 10 * time.Millisecond
-	// The deadline of the helper's own waits. It is generous, because it tests nothing.
+	// How long the helper waits for a cluster to become ready. No test checks this time.
 	setupTimeout = time.Minute
 	pollInterval = 20 * time.Millisecond
 )
@@ -33,7 +34,7 @@ type ClusterConfig struct {
 	UseBridge, SkipCreatingClient                      bool
 	ClientMaxCallSendMsgSize, ClientMaxCallRecvMsgSize int
 
-	// We have no such settings, so these are ignored. Tests that depend on them fail.
+	// Nodes and sidecars have no such settings, so these are ignored. Tests that need them fail.
 	MaxRequestBytes, MaxTxnOps                           uint
 	EnableLeaseCheckpoint, LeaseCheckpointPersist        bool
 	LeaseCheckpointInterval, WatchProgressNotifyInterval time.Duration
@@ -47,8 +48,10 @@ type ClusterConfig struct {
 type cluster struct {
 	Members []*member
 	config  ClusterConfig
-	// The stopped, empty cluster that the runner has formed, and this test's copy of its nodes.
-	template, folder string
+	// The folder of a stopped, empty cluster of this size, which runner.py has deployed.
+	template string
+	// The folder with this cluster's copies of the template's nodes.
+	folder string
 }
 
 // NewClusterByConfig prepares a cluster, but does not start it.
@@ -83,22 +86,23 @@ func (c *cluster) WaitLeader(t testutil.TB) int {
 	return c.waitLeader(t, c.Members)
 }
 
-// waitLeader waits until one of these members leads and all that run have a leader. It returns the
-// leader's index among them.
+// waitLeader waits until exactly one of these members is the leader, and every running member knows
+// a leader. It returns the leader's index in `members`.
 func (c *cluster) waitLeader(_ testutil.TB, members []*member) (leader int) {
-	leads := func(m *member) bool { return m.nodeReports("paxos_is_leader 1") }
+	isLeader := func(m *member) bool { return m.nodeHasMetric("paxos_is_leader 1") }
 	lacksLeader := func(m *member) bool {
-		return m.node.isRunning() && !m.nodeReports("paxos_has_leader 1")
+		return m.node.isRunning() && !m.nodeHasMetric("paxos_has_leader 1")
 	}
 	await("there is one leader", func() bool {
-		leader = slices.IndexFunc(members, leads)
-		return leader >= 0 && !slices.ContainsFunc(members[leader+1:], leads) &&
+		leader = slices.IndexFunc(members, isLeader)
+		return leader >= 0 && !slices.ContainsFunc(members[leader+1:], isLeader) &&
 			!slices.ContainsFunc(members, lacksLeader)
 	})
 	return leader
 }
 
-// Only tests that are left out call these, but they share a file with tests that run.
+// The methods below exist only so that the tests compile. The tests that call them are left out,
+// but are in the same files as tests that run.
 const noLearners = "members cannot be added through etcd's API"
 
 func (*cluster) AddAndLaunchLearnerMember(testutil.TB)    { panic(noLearners) }

@@ -1,5 +1,5 @@
-// One member: a node, its sidecar, and optionally etcd's bridge, a proxy in front of the sidecar
-// with which tests break the connections of clients.
+// A cluster member consists of a node and its sidecar. If a test sets UseBridge, the member also
+// has etcd's "bridge": a TCP proxy in front of the sidecar, with which the test breaks connections.
 
 package integration
 
@@ -23,7 +23,7 @@ import (
 const storeBytesMin = 1 << 20
 
 type member struct {
-	// Tests read or change these four.
+	// etcd's tests access these four fields directly.
 	config.ServerConfig
 	ClientTLSInfo *transport.TLSInfo
 	DialOptions   []grpc.DialOption
@@ -65,13 +65,12 @@ func (m *member) startNode() {
 	m.node = startPaxos(m.Name, firstNodeGroup+m.index, "node", "--config", path)
 }
 
-func (m *member) sidecarArguments() []string {
-	arguments := []string{"sidecar", "--socket=off", "--api-socket=off",
-		"--ssh-config", filepath.Join(m.cluster.template, "keys/ssh_config"),
-		"--http", m.address(firstHealthPort), "--etcd-listen", m.address(firstSidecarPort)}
-	// A sidecar with a list of members answers "no leader" from its start until it has learnt the
-	// cluster's ID. The tests that use a member right after restarting it would fail at random.
-	// They all use the bridge, and none needs the list.
+// etcdPortFlags returns the flags with which the sidecar serves etcd's API on its TCP port.
+func (m *member) etcdPortFlags() []string {
+	arguments := []string{"--etcd-listen", m.address(firstSidecarPort)}
+	// With --etcd-members, a sidecar that has just started returns "no leader" until it knows the
+	// cluster's ID. Tests that use a member right after restarting it would then fail at random.
+	// All those tests use the bridge and none needs the member list, so the flag is left out there.
 	if !m.cluster.config.UseBridge {
 		var urls []string
 		for _, other := range m.cluster.Members {
@@ -87,18 +86,25 @@ func (m *member) sidecarArguments() []string {
 	return append(arguments, "--etcd-auth=none")
 }
 
+func (m *member) startSidecarProcess(flags ...string) {
+	arguments := append([]string{"sidecar", "--socket=off", "--api-socket=off",
+		"--ssh-config", filepath.Join(m.cluster.template, "keys/ssh_config"),
+		"--http", m.address(firstHealthPort)}, flags...)
+	m.sidecar = startPaxos(fmt.Sprint("sidecar", m.index), firstSidecarGroup+m.index, arguments...)
+}
+
+// startSidecar starts the sidecar, waits for its port, and starts the bridge if the test uses one.
 func (m *member) startSidecar() {
-	name := fmt.Sprint("sidecar", m.index)
-	m.sidecar = startPaxos(name, firstSidecarGroup+m.index, m.sidecarArguments()...)
-	m.awaitPort(firstSidecarPort)
+	m.startSidecarProcess(m.etcdPortFlags()...)
+	awaitListener("tcp", m.address(firstSidecarPort))
 	if m.cluster.config.UseBridge {
 		m.proxy = must(newBridge(m, must(net.Listen("tcp", m.address(firstBridgePort)))))
 	}
 }
 
-func (m *member) awaitPort(firstPort int) {
-	await(m.address(firstPort)+" accepts connections", func() bool {
-		connection, err := net.DialTimeout("tcp", m.address(firstPort), setupTimeout)
+func awaitListener(network, address string) {
+	await(address+" accepts connections", func() bool {
+		connection, err := net.DialTimeout(network, address, setupTimeout)
 		return err == nil && connection.Close() == nil
 	})
 }
@@ -115,7 +121,7 @@ func (m *member) Stop(testutil.TB) {
 // Restart starts a stopped member. It does not wait for a leader, because there may be no quorum.
 func (m *member) Restart(testutil.TB) error {
 	m.startNode()
-	m.awaitPort(firstNodePort)
+	awaitListener("tcp", m.address(firstNodePort))
 	m.startSidecar()
 	return nil
 }
@@ -126,19 +132,21 @@ func (m *member) WaitStarted(testutil.TB) { m.awaitProbe("/startupz") }
 // WaitOK waits until the cluster serves requests through this member.
 func (m *member) WaitOK(testutil.TB) {
 	m.awaitProbe("/readyz")
-	// That probe can succeed before the sidecar has learnt the cluster's ID and serves etcd's API.
+	// /readyz can succeed before the sidecar knows the cluster's ID, which it needs to serve etcd's
+	// API. ID waits for that.
 	m.ID()
 }
 
 func (m *member) awaitProbe(path string) {
 	await(fmt.Sprintf("%s of sidecar%d succeeds", path, m.index), func() bool {
-		_, succeeded := m.fetch(firstHealthPort, path)
+		_, succeeded := m.httpGet(firstHealthPort, path)
 		return succeeded
 	})
 }
 
-func (m *member) nodeReports(sample string) bool {
-	page, _ := m.fetch(firstMetricsPort, "/metrics")
+// nodeHasMetric reports whether the node's metrics contain this line, such as "paxos_is_leader 1".
+func (m *member) nodeHasMetric(sample string) bool {
+	page, _ := m.httpGet(firstMetricsPort, "/metrics")
 	return strings.Contains(page, "\n"+sample+"\n")
 }
 
@@ -147,7 +155,7 @@ func (m *member) Metric(name string, _ ...string) (string, error) {
 	return "", fmt.Errorf("a sidecar has no metric %s", name)
 }
 
-// ID waits until the sidecar reports its member ID to a client.
+// ID returns the sidecar's member ID. It retries until the sidecar responds.
 func (m *member) ID() (id types.ID) {
 	client := must(NewClientV3(m))
 	defer client.Close()

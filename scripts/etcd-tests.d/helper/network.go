@@ -1,4 +1,5 @@
-// Ports and partitions. Each test has its own network namespace, so ports are fixed.
+// Port numbers and network partitions. Each test runs in its own network namespace, so all tests
+// can use the same ports.
 
 package integration
 
@@ -11,7 +12,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/testutil"
 )
 
-// A member adds its index to each of these.
+// The ports and Unix group IDs of member 0. Each other member adds its index to them.
 const (
 	firstNodePort     = 7001
 	firstMetricsPort  = firstNodePort + 1000
@@ -22,24 +23,26 @@ const (
 	firstSidecarGroup = 51001
 )
 
-// A connection between nodes is marked with the group of the node that dialled it. The set `cut`
-// has the mark and the port of the connections whose packets are dropped.
+// The nftables rules that create partitions. All nodes share one IP address, so each node runs with
+// its own group ID, and the output chain marks each connection with the group ID of the node that
+// opened it. The input chain drops the packets of a connection, in both directions, if its mark and
+// its destination port are in the set `blocked`.
 const firewall = `add table ip etcd_tests
 delete table ip etcd_tests
 table ip etcd_tests {
-	set cut { type mark . inet_service; }
+	set blocked { type mark . inet_service; }
 	chain output {
 		type filter hook output priority 0;
 		%s
 	}
 	chain input {
 		type filter hook input priority 0;
-		ct mark . tcp dport @cut drop
-		ct mark . tcp sport @cut drop
+		ct mark . tcp dport @blocked drop
+		ct mark . tcp sport @blocked drop
 	}
 }`
 
-// resetFirewall ends all partitions, and lets each sidecar reach only its own node. Otherwise a
+// resetFirewall removes all partitions, and lets each sidecar reach only its own node. Otherwise a
 // sidecar would fail over to another node, and a test would not see the member that it asked for.
 func resetFirewall(members []*member) {
 	rules := ""
@@ -51,12 +54,14 @@ func resetFirewall(members []*member) {
 	runTool("nft", fmt.Sprintf(firewall, rules))
 }
 
-func (m *member) changeCuts(verb string, peers []*member) {
+// updateBlocked adds the connections between this node and its peers to the set `blocked`, or
+// deletes them from it. The nft operation is "add" or "delete".
+func (m *member) updateBlocked(operation string, peers []*member) {
 	commands := ""
 	for _, peer := range peers {
 		if peer != m {
-			commands += fmt.Sprintf("%s element ip etcd_tests cut { %d . %d, %d . %d }\n", verb,
-				firstNodeGroup+m.index, firstNodePort+peer.index,
+			commands += fmt.Sprintf("%s element ip etcd_tests blocked { %d . %d, %d . %d }\n",
+				operation, firstNodeGroup+m.index, firstNodePort+peer.index,
 				firstNodeGroup+peer.index, firstNodePort+m.index)
 		}
 	}
@@ -64,11 +69,11 @@ func (m *member) changeCuts(verb string, peers []*member) {
 }
 
 // InjectPartition drops all packets between this member's node and those of the peers.
-func (m *member) InjectPartition(_ testutil.TB, peers ...*member) { m.changeCuts("add", peers) }
+func (m *member) InjectPartition(_ testutil.TB, peers ...*member) { m.updateBlocked("add", peers) }
 
 // Pause cuts the member off from all its peers, but not from its clients, until Resume is called.
-func (m *member) Pause()  { m.changeCuts("add", m.cluster.Members) }
-func (m *member) Resume() { m.changeCuts("delete", m.cluster.Members) }
+func (m *member) Pause()  { m.updateBlocked("add", m.cluster.Members) }
+func (m *member) Resume() { m.updateBlocked("delete", m.cluster.Members) }
 
 func (m *member) address(firstPort int) string {
 	return fmt.Sprintf("127.0.0.1:%d", firstPort+m.index)
@@ -79,9 +84,9 @@ func (m *member) Dial() (net.Conn, error) {
 	return net.DialTimeout("tcp", m.address(firstSidecarPort), setupTimeout)
 }
 
-// fetch returns the body of a page, and whether the request succeeded.
-func (m *member) fetch(firstPort int, path string) (string, bool) {
-	// The tests would report an idle connection as a leaked goroutine.
+// httpGet requests a path from this member. It returns the body, and whether the status was 200.
+func (m *member) httpGet(firstPort int, path string) (string, bool) {
+	// Keep-alive is off, because the tests would report an idle connection as a leaked goroutine.
 	client := http.Client{Timeout: setupTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	response, err := client.Get("http://" + m.address(firstPort) + path)
 	if err != nil {

@@ -1,5 +1,7 @@
-// Starting, killing and waiting. A problem of the helper itself is a panic: each test has its own
-// process, and some call the helper from other goroutines or without a testing.T.
+// Starts and kills processes, and waits for conditions.
+//
+// The helper reports its own errors by panicking, because some tests call it from other goroutines
+// or without a testing.T. Each test runs in its own process, so a panic affects no other test.
 
 package integration
 
@@ -23,10 +25,11 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func await(what string, holds func() bool) {
-	for start := time.Now(); !holds(); time.Sleep(pollInterval) {
+// await polls until the condition is true, and panics after setupTimeout.
+func await(description string, condition func() bool) {
+	for start := time.Now(); !condition(); time.Sleep(pollInterval) {
 		if time.Since(start) > setupTimeout {
-			check(fmt.Errorf("gave up waiting until %s", what))
+			check(fmt.Errorf("gave up waiting until %s", description))
 		}
 	}
 }
@@ -58,7 +61,7 @@ func startPaxos(name string, group int, arguments ...string) *process {
 	return p
 }
 
-// supervise ends the test if the process crashes, even if the test would not notice.
+// supervise fails the test if the process exits without having been killed by the helper.
 func (p *process) supervise() {
 	err := p.command.Wait()
 	if p.command.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {

@@ -1,4 +1,4 @@
-"""Reads exceptions.txt, and compares the result of a test with its entry there."""
+"""Reads exceptions.txt, and compares the result of each test with what that file expects."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ class Outcome(Enum):
 KEYWORDS = {"fails": Outcome.FAILED, "skips": Outcome.SKIPPED, "omit": Outcome.LEFT_OUT}
 
 
-class InvalidList(Exception):
-    """The list is malformed, or does not fit the tests that were fetched."""
+class InvalidExceptions(Exception):
+    """exceptions.txt is malformed, or does not match the tests that were downloaded."""
 
 
 @dataclass(frozen=True)
@@ -34,9 +34,13 @@ class Test:
 
 
 @dataclass(frozen=True)
-class Entry:
+class Expectation:
+    """An entry of exceptions.txt: the outcome that some tests must have, and the reason."""
+
     outcome: Outcome
+    # A shell pattern for FILE:TEST or, to leave out whole files, for FILE.
     pattern: str = ""
+    # A regular expression that must occur in the output of the test.
     message: str = ""
     reason: str = ""
 
@@ -47,7 +51,7 @@ class Entry:
         return self.omits_file(test.file) or fnmatchcase(str(test), self.pattern)
 
     def difference(self, outcome: Outcome, output: str) -> str:
-        """Describes how a result differs from this entry. It is empty if they agree."""
+        """Describes how a result differs from the expected one, or returns "" if it does not."""
         if outcome is not self.outcome:
             return f"{outcome.value} (expected: {self.outcome.value})"
         if not re.search(self.message, output):
@@ -55,44 +59,46 @@ class Entry:
         return ""
 
 
-def parse(text: str) -> list[Entry]:
+def parse(text: str) -> list[Expectation]:
+    """Parses the text of exceptions.txt. The comment at the top of that file gives the format."""
     entries = []
     for paragraph in text.split("\n\n"):
         lines = [line for line in paragraph.splitlines() if not line.startswith("#")]
         reason = " ".join(line for line in lines if not line.startswith(" "))
         indented = "\n".join(line for line in lines if line.startswith(" "))
+        # A line that is indented by eight spaces continues the previous line.
         for line in re.sub(r"\n {8}", " ", indented).splitlines():
-            keyword, pattern, message, *_ = *line.split(maxsplit=2), "", "", ""
+            keyword, pattern, message = (line.split(maxsplit=2) + ["", "", ""])[:3]
             if keyword not in KEYWORDS or not pattern:
-                raise InvalidList(f"expected fails, skips or omit, and a test: {line.strip()}")
+                raise InvalidExceptions(f"expected 'fails|skips|omit TEST', got: {line.strip()}")
             if not reason:
-                raise InvalidList(f"{pattern} has no reason")
+                raise InvalidExceptions(f"{pattern} has no reason")
             if keyword == "fails" and not message:
-                raise InvalidList(f"{pattern} needs the message that it fails with")
-            entries.append(Entry(KEYWORDS[keyword], pattern, message, reason))
+                raise InvalidExceptions(f"{pattern} needs the message that it fails with")
+            entries.append(Expectation(KEYWORDS[keyword], pattern, message, reason))
     return entries
 
 
-def assign(entries: list[Entry], tests: list[Test]) -> dict[Test, Entry]:
-    """Finds the entry of each test. A test without an entry must pass."""
+def match_to_tests(entries: list[Expectation], tests: list[Test]) -> dict[Test, Expectation]:
+    """Returns the expectation for each test. A test that no entry matches must pass."""
     for entry in entries:
         if not any(map(entry.matches, tests)):
-            raise InvalidList(f"{entry.pattern} matches no test")
+            raise InvalidExceptions(f"{entry.pattern} matches no test")
     expected = {}
     for test in tests:
         matching = [entry for entry in entries if entry.matches(test)]
         if len(matching) > 1:
-            raise InvalidList(f"{test} is listed more than once")
-        expected[test] = matching[0] if matching else Entry(Outcome.PASSED)
+            raise InvalidExceptions(f"{test} is listed more than once")
+        expected[test] = matching[0] if matching else Expectation(Outcome.PASSED)
     return expected
 
 
 def outcome_of(test: Test, status: int, output: str) -> Outcome:
-    """Reads the output of a Go test program that ran only this test."""
+    """Returns the outcome, from the exit status and output of a Go binary that ran this test."""
     reported = re.search(rf"^--- (PASS|FAIL|SKIP): {test.name} ", output, re.M)
     if not reported:
         return Outcome.UNFINISHED
     if status != 0 or reported[1] == "FAIL":
         return Outcome.FAILED
-    # Go also reports a pass if the subtests skipped themselves.
+    # Go reports a pass even if subtests were skipped. Such a test counts as skipped here.
     return Outcome.SKIPPED if re.search(r"^ *--- SKIP: ", output, re.M) else Outcome.PASSED

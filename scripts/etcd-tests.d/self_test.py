@@ -1,12 +1,14 @@
-"""Tests that only the listed results are accepted. It needs neither Go nor a cluster."""
+"""Tests the comparison of results with exceptions.txt. Needs neither Go nor a cluster."""
 
 import unittest
 from itertools import product
 from pathlib import Path
 
-from expectations import InvalidList, Outcome, Test, assign, outcome_of, parse
+from expectations import (Expectation, InvalidExceptions, Outcome, Test, match_to_tests,
+                          outcome_of, parse)
 
 TEST = Test("kv_test.go", "TestPut")
+# The exit status and the output of a Go test binary, for each way in which a run can end.
 RESULTS = {
     "pass": (0, "--- PASS: TestPut (1s)"),
     "skip": (0, "--- SKIP: TestPut (1s)"),
@@ -19,14 +21,20 @@ RESULTS = {
 }
 
 
+def expectation_from(exceptions: str) -> Expectation:
+    """Returns what is expected of TEST if exceptions.txt has this content."""
+    return match_to_tests(parse(exceptions), [TEST])[TEST]
+
+
 class ExpectationsTest(unittest.TestCase):
     def test_each_entry_accepts_exactly_one_result(self) -> None:
-        lists = {"pass": "", "skip": f"Why.\n    skips {TEST}",
-                 "listed failure": f"Why.\n    fails {TEST}\n        too large"}
-        for listed, seen in product(lists, RESULTS):
-            entry, (status, output) = assign(parse(lists[listed]), [TEST])[TEST], RESULTS[seen]
-            difference = entry.difference(outcome_of(TEST, status, output), output)
-            self.assertEqual(not difference, listed == seen, (listed, seen))
+        exceptions = {"pass": "", "skip": f"A reason.\n    skips {TEST}",
+                      "listed failure": f"A reason.\n    fails {TEST}\n        too large"}
+        for expected, actual in product(exceptions, RESULTS):
+            status, output = RESULTS[actual]
+            outcome = outcome_of(TEST, status, output)
+            accepted = not expectation_from(exceptions[expected]).difference(outcome, output)
+            self.assertEqual(accepted, expected == actual, (expected, actual))
 
     def test_a_skipped_subtest_is_not_a_pass(self) -> None:
         output = "--- PASS: TestPut (0s)\n    --- SKIP: TestPut/a (0s)"
@@ -34,16 +42,19 @@ class ExpectationsTest(unittest.TestCase):
 
     def test_omitting_one_test_keeps_its_file(self) -> None:
         for pattern in [str(TEST), TEST.file]:
-            entry = assign(parse(f"Two\nlines.\n    omit {pattern}"), [TEST])[TEST]
+            entry = expectation_from(f"Two\nlines.\n    omit {pattern}")
             self.assertEqual((entry.outcome, entry.reason), (Outcome.LEFT_OUT, "Two lines."))
             self.assertEqual(entry.omits_file(TEST.file), pattern == TEST.file)
 
-    def test_an_invalid_list_is_refused(self) -> None:
-        for lines in ["\n omit *", " omit", " breaks *", " fails *", " omit x", " omit *\n omit *"]:
-            with self.subTest(lines), self.assertRaises(InvalidList):
-                assign(parse(f"Why.\n{lines}"), [TEST])
+    def test_invalid_entries_are_rejected(self) -> None:
+        mistakes = {"no reason": "\n omit *", "no test": " omit", "unknown keyword": " breaks *",
+                    "no message": " fails *", "no matching test": " omit x",
+                    "listed twice": " omit *\n omit *"}
+        for mistake, lines in mistakes.items():
+            with self.subTest(mistake), self.assertRaises(InvalidExceptions):
+                expectation_from(f"A reason.\n{lines}")
 
-    def test_our_list_is_well_formed(self) -> None:
+    def test_exceptions_txt_is_well_formed(self) -> None:
         self.assertTrue(parse(Path(__file__).with_name("exceptions.txt").read_text("utf-8")))
 
 

@@ -383,12 +383,15 @@ class Differential(Part):
         return f"{counted(len(done), 'seed')}, with and without users"
 
 
+# The suites of scripts/etcd-tests, and the counts that it prints in one summary line for each.
+TEST_SUITES = ("etcd", "Kubernetes")
+TEST_OUTCOMES = ("passed", "failed", "skipped", "left out")
+
+
 class EtcdTests(Part):
     name, title, piece_size = "etcd-tests", "[etcd's own tests](#etcds-own-tests)", 1
-    patterns = {"passes": r"^etcd \S+: (\d+) passed", "failures": r"(\d+) failed as listed",
-                "skips": r", (\d+) skipped", "omissions": r", (\d+) left out"}
-    summary = ("{passes} passed; for the listed reasons, {failures} failed, {skips} skipped "
-               "themselves and {omissions} were left out")
+    patterns = {f"{suite} {outcome}": rf"^{suite} .*? (\d+) {outcome}"
+                for suite in TEST_SUITES for outcome in TEST_OUTCOMES}
 
     def prepare(self) -> None:
         super().prepare()
@@ -403,7 +406,16 @@ class EtcdTests(Part):
         return super().read(status, output)
 
     def extent(self, done: list[Piece]) -> str:
-        return "the integration tests of etcd 3.5"
+        return "the integration tests of etcd 3.5, and the storage tests of Kubernetes"
+
+    def result(self, passed: list[Piece]) -> str:
+        sentences = []
+        for suite in TEST_SUITES:
+            passes, failures, skips, omissions = (
+                passed[0].figures[f"{suite} {outcome}"] for outcome in TEST_OUTCOMES)
+            sentences.append(f"{suite}: {passes} passed; for the listed reasons, {failures} "
+                             f"failed, {skips} skipped themselves and {omissions} were left out")
+        return ". ".join(sentences)
 
 
 class WithOldRelease(Part):

@@ -130,7 +130,13 @@ class EvidenceTest(unittest.TestCase):
         fault = "[ $# = 1 ] || { echo UNEXPECTED a.go:TestB passed; exit 1; }"
         self.assertIn("FAILED**: `a.go:TestB` |", self.page_after("etcd-tests", 1, "etcd", fault))
         page = self.page_after("etcd-tests --retry")
-        self.assertRegex(page, "9 passed; .* 3 failed, 2 skipped .* 4 were left out")
+        self.assertRegex(page, "etcd: 9 passed; [^.]* 3 failed, 2 skipped [^.]* 4 were left out")
+        self.assertRegex(page, "Kubernetes: 18 passed; .* 5 failed, 6 skipped .* 0 were left out")
+
+    def test_kubernetes_tests_must_print_their_own_summary(self) -> None:
+        only_etcd = "echo etcd 3.5: 9 passed, 3 failed, 2 skipped, 4 left out; exit"
+        page = self.page_after("etcd-tests", 1, "etcd", only_etcd)
+        self.assertIn("no count of Kubernetes passed", page)
 
     def test_a_plain_check_shows_which_run_failed(self) -> None:
         page = self.page_after("sites", 1, "sites stay", "exit 1")

@@ -38,6 +38,9 @@ nemesis*--generated*)
     echo "1 passed, 0 failed"
     ;;
 nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;
-etcd-tests*) echo "etcd 3.5.0: 9 passed, 3 failed as listed, 2 skipped, 4 left out," ;;
+etcd-tests*)
+    echo "etcd 3.5.0: 9 passed, 3 failed as listed, 2 skipped, 4 left out, 0 unexpected"
+    echo "Kubernetes 1.36: 18 passed, 5 failed as listed, 6 skipped, 0 left out, 0 unexpected"
+    ;;
 etcd-differential*) echo "seed $2: $1 requests without a difference: {" ;;
 esac

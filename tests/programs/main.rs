@@ -1,26 +1,14 @@
-//! Tests that start processes: `paxos`, `paxos-ctl` and the stock OpenSSH tools. Whole clusters are
-//! in `tests/clusters/`.
+//! Tests that start processes: `paxos`, `paxos-ctl` and the OpenSSH tools. Tests of whole clusters
+//! are in `tests/clusters/`.
 
 mod ansible;
-mod application;
-mod ca_keys;
-mod call_backs;
 mod cli;
+mod client_libraries;
 mod controller;
-mod disk_failure;
-mod disowned;
-mod examples;
-mod gossip;
+mod fixtures;
 mod host;
-mod keys;
-mod notify;
-mod openssh;
-mod program;
-mod renewal;
-mod ssh;
+mod node;
+mod pki;
 mod ssh_config;
-mod supervisor;
 mod transport;
-mod transport_fixture;
-mod typed;
 mod unit;

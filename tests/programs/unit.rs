@@ -1,5 +1,6 @@
 //! Checks the systemd units for nodes and for certificate renewal with `systemd-analyze`. They must
-//! cause no warnings, and a node's unit must have a low exposure score.
+//! cause no warnings, and a node's unit must have a low exposure score, which is systemd's measure
+//! of missing sandboxing.
 //!
 //! systemd need not be running. The tests are skipped unless `systemd-analyze` supports `--root`.
 
@@ -20,10 +21,10 @@ const EXPOSURE_MAX: &str = "25";
 const VERSION_MIN: u32 = 250;
 
 /// The directories that may contain systemd's standard units.
-const OWN_UNITS: [&str; 2] = ["/usr/lib/systemd/system", "/lib/systemd/system"];
+const STANDARD_UNIT_DIRECTORIES: [&str; 2] = ["/usr/lib/systemd/system", "/lib/systemd/system"];
 
 /// Returns the reason why these tests cannot run on this machine, if there is one.
-fn missing() -> Option<String> {
+fn reason_to_skip() -> Option<String> {
     let Ok(output) = Command::new("systemd-analyze").arg("--version").output() else {
         return Some("systemd-analyze is not installed".to_owned());
     };
@@ -31,18 +32,22 @@ fn missing() -> Option<String> {
     let version = text.split_whitespace().nth(1).and_then(|word| word.parse().ok());
     match version {
         Some(VERSION_MIN..) => None,
-        _ => Some(format!("this systemd-analyze knows no --root: {text:?}")),
+        _ => Some(format!("this systemd-analyze does not support --root: {text:?}")),
     }
 }
 
-/// Creates a root directory with an installed `paxos` binary and systemd's standard units.
-fn host() -> tempfile::TempDir {
+/// Creates a root directory with systemd's standard units, and with a `paxos` binary installed for
+/// the cluster `c`.
+fn create_root() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
-    let own = OWN_UNITS.iter().find(|path| Path::new(path).exists()).expect("systemd has units");
+    let standard_units = STANDARD_UNIT_DIRECTORIES
+        .iter()
+        .find(|path| Path::new(path).exists())
+        .expect("systemd has units");
     fs::create_dir_all(path("usr/lib/systemd")).unwrap();
     let mut copy = Command::new("cp");
-    copy.arg("-r").arg(own).arg(path("usr/lib/systemd/system"));
+    copy.arg("-r").arg(standard_units).arg(path("usr/lib/systemd/system"));
     assert!(copy.status().unwrap().success());
     for name in ["etc/systemd/system", "etc/paxos", "opt/paxos/1"] {
         fs::create_dir_all(path(name)).unwrap();
@@ -56,8 +61,9 @@ fn host() -> tempfile::TempDir {
     folder
 }
 
-fn install(host: &Path, template: &str, drop_in: Option<&str>) {
-    let units = host.join("etc/systemd/system");
+/// Installs the template unit for all nodes, and optionally the drop-in file of the cluster `c`.
+fn install(root: &Path, template: &str, drop_in: Option<&str>) {
+    let units = root.join("etc/systemd/system");
     fs::write(units.join(unit::TEMPLATE), template).unwrap();
     if let Some(text) = drop_in {
         let folder = units.join(unit::drop_in_folder("c"));
@@ -66,29 +72,30 @@ fn install(host: &Path, template: &str, drop_in: Option<&str>) {
     }
 }
 
-fn analyze(host: &Path, words: &[&str], unit: &str) -> Output {
+fn analyze(root: &Path, args: &[&str], unit: &str) -> Output {
     let mut command = Command::new("systemd-analyze");
-    command.arg(words[0]).arg("--root").arg(host).args(&words[1..]).arg(unit);
+    command.arg(args[0]).arg("--root").arg(root).args(&args[1..]).arg(unit);
     command.env("LC_ALL", "C").env("SYSTEMD_PAGER", "").output().unwrap()
 }
 
-/// Returns the warnings of `systemd-analyze verify` about the node's unit, if there are any.
-fn complaint(host: &Path) -> Option<String> {
-    complaint_about(host, &unit::name("c"))
+/// Returns the warnings of `systemd-analyze verify` about a unit, if there are any.
+fn warnings_of(root: &Path, unit: &str) -> Option<String> {
+    let args = ["verify", "--man=no", "--generators=no", "--recursive-errors=no"];
+    let output = analyze(root, &args, unit);
+    let warnings = String::from_utf8_lossy(&output.stderr).into_owned();
+    (!output.status.success() || !warnings.is_empty()).then_some(warnings)
 }
 
-fn complaint_about(host: &Path, unit: &str) -> Option<String> {
-    let words = ["verify", "--man=no", "--generators=no", "--recursive-errors=no"];
-    let output = analyze(host, &words, unit);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    (!output.status.success() || !said.is_empty()).then_some(said)
+fn warnings_of_node_unit(root: &Path) -> Option<String> {
+    warnings_of(root, &unit::name("c"))
 }
 
-/// The line with the overall exposure; fails if it is above the limit.
-fn exposure(host: &Path) -> String {
+/// Asserts that the exposure score of the node's unit is within the limit, and returns the line
+/// that reports the score.
+fn check_exposure(root: &Path) -> String {
     let threshold = format!("--threshold={EXPOSURE_MAX}");
-    let words = ["security", "--offline=yes", "--no-pager", &threshold];
-    let output = analyze(host, &words, &unit::name("c"));
+    let args = ["security", "--offline=yes", "--no-pager", &threshold];
+    let output = analyze(root, &args, &unit::name("c"));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}");
     text.lines().last().unwrap_or_default().to_owned()
@@ -96,9 +103,8 @@ fn exposure(host: &Path) -> String {
 
 #[test]
 fn systemd_accepts_the_unit_of_a_node_with_any_data_directory() {
-    if let Some(why) = missing() {
-        skip(&why);
-        return;
+    if let Some(reason) = reason_to_skip() {
+        return skip(&reason);
     }
     for (directory, address) in [
         ("/var/lib/paxos/c", "0.0.0.0:7022"),
@@ -107,44 +113,43 @@ fn systemd_accepts_the_unit_of_a_node_with_any_data_directory() {
         ("/data/of \"all\" 100% $HOME \\ nodes", "0.0.0.0:7022"),
         ("/run/user/db/c", "0.0.0.0:22"),
     ] {
-        let host = host();
+        let root = create_root();
         let drop_in = unit::drop_in("c", &PathBuf::from(directory), &[address.to_owned()]);
-        install(host.path(), &unit::template(), drop_in.as_deref());
-        assert_eq!(complaint(host.path()), None, "{directory} {address}");
-        println!("{directory} {address}: {}", exposure(host.path()));
+        install(root.path(), &unit::template(), drop_in.as_deref());
+        assert_eq!(warnings_of_node_unit(root.path()), None, "{directory} {address}");
+        println!("{directory} {address}: {}", check_exposure(root.path()));
     }
 }
 
 #[test]
 fn systemd_accepts_the_renewal_units() {
-    if let Some(why) = missing() {
-        skip(&why);
-        return;
+    if let Some(reason) = reason_to_skip() {
+        return skip(&reason);
     }
-    let host = host();
-    let words = ["keys", "renew", "--inventory=/srv/of \"all\" 100% $HOME \\ nodes.yaml"];
-    let units = units("c", "root", Path::new("/opt/paxos/1/paxos"), &words.map(str::to_owned));
+    let root = create_root();
+    let args = ["keys", "renew", "--inventory=/srv/of \"all\" 100% $HOME \\ nodes.yaml"];
+    let units = units("c", "root", Path::new("/opt/paxos/1/paxos"), &args.map(str::to_owned));
     for unit in &units {
-        fs::write(host.path().join("etc/systemd/system").join(&unit.name), &unit.text).unwrap();
+        fs::write(root.path().join("etc/systemd/system").join(&unit.name), &unit.text).unwrap();
     }
     for unit in &units {
-        assert_eq!(complaint_about(host.path(), &unit.name), None, "{}", unit.text);
+        assert_eq!(warnings_of(root.path(), &unit.name), None, "{}", unit.text);
     }
 }
 
+/// Shows that the tests above can fail.
 #[test]
-fn a_unit_that_systemd_does_not_understand_is_seen() {
-    if let Some(why) = missing() {
-        skip(&why);
-        return;
+fn a_faulty_unit_causes_a_warning() {
+    if let Some(reason) = reason_to_skip() {
+        return skip(&reason);
     }
-    let host = host();
+    let root = create_root();
     let typo = unit::template().replace("\nProtectSystem=", "\nProtectsSystem=");
-    install(host.path(), &typo, None);
-    let said = complaint(host.path()).expect("there is no such word");
-    assert!(said.contains("ProtectsSystem"), "{said}");
-    let missing = unit::template().replace(".program ", ".programme ");
-    install(host.path(), &missing, None);
-    let said = complaint(host.path()).expect("there is no such program");
-    assert!(said.contains("c.programme"), "{said}");
+    install(root.path(), &typo, None);
+    let warnings = warnings_of_node_unit(root.path()).expect("the unknown option is reported");
+    assert!(warnings.contains("ProtectsSystem"), "{warnings}");
+    let wrong_program = unit::template().replace(".program ", ".programme ");
+    install(root.path(), &wrong_program, None);
+    let warnings = warnings_of_node_unit(root.path()).expect("the missing program is reported");
+    assert!(warnings.contains("c.programme"), "{warnings}");
 }

@@ -3,14 +3,15 @@
 //! Needs `ansible-inventory` on the `PATH`. `scripts/ansible` installs it and compares thousands of
 //! inventories. `ANSIBLE_CASES` sets the number of cases, and `ANSIBLE_SEED` the first seed.
 
-mod made;
+mod random_inventory;
 
-use made::Made;
 use paxos_ssh::files::yaml::{Form, Value};
 use paxos_ssh::internal::controller::files::gather;
 use paxos_ssh::internal::controller::groups::{self, Host};
+use random_inventory::RandomInventory;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -19,7 +20,7 @@ use support::skip::skip;
 /// Few enough for every test run: a case takes 60 ms, and Ansible takes a second to start.
 const CASES_DEFAULT: u64 = 40;
 
-fn number(variable: &str, default: u64) -> u64 {
+fn number_from_environment(variable: &str, default: u64) -> u64 {
     let text = std::env::var(variable).ok();
     text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable} is {text}")))
 }
@@ -28,73 +29,81 @@ fn number(variable: &str, default: u64) -> u64 {
 fn python_of_ansible() -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
     let programs = std::env::split_paths(&folders).map(|folder| folder.join("ansible-inventory"));
-    let text = programs.filter_map(|program| std::fs::read(program).ok()).next()?;
+    let text = programs.filter_map(|program| fs::read(program).ok()).next()?;
     let text = String::from_utf8(text).ok()?;
     let python = text.lines().next()?.strip_prefix("#!")?.split_whitespace().next()?;
     python.contains("python").then(|| PathBuf::from(python))
 }
 
 #[test]
-fn inventories_mean_what_they_mean_to_ansible() {
+fn inventories_are_parsed_as_ansible_parses_them() {
     let Some(python) = python_of_ansible() else {
         skip("there is no ansible-inventory on the PATH; scripts/ansible installs it");
         return;
     };
-    let place = tempfile::tempdir().unwrap();
-    let first = number("ANSIBLE_SEED", 1);
-    let seeds = first..first + number("ANSIBLE_CASES", CASES_DEFAULT);
-    let folder = |seed: u64| place.path().join(seed.to_string());
+    let root = tempfile::tempdir().unwrap();
+    let first = number_from_environment("ANSIBLE_SEED", 1);
+    let seeds = first..first + number_from_environment("ANSIBLE_CASES", CASES_DEFAULT);
+    let folder = |seed: u64| root.path().join(seed.to_string());
     for seed in seeds.clone() {
-        Made::new(seed).write(&folder(seed));
+        RandomInventory::new(seed).write(&folder(seed));
     }
-    list(&python, place.path(), seeds.clone().map(folder));
-    let (mut refused, mut wrong) = (Vec::new(), Vec::new());
+    run_ansible(&python, root.path(), seeds.clone().map(folder));
+    let (mut rejected, mut differences) = (Vec::new(), Vec::new());
     for seed in seeds.clone() {
         match folder(seed).join("listed.json").exists() {
-            true => wrong.extend(compare(&folder(seed)).err()),
-            false => refused.push(seed),
+            true => differences.extend(compare(&folder(seed)).err()),
+            false => rejected.push(seed),
         }
     }
-    let heads = wrong.iter().filter_map(|text| text.lines().next()).collect::<Vec<_>>().join("\n");
-    assert!(wrong.is_empty(), "{heads}\n{} differ, the first:\n{}", wrong.len(), wrong[0]);
+    let summaries =
+        differences.iter().filter_map(|text| text.lines().next()).collect::<Vec<_>>().join("\n");
+    assert!(
+        differences.is_empty(),
+        "{summaries}\n{} differ, the first:\n{}",
+        differences.len(),
+        differences[0]
+    );
     let count = seeds.count();
-    println!("{count} inventories, of which Ansible refuses {}: the same", refused.len());
-    assert!(refused.len() <= count / 10, "too many for a comparison: {refused:?}");
+    println!("{count} inventories, of which Ansible rejects {}; the others match", rejected.len());
+    assert!(rejected.len() <= count / 10, "Ansible rejects too many inventories: {rejected:?}");
 }
 
-/// Runs Ansible on the inventories in these folders.
-fn list(python: &Path, place: &Path, folders: impl Iterator<Item = PathBuf>) {
-    let empty = place.join("empty");
-    std::fs::create_dir(&empty).unwrap();
+/// Runs Ansible on the inventory in each folder. For each inventory that Ansible accepts, the
+/// result is in `listed.json` in the same folder.
+fn run_ansible(python: &Path, root: &Path, folders: impl Iterator<Item = PathBuf>) {
+    let empty = root.join("empty");
+    fs::create_dir(&empty).unwrap();
     // The user's own Ansible settings are ignored.
-    let (settings, messages) = (place.join("ansible.cfg"), place.join("messages"));
-    std::fs::write(&settings, "").unwrap();
+    let (settings, messages) = (root.join("ansible.cfg"), root.join("messages"));
+    fs::write(&settings, "").unwrap();
     let mut ansible = Command::new(python)
-        .args(["-W", "ignore", "-c", include_str!("list.py")])
+        .args(["-W", "ignore", "-c", include_str!("list_inventories.py")])
         // Ansible would also read files in the working directory.
         .current_dir(empty)
         .env("ANSIBLE_CONFIG", &settings)
-        .env("ANSIBLE_HOME", place.join("home"))
+        .env("ANSIBLE_HOME", root.join("home"))
         .env("ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED", "1")
         .env("ANSIBLE_LOCALHOST_WARNING", "0")
         .stdin(Stdio::piped())
         // Ansible rejects non-blocking streams, and another test's `ssh` may make ours
         // non-blocking.
         .stdout(Stdio::null())
-        .stderr(std::fs::File::create(&messages).unwrap())
+        .stderr(fs::File::create(&messages).unwrap())
         .spawn()
         .unwrap();
     let names = folders.map(|folder| format!("{}\n", folder.display())).collect::<String>();
     ansible.stdin.take().unwrap().write_all(names.as_bytes()).unwrap();
     let status = ansible.wait().unwrap();
-    assert!(status.success(), "{}", std::fs::read_to_string(&messages).unwrap());
+    assert!(status.success(), "{}", fs::read_to_string(&messages).unwrap());
 }
 
+/// Compares our hosts, groups and variables with Ansible's, and describes the first difference.
 fn compare(folder: &Path) -> Result<(), String> {
     let file = folder.join("hosts.yml");
-    let text = std::fs::read_to_string(&file).unwrap();
-    let explain = |what: String| format!("{what}\n{}:\n{text}", folder.display());
-    let listed = std::fs::read(folder.join("listed.json")).unwrap();
+    let text = fs::read_to_string(&file).unwrap();
+    let explain = |difference: String| format!("{difference}\n{}:\n{text}", folder.display());
+    let listed = fs::read(folder.join("listed.json")).unwrap();
     let listed: Json = serde_json::from_slice(&listed).unwrap();
     // A host that has the name of a group can put that group into `ungrouped`. If the inventory
     // also lists hosts under `ungrouped`, Ansible's result depends on its iteration order.
@@ -106,21 +115,21 @@ fn compare(folder: &Path) -> Result<(), String> {
     if let Some(problem) = problems.first() {
         return Err(explain(problem.to_string()));
     }
-    let nothing = serde_json::Map::new();
-    let variables = listed["_meta"]["hostvars"].as_object().unwrap_or(&nothing);
-    let members = members(&listed);
+    let empty = serde_json::Map::new();
+    let variables = listed["_meta"]["hostvars"].as_object().unwrap_or(&empty);
+    let their_groups = groups_by_host(&listed);
     let ours: BTreeSet<&str> = tree.hosts.iter().map(|host| host.name.as_str()).collect();
     let theirs: BTreeSet<&str> =
-        variables.keys().chain(members.keys()).map(String::as_str).collect();
+        variables.keys().chain(their_groups.keys()).map(String::as_str).collect();
     if !theirs.is_subset(&ours) {
         return Err(explain(format!("hosts: {ours:?}, not {theirs:?}")));
     }
     for host in &tree.hosts {
-        let groups = members.get(&host.name).cloned().unwrap_or_default();
+        let groups = their_groups.get(&host.name).cloned().unwrap_or_default();
         if host.groups != groups {
             return Err(explain(format!("{} is in {:?}, not {groups:?}", host.name, host.groups)));
         }
-        let theirs = variables.get(&host.name).and_then(Json::as_object).unwrap_or(&nothing);
+        let theirs = variables.get(&host.name).and_then(Json::as_object).unwrap_or(&empty);
         compare_variables(host, theirs).map_err(explain)?;
     }
     Ok(())
@@ -144,6 +153,8 @@ fn compare_variables(host: &Host, theirs: &serde_json::Map<String, Json>) -> Res
     Ok(())
 }
 
+/// Compares our value of a variable with Ansible's. Only an unquoted ("plain") YAML scalar can be a
+/// boolean or an integer.
 fn is_same(ours: &Value, theirs: &Json) -> bool {
     match (ours, theirs) {
         (Value::Null, Json::Null) => true,
@@ -175,8 +186,9 @@ fn is_same(ours: &Value, theirs: &Json) -> bool {
     }
 }
 
-/// For each host its groups and their ancestors, without `all`.
-fn members(listed: &Json) -> BTreeMap<String, BTreeSet<String>> {
+/// Returns the groups of each host in Ansible's output, including their ancestors, but without
+/// `all`.
+fn groups_by_host(listed: &Json) -> BTreeMap<String, BTreeSet<String>> {
     let names = |group: &Json, part: &str| -> BTreeSet<String> {
         let list = group[part].as_array().into_iter().flatten();
         list.filter_map(Json::as_str).map(str::to_owned).collect()
@@ -188,19 +200,19 @@ fn members(listed: &Json) -> BTreeMap<String, BTreeSet<String>> {
             members.entry(host).or_default().insert(name.clone());
         }
     }
-    for found in members.values_mut() {
+    for host_groups in members.values_mut() {
         loop {
-            let is_above = |name: &str| !names(&groups[name], "children").is_disjoint(found);
-            let above: Vec<String> = groups
+            let is_parent = |name: &str| !names(&groups[name], "children").is_disjoint(host_groups);
+            let parents: Vec<String> = groups
                 .keys()
                 .filter(|name| !["_meta", "all"].contains(&name.as_str()))
-                .filter(|name| !found.contains(*name) && is_above(name))
+                .filter(|name| !host_groups.contains(*name) && is_parent(name))
                 .cloned()
                 .collect();
-            if above.is_empty() {
+            if parents.is_empty() {
                 break;
             }
-            found.extend(above);
+            host_groups.extend(parents);
         }
     }
     members

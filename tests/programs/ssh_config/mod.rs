@@ -1,0 +1,5 @@
+//! Tests the `ssh_config` files that the controller generates, and how our own client reads them.
+
+mod generated;
+mod parsing;
+mod revoked_host_keys;

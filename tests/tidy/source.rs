@@ -1,36 +1,20 @@
-//! Reads source files for the style rules: tokens with line numbers, paths, and which code is
-//! test-only.
+//! A file of the project as the rules see it: its tokens, its module, the Rust paths that it
+//! mentions, and which of its code is test-only.
 //!
-//! This is a tokenizer, not a parser. It handles comments, strings, lifetimes and brackets, but not
-//! types or macros. It misses paths that macros assemble and re-exports under another name, both of
-//! which are easy to spot in review. In return, it needs no dependency and works with any edition.
+//! The analysis works on tokens. So it misses paths that macros assemble, and re-exports under
+//! another name, both of which are easy to spot in review.
 
-use super::{CRATES, TABLE};
-use std::fs;
-use std::path::Path;
+use crate::tokens::{Kind, Token, tokenize};
+use crate::{ALLOWED_IMPORTS, CRATES};
 
-/// The kind of a token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// A word: identifier or keyword.
-    Word,
-    /// A string, character or number, without its content.
-    Literal,
-    /// `::` or one character of punctuation.
-    Mark,
-}
-
-/// The smallest piece of a source file.
+/// One text file of the project.
 #[derive(Debug, Clone)]
-pub struct Token {
-    pub kind: Kind,
+pub struct Source {
+    /// The path from the project root, with forward slashes.
+    pub path: String,
     pub text: String,
-    /// A literal as it is written.
-    pub literal: String,
-    /// The line number, from 1.
-    pub line: usize,
-    /// Inside an item that only tests compile.
-    pub test: bool,
+    /// Empty unless this is a Rust file.
+    pub tokens: Vec<Token>,
 }
 
 /// One use of a path. `std::{fs, time::Instant}` yields two mentions.
@@ -39,7 +23,7 @@ pub struct Mention {
     /// The path segments as written.
     pub path: Vec<String>,
     pub line: usize,
-    pub test: bool,
+    pub is_test: bool,
     /// The path of the enclosing module, as [`Source::module`] returns it.
     pub module: Vec<String>,
     /// See [`Source::crate_folder`].
@@ -68,23 +52,15 @@ impl Mention {
     }
 }
 
-/// Returns a path within a crate in a form that is unique across crates: it starts with a row of
-/// the import table. The crates `client` and `controller` are rows themselves, and hold every
-/// module of theirs that has no row of its own.
+/// Converts a path within a crate to a path that starts with a top-level module of
+/// `ALLOWED_IMPORTS`, and so is unique across crates. The crates `client` and `controller` count as
+/// top-level modules themselves. So their name is prepended, unless the path already starts with a
+/// top-level module.
 fn module_in(crate_folder: &str, path: &[String]) -> Vec<String> {
-    let is_row = |name: &str| TABLE.iter().any(|(row, _)| *row == name);
-    let is_held = is_row(crate_folder) && !path.first().is_some_and(|first| is_row(first));
-    is_held.then(|| crate_folder.to_owned()).into_iter().chain(path.to_vec()).collect()
-}
-
-/// One text file of the project.
-#[derive(Debug, Clone)]
-pub struct Source {
-    /// The path from the project root, with forward slashes.
-    pub path: String,
-    pub text: String,
-    /// Empty unless this is Rust.
-    pub tokens: Vec<Token>,
+    let is_top_level = |name: &str| ALLOWED_IMPORTS.iter().any(|(row, _)| *row == name);
+    let needs_prefix =
+        is_top_level(crate_folder) && !path.first().is_some_and(|first| is_top_level(first));
+    needs_prefix.then(|| crate_folder.to_owned()).into_iter().chain(path.to_vec()).collect()
 }
 
 impl Source {
@@ -101,12 +77,12 @@ impl Source {
 
     /// Returns the folder under `src/` of the file's crate, or "" for the package `paxos-ssh`.
     pub fn crate_folder(&self) -> &str {
-        let folder = self.path.strip_prefix("src/").and_then(|path| path.split('/').next());
-        folder.filter(|folder| CRATES.contains(folder)).unwrap_or("")
+        let first = self.path.strip_prefix("src/").and_then(|path| path.split('/').next());
+        first.filter(|first| CRATES.contains(first)).unwrap_or("")
     }
 
-    /// Returns the file's row in the import table: the first segment of [`Source::module`].
-    pub fn folder(&self) -> Option<&str> {
+    /// Returns the file's top-level module, which is the first segment of [`Source::module`].
+    pub fn top_module(&self) -> Option<&str> {
         let first = self.module().into_iter().next()?;
         self.path.split(['/', '.']).find(|part| *part == first)
     }
@@ -125,10 +101,10 @@ impl Source {
 
     /// Returns every path with at least two segments, and every single name that is imported.
     pub fn mentions(&self) -> Vec<Mention> {
-        let mut found = Vec::new();
+        let mut mentions = Vec::new();
         let mut module = self.module();
         // Brace depths at which inline modules end.
-        let mut inline = Vec::new();
+        let mut inline_module_depths = Vec::new();
         let mut depth = 0usize;
         for i in 0..self.tokens.len() {
             let token = &self.tokens[i];
@@ -137,30 +113,34 @@ impl Source {
                     depth += 1;
                     if i >= 2 && self.is(i - 2, "mod") {
                         module.push(self.tokens[i - 1].text.clone());
-                        inline.push(depth);
+                        inline_module_depths.push(depth);
                     }
                 }
                 "}" => {
-                    if inline.last() == Some(&depth) {
-                        inline.pop();
+                    if inline_module_depths.last() == Some(&depth) {
+                        inline_module_depths.pop();
                         module.pop();
                     }
                     depth = depth.saturating_sub(1);
                 }
                 _ if token.kind == Kind::Word => {
-                    let starts = i == 0 || !self.is(i - 1, "::") || !self.follows_word(i - 1);
-                    let long = self.is(i + 1, "::");
-                    let imported = i > 0 && self.is(i - 1, "use");
+                    let starts_path = i == 0 || !self.is(i - 1, "::") || !self.follows_word(i - 1);
+                    let has_segments = self.is(i + 1, "::");
+                    let is_imported = i > 0 && self.is(i - 1, "use");
                     // `pub(in crate::a)` sets visibility, and is not an import.
-                    let scope = i > 2 && self.is(i - 1, "in") && self.is(i - 3, "pub");
-                    if starts && (long || imported) && !scope && !self.in_group(i) {
-                        self.flatten(i, Vec::new(), &module, &mut found);
+                    let is_visibility = i > 2 && self.is(i - 1, "in") && self.is(i - 3, "pub");
+                    if starts_path
+                        && (has_segments || is_imported)
+                        && !is_visibility
+                        && !self.in_group(i)
+                    {
+                        self.read_path(i, Vec::new(), &module, &mut mentions);
                     }
                 }
                 _ => {}
             }
         }
-        found
+        mentions
     }
 
     /// Returns whether a word precedes token `i`, which distinguishes `a::b` from a leading `::b`.
@@ -184,21 +164,22 @@ impl Source {
         false
     }
 
-    /// Reads the path at token `i`, and returns the index of the next token.
-    fn flatten(
+    /// Reads the path at token `i` as a continuation of `path`, and adds it to `mentions`. A group
+    /// in braces adds one mention for each member. Returns the index of the next token.
+    fn read_path(
         &self,
         mut i: usize,
         mut path: Vec<String>,
         module: &[String],
-        found: &mut Vec<Mention>,
+        mentions: &mut Vec<Mention>,
     ) -> usize {
         let Some(start) = self.tokens.get(i) else { return i };
-        let (line, test) = (start.line, start.test);
+        let (line, is_test) = (start.line, start.is_test);
         while let Some(token) = self.tokens.get(i) {
             if token.text == "{" {
                 i += 1;
                 while i < self.tokens.len() && !self.is(i, "}") {
-                    let next = self.flatten(i, path.clone(), module, found);
+                    let next = self.read_path(i, path.clone(), module, mentions);
                     // Skip the comma, or an unexpected token.
                     i = if next == i || self.is(next, ",") { next + 1 } else { next };
                 }
@@ -219,18 +200,18 @@ impl Source {
         }
         if !path.is_empty() {
             let crate_folder = self.crate_folder().to_owned();
-            found.push(Mention { path, line, test, module: module.to_vec(), crate_folder });
+            mentions.push(Mention { path, line, is_test, module: module.to_vec(), crate_folder });
         }
         i
     }
 
-    /// Whether token `i` reads `text`.
+    /// Returns whether token `i` is the word or punctuation `text`.
     pub fn is(&self, i: usize, text: &str) -> bool {
         self.tokens.get(i).is_some_and(|token| token.text == text && token.kind != Kind::Literal)
     }
 
     /// The index of the bracket that closes the one at `open`, or of the last token.
-    pub fn closing(&self, open: usize) -> usize {
+    pub fn closing_bracket(&self, open: usize) -> usize {
         let mut depth = 0usize;
         for i in open..self.tokens.len() {
             match self.tokens[i].text.as_str() {
@@ -252,15 +233,15 @@ impl Source {
     pub fn end_of_item(&self, mut i: usize) -> usize {
         let mut name = i;
         if self.is(i, "pub") {
-            name = if self.is(i + 1, "(") { self.closing(i + 1) + 1 } else { i + 1 };
+            name = if self.is(i + 1, "(") { self.closing_bracket(i + 1) + 1 } else { i + 1 };
         }
-        let field = self.is(name + 1, ":");
+        let is_field = self.is(name + 1, ":");
         while i < self.tokens.len() {
             match self.tokens[i].text.as_str() {
                 ";" => return i,
-                "," if field => return i,
-                "{" => return self.closing(i),
-                "(" | "[" => i = self.closing(i),
+                "," if is_field => return i,
+                "{" => return self.closing_bracket(i),
+                "(" | "[" => i = self.closing_bracket(i),
                 _ => {}
             }
             i += 1;
@@ -268,13 +249,14 @@ impl Source {
         self.tokens.len().saturating_sub(1)
     }
 
-    /// Whether the attribute whose `[` is at `open` says that only tests compile what follows.
+    /// Returns whether the attribute whose `[` is at `open` is a `cfg` that requires `test`.
     fn is_test_attribute(&self, open: usize) -> bool {
-        let close = self.closing(open);
-        let says = |word| (open..close).any(|i| self.is(i, word));
-        self.is(open + 1, "cfg") && says("test") && !says("not")
+        let close = self.closing_bracket(open);
+        let contains = |word| (open..close).any(|i| self.is(i, word));
+        self.is(open + 1, "cfg") && contains("test") && !contains("not")
     }
 
+    /// Sets `is_test` for the tokens of `#[cfg(test)]` items, and for all tokens outside `src/`.
     fn mark_tests(&mut self) {
         if !self.path.starts_with("src/") {
             self.mark_all_test();
@@ -287,13 +269,13 @@ impl Source {
                     self.mark_all_test();
                 }
             } else if self.is(i, "#") && self.is(i + 1, "[") && self.is_test_attribute(i + 1) {
-                let mut item = self.closing(i + 1) + 1;
+                let mut item = self.closing_bracket(i + 1) + 1;
                 while self.is(item, "#") {
-                    item = self.closing(item + 1) + 1;
+                    item = self.closing_bracket(item + 1) + 1;
                 }
                 let end = self.end_of_item(item);
                 for token in &mut self.tokens[i..=end] {
-                    token.test = true;
+                    token.is_test = true;
                 }
                 i = end;
             }
@@ -303,238 +285,15 @@ impl Source {
 
     pub fn mark_all_test(&mut self) {
         for token in &mut self.tokens {
-            token.test = true;
+            token.is_test = true;
         }
     }
 
     /// Returns the names of test-only modules that are in separate files.
-    fn test_modules(&self) -> Vec<String> {
+    pub fn test_modules(&self) -> Vec<String> {
         (0..self.tokens.len())
-            .filter(|i| self.is(*i, "mod") && self.tokens[*i].test && self.is(*i + 2, ";"))
+            .filter(|i| self.is(*i, "mod") && self.tokens[*i].is_test && self.is(*i + 2, ";"))
             .map(|i| self.tokens[i + 1].text.clone())
             .collect()
-    }
-}
-
-fn tokenize(text: &str) -> Vec<Token> {
-    let mut reader = Reader { chars: text.chars().collect(), at: 0, line: 1 };
-    let mut tokens = Vec::new();
-    while let Some(c) = reader.peek(0) {
-        let (line, start) = (reader.line, reader.at);
-        let kind = reader.token(c);
-        if let Some(kind) = kind {
-            let written = reader.chars[start..reader.at].iter().collect();
-            let (text, literal) = match kind {
-                Kind::Literal => (String::new(), written),
-                _ => (written, String::new()),
-            };
-            tokens.push(Token { kind, text, literal, line, test: false });
-        }
-    }
-    tokens
-}
-
-struct Reader {
-    chars: Vec<char>,
-    at: usize,
-    line: usize,
-}
-
-impl Reader {
-    fn peek(&self, ahead: usize) -> Option<char> {
-        self.chars.get(self.at + ahead).copied()
-    }
-
-    fn skip(&mut self, count: usize) {
-        for _ in 0..count {
-            if self.peek(0) == Some('\n') {
-                self.line += 1;
-            }
-            self.at += 1;
-        }
-    }
-
-    fn skip_while(&mut self, wanted: impl Fn(char) -> bool) {
-        while self.peek(0).is_some_and(&wanted) {
-            self.skip(1);
-        }
-    }
-
-    /// Reads one token that starts with `c`. Returns `None` for whitespace and comments.
-    fn token(&mut self, c: char) -> Option<Kind> {
-        match (c, self.peek(1)) {
-            (c, _) if c.is_whitespace() => {
-                self.skip(1);
-                None
-            }
-            ('/', Some('/')) => {
-                self.skip_while(|c| c != '\n');
-                None
-            }
-            ('/', Some('*')) => {
-                self.block_comment();
-                None
-            }
-            ('"', _) => Some(self.string()),
-            ('\'', _) => self.quote(),
-            (c, _) if c.is_ascii_digit() => {
-                self.skip_while(is_word);
-                if self.peek(0) == Some('.') && self.peek(1).is_some_and(|c| c.is_ascii_digit()) {
-                    self.skip(1);
-                    self.skip_while(is_word);
-                }
-                Some(Kind::Literal)
-            }
-            (c, _) if is_word(c) => Some(self.word()),
-            (':', Some(':')) => {
-                self.skip(2);
-                Some(Kind::Mark)
-            }
-            _ => {
-                self.skip(1);
-                Some(Kind::Mark)
-            }
-        }
-    }
-
-    fn block_comment(&mut self) {
-        let mut depth = 0usize;
-        while let Some(c) = self.peek(0) {
-            match (c, self.peek(1)) {
-                ('/', Some('*')) => {
-                    depth += 1;
-                    self.skip(2);
-                }
-                ('*', Some('/')) => {
-                    depth -= 1;
-                    self.skip(2);
-                    if depth == 0 {
-                        return;
-                    }
-                }
-                _ => self.skip(1),
-            }
-        }
-    }
-
-    fn string(&mut self) -> Kind {
-        self.skip(1);
-        while let Some(c) = self.peek(0) {
-            match c {
-                '\\' => self.skip(2),
-                '"' => {
-                    self.skip(1);
-                    break;
-                }
-                _ => self.skip(1),
-            }
-        }
-        Kind::Literal
-    }
-
-    /// Reads a character literal, or skips a lifetime, which no rule needs.
-    fn quote(&mut self) -> Option<Kind> {
-        if self.peek(1) == Some('\\') {
-            self.skip(3);
-            self.skip_while(|c| c != '\'');
-            self.skip(1);
-            return Some(Kind::Literal);
-        }
-        if self.peek(2) == Some('\'') {
-            self.skip(3);
-            return Some(Kind::Literal);
-        }
-        self.skip(1);
-        self.skip_while(is_word);
-        None
-    }
-
-    /// A word, or a string or character with a prefix such as `br#"…"#`.
-    fn word(&mut self) -> Kind {
-        let start = self.at;
-        self.skip_while(is_word);
-        let word: String = self.chars[start..self.at].iter().collect();
-        match (word.as_str(), self.peek(0)) {
-            ("b" | "c", Some('"')) => self.string(),
-            ("b", Some('\'')) => self.quote().unwrap_or(Kind::Literal),
-            ("r" | "br" | "cr", Some('"' | '#')) => self.raw(),
-            _ => Kind::Word,
-        }
-    }
-
-    /// Reads a raw string, or a raw identifier, which is treated as a word.
-    fn raw(&mut self) -> Kind {
-        let mut hashes = 0;
-        while self.peek(hashes) == Some('#') {
-            hashes += 1;
-        }
-        if self.peek(hashes) != Some('"') {
-            self.skip(hashes);
-            self.skip_while(is_word);
-            return Kind::Word;
-        }
-        self.skip(hashes + 1);
-        while let Some(c) = self.peek(0) {
-            let closes = c == '"' && (1..=hashes).all(|i| self.peek(i) == Some('#'));
-            self.skip(1);
-            if closes {
-                self.skip(hashes);
-                break;
-            }
-        }
-        Kind::Literal
-    }
-}
-
-fn is_word(c: char) -> bool {
-    c.is_alphanumeric() || c == '_'
-}
-
-/// Folders with third-party or uncommitted files.
-const SKIPPED: [&str; 6] = [".git", "target", "keys", "corpus", "artifacts", "node_modules"];
-
-/// Larger files are data.
-const TEXT_BYTES_MAX: u64 = 1 << 20;
-
-/// Every text file of the project, in order of path.
-pub fn load(root: &Path) -> Vec<Source> {
-    let mut files = Vec::new();
-    visit(root, "", &mut files);
-    files.sort_by(|a, b| a.path.cmp(&b.path));
-    let only_for_tests: Vec<String> = files
-        .iter()
-        .flat_map(|file| {
-            let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder).to_string();
-            let modules = file.test_modules().into_iter();
-            modules.map(move |module| format!("{folder}/{module}.rs"))
-        })
-        .collect();
-    for file in &mut files {
-        if only_for_tests.contains(&file.path) {
-            file.mark_all_test();
-        }
-    }
-    files
-}
-
-fn visit(folder: &Path, path: &str, files: &mut Vec<Source>) {
-    let entries = fs::read_dir(folder)
-        .unwrap_or_else(|error| panic!("cannot list {}: {error}", folder.display()));
-    for entry in entries.map(|entry| entry.expect("a folder that can be listed can be read")) {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let path = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
-        // Symbolic links are skipped, because their targets are outside the tree or visited anyway.
-        let Ok(kind) = entry.file_type() else { continue };
-        if SKIPPED.contains(&name.as_str()) {
-            continue;
-        }
-        if kind.is_dir() {
-            visit(&entry.path(), &path, files);
-        } else if kind.is_file()
-            && entry.metadata().is_ok_and(|data| data.len() <= TEXT_BYTES_MAX)
-            && let Ok(text) = fs::read_to_string(entry.path())
-        {
-            files.push(Source::new(&path, &text));
-        }
     }
 }

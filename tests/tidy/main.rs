@@ -16,6 +16,7 @@ mod portability;
 mod project;
 mod released;
 mod script_help;
+mod script_index;
 mod size_limits;
 mod source;
 mod test_programs;
@@ -302,6 +303,9 @@ const EXEMPT_FROM_HINTS: &[&str] =
 /// An ignored test that `.ci/run` does not select must have a reason with one of these prefixes.
 /// Either another test or a script runs it, or the reason explains why CI leaves it out.
 const IGNORE_REASONS: &[&str] = &["run by ", "not in CI: "];
+
+/// The list of all scripts. It is the only file directly in `scripts/` that is not a script.
+const SCRIPT_INDEX: &str = "scripts/README.md";
 
 /// The most source files in one folder, so that it stays easy to survey.
 const FOLDER_FILES_MAX: usize = 25;

@@ -1,11 +1,11 @@
-//! Checks that every file directly in `scripts/` is a script that prints its
+//! Checks that every file directly in `scripts/`, except the index, is a script that prints its
 //! usage for `--help` and does nothing else.
 //!
 //! A script that ignores `--help` must do no harm, so a copy runs in a temporary folder, without
 //! the sources and with only the programs in [`HARMLESS`]. An attempt to run another program
 //! creates a marker file, even if the script hides the error. Any new file counts as a side effect.
 
-use crate::{Violation, assert_no_violations};
+use crate::{SCRIPT_INDEX, Violation, assert_no_violations};
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;
@@ -45,11 +45,12 @@ fn find_python() -> Option<PathBuf> {
     Some(String::from_utf8_lossy(&output.stdout).trim().into())
 }
 
-/// Checks each file directly in the folder `scripts`.
+/// Checks each file directly in the folder `scripts`, except the index.
 fn help_violations(scripts: &Path, python: &Path) -> Vec<Violation> {
     let sandbox = Sandbox::new(scripts);
     let mut paths = modification_times(scripts);
     paths.retain(|path, _| path.parent() == Some(scripts) && path.is_file());
+    paths.retain(|path, _| path.file_name() != Path::new(SCRIPT_INDEX).file_name());
     assert!(!paths.is_empty(), "{} has no scripts", scripts.display());
     let mut violations = Vec::new();
     for path in paths.keys() {
@@ -198,4 +199,15 @@ fn a_script_that_mishandles_help_is_detected() {
         };
         assert!(is_expected, "{text}: {message:?}");
     }
+}
+
+#[test]
+fn the_index_is_the_only_file_that_need_not_be_a_script() {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["README.md", "NOTES.md"] {
+        fs::write(folder.path().join(name), "# Text\n").unwrap();
+    }
+    let violations = help_violations(folder.path(), Path::new("python3"));
+    let paths: Vec<&str> = violations.iter().map(|violation| violation.path.as_str()).collect();
+    assert_eq!(paths, ["scripts/NOTES.md"]);
 }

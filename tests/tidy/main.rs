@@ -304,6 +304,14 @@ const EXEMPT_FROM_HINTS: &[&str] =
 /// Either another test or a script runs it, or the reason explains why CI leaves it out.
 const IGNORE_REASONS: &[&str] = &["run by ", "not in CI: "];
 
+/// The files in `tests/` and `benches/` that may use a `path` attribute, with the reason.
+const MAY_USE_PATH_ATTRIBUTE: &[(&str, &str)] = &[
+    ("benches/peers/main.rs", "the measuring code in benches/measure is not a crate"),
+    ("tests/library/fuzz_inputs/mod.rs", "it replays the checks of the separate fuzz package"),
+    ("tests/library/released_v0_5/mod.rs", "it is a frozen test, which is never edited"),
+    ("tests/programs/client_libraries/examples.rs", "it runs the examples without calling cargo"),
+];
+
 /// The list of all scripts. It is the only file directly in `scripts/` that is not a script.
 const SCRIPT_INDEX: &str = "scripts/README.md";
 

@@ -1,8 +1,12 @@
-//! Checks that every Rust file is compiled, and that every test is run.
+//! Checks that every Rust file is compiled, that no test program compiles another's files again,
+//! and that every test is run.
 
 use crate::project::project_files;
 use crate::source::Source;
-use crate::{IGNORE_REASONS, MAY_USE_RELEASED, Violation, assert_no_violations, violation_lines};
+use crate::{
+    IGNORE_REASONS, MAY_USE_PATH_ATTRIBUTE, MAY_USE_RELEASED, Violation, assert_no_violations,
+    violation_lines,
+};
 
 /// Finds files without a `mod` declaration. They are never compiled, so their tests never run.
 fn undeclared_files(files: &[Source]) -> Vec<Violation> {
@@ -51,6 +55,54 @@ fn a_file_without_a_mod_declaration_is_detected() {
     for path in ["tests/a/one.rs", "tests/a/one/mod.rs", "tests/b.rs", "src/bin/b.rs"] {
         assert_eq!(violations(path), 0, "{path}");
     }
+}
+
+/// Finds `path` attributes in `tests/` and `benches/`. Such an attribute compiles a file once more,
+/// and hides where a module is. Fixtures for several programs belong in the crate `tests/support`.
+fn path_attributes(files: &[Source]) -> Vec<Violation> {
+    let is_checked = |file: &&Source| {
+        ["tests/", "benches/"].iter().any(|prefix| file.path.starts_with(prefix))
+            && !MAY_USE_PATH_ATTRIBUTE.iter().any(|(path, _reason)| *path == file.path)
+    };
+    let mut violations = Vec::new();
+    for file in files.iter().filter(is_checked) {
+        for line in lines_with_path_attribute(file) {
+            let message = "a path attribute; use tests/support, or an ordinary `mod`".to_owned();
+            violations.push(Violation::new(file, line, message));
+        }
+    }
+    violations
+}
+
+fn lines_with_path_attribute(file: &Source) -> Vec<usize> {
+    let is_start = |i: &usize| file.is(*i, "#") && file.is(i + 1, "[") && file.is(i + 2, "path");
+    (0..file.tokens.len()).filter(is_start).map(|i| file.tokens[i].line).collect()
+}
+
+#[test]
+fn tests_and_benchmarks_use_no_path_attributes() {
+    assert_no_violations(&path_attributes(project_files()));
+}
+
+#[test]
+fn every_exception_for_a_path_attribute_is_needed() {
+    for (path, _reason) in MAY_USE_PATH_ATTRIBUTE {
+        let file = project_files().iter().find(|file| file.path == *path);
+        let is_needed = file.is_some_and(|file| !lines_with_path_attribute(file).is_empty());
+        assert!(is_needed, "{path} has moved or has no path attribute; see MAY_USE_PATH_ATTRIBUTE");
+    }
+}
+
+#[test]
+fn a_path_attribute_is_detected() {
+    let text = "mod a;\n#[path = \"../b.rs\"]\nmod b;";
+    for path in ["tests/clusters/x.rs", "benches/x.rs"] {
+        assert_eq!(violation_lines(path_attributes, path, text), [2], "{path}");
+    }
+    let (exception, _reason) = MAY_USE_PATH_ATTRIBUTE[0];
+    assert!(violation_lines(path_attributes, exception, text).is_empty());
+    let not_an_attribute = "// #[path]\nconst A: &str = \"#[path]\";\nfn f() { g([path]) }";
+    assert!(violation_lines(path_attributes, "tests/x.rs", not_an_attribute).is_empty());
 }
 
 /// Finds ignored tests that CI does not run, and that do not say why.

@@ -15,6 +15,7 @@ mod commands;
 mod coordination;
 mod deployment;
 mod etcd;
+mod exit;
 mod history;
 mod hosts;
 mod keys;

@@ -5,6 +5,7 @@ mod cluster_selection;
 mod progress;
 mod prompts;
 mod signals;
+mod status_and_stop;
 mod top;
 mod trace;
 mod verify;

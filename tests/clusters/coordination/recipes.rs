@@ -1,7 +1,8 @@
-//! Runs the commands of `docs/use/coordination.md` exactly as they are printed.
+//! Runs the commands of `docs/use/coordination.md` exactly as they are printed, so that the
+//! recipes on that page keep working. `haproxy.rs` runs the recipe for HAProxy.
 
-use super::{Running, sh, shell, until_count};
-use crate::permit;
+use super::{Background, sh, shell, wait_for_key_count};
+use crate::{exit, permit};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -9,74 +10,87 @@ use support::{Cluster, poll_until};
 
 const PAGE: &str = include_str!("../../../docs/use/coordination.md");
 
-/// The code blocks under a heading.
-pub(super) fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
+/// Returns the code blocks under a heading of the page. Panics unless there are exactly `N`.
+pub(super) fn code_blocks<const N: usize>(heading: &str) -> [&'static str; N] {
     let section =
         PAGE.split_once(&format!("# {heading}\n")).unwrap().1.split("\n##").next().unwrap();
-    let blocks = section.split("```").skip(1).step_by(2).map(|it| it.split_once('\n').unwrap().1);
-    blocks.collect::<Vec<_>>().try_into().unwrap()
+    let fenced = section.split("```").skip(1).step_by(2);
+    // The first line of a block names its language.
+    fenced.map(|block| block.split_once('\n').unwrap().1).collect::<Vec<_>>().try_into().unwrap()
 }
 
 /// A script that runs forever. Dropping this value terminates the script's process group.
-struct Script(Running);
+struct Script(Background);
 
 impl Script {
     fn start(cluster: &Cluster, script: &str) -> Script {
-        Script(Running::start(shell(cluster, script).process_group(0)))
+        Script(Background::start(shell(cluster, script).process_group(0)))
     }
 }
 
 impl Drop for Script {
     fn drop(&mut self) {
-        let _may_have_ended = kill_process_group(Pid::from_child(&self.0.process.0), Signal::TERM);
+        let _may_have_exited = kill_process_group(Pid::from_child(&self.0.process.0), Signal::TERM);
     }
 }
 
-fn program(cluster: &Cluster, name: &str, text: &str) {
+/// Creates the executable shell script `name`, which stands in for a program that a recipe runs.
+fn create_program(cluster: &Cluster, name: &str, text: &str) {
     sh(cluster, &format!("printf '#!/bin/sh\\n%s\\n' '{text}' > {name}; chmod +x {name}"))
         .expect(0);
 }
 
-fn cron_and_standby(cluster: &Cluster) {
-    let [cron] = blocks("One cron job on many hosts");
-    program(cluster, "report", "echo ran");
-    let ran = sh(cluster, &format!("for host in 1 2 3; do ({cron}) & done; wait; {cron}"));
-    assert_eq!((ran.code(), ran.stdout().as_str(), &ran.stderr[..]), (0, "ran\n", &b""[..]));
+fn a_cron_job_runs_on_one_host(cluster: &Cluster) {
+    let [cron] = code_blocks("One cron job on many hosts");
+    create_program(cluster, "report", "echo ran");
+    let result = sh(cluster, &format!("for host in 1 2 3; do ({cron}) & done; wait; {cron}"));
+    assert_eq!(
+        (result.code(), result.stdout().as_str(), &result.stderr[..]),
+        (0, "ran\n", &b""[..])
+    );
+}
 
-    let [unit, observe] = blocks("An active and a standby service");
+fn a_standby_takes_over_from_the_active_service(cluster: &Cluster) {
+    // Run the systemd unit's command directly. `%H` is systemd's placeholder for the host name.
+    let [unit, observe] = code_blocks("An active and a standby service");
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
     let start = format!("exec {start}");
-    program(cluster, "serve", "echo serves; exec sleep 600");
+    create_program(cluster, "serve", "echo serves; exec sleep 600");
     let active = Script::start(cluster, &start.replace("%H", "host1"));
-    assert_eq!(active.0.line(), "serves");
+    assert_eq!(active.0.next_line(), "serves");
     let (standby, observer) =
         (Script::start(cluster, &start.replace("%H", "host2")), Script::start(cluster, observe));
-    assert_eq!(observer.0.line(), "host1");
-    until_count(cluster, "services/app/", 2);
+    assert_eq!(observer.0.next_line(), "host1");
+    wait_for_key_count(cluster, "services/app/", 2);
+    // The standby must survive the signals that make a service reload its configuration.
     for reload in [Signal::HUP, Signal::USR2, Signal::TTIN] {
         standby.0.signal(reload);
     }
     drop(active);
-    assert_eq!([standby.0.line(), observer.0.line()], ["serves", "host2"]);
+    assert_eq!([standby.0.next_line(), observer.0.next_line()], ["serves", "host2"]);
     drop(standby);
-    assert_eq!(observer.0.line(), "");
+    assert_eq!(observer.0.next_line(), "");
 }
 
-fn discovery_and_configuration(cluster: &Cluster) {
-    let [register, follow] = blocks("Service discovery");
-    program(cluster, "is-ready", "true");
+fn a_service_is_discovered(cluster: &Cluster) {
+    let [register, follow] = code_blocks("Service discovery");
+    create_program(cluster, "is-ready", "true");
     let (instance, balancer) = (Script::start(cluster, register), Script::start(cluster, follow));
-    assert!(balancer.0.line().ends_with("\tservices/web/host1\t10.0.0.1:80"));
+    assert!(balancer.0.next_line().ends_with("\tservices/web/host1\t10.0.0.1:80"));
     drop(instance);
-    let gone = balancer.0.line();
-    assert!(gone.starts_with("delete\t") && gone.ends_with("host1"), "{gone}");
+    let event = balancer.0.next_line();
+    assert!(event.starts_with("delete\t") && event.ends_with("host1"), "{event}");
+}
 
-    let [rewrite] = blocks("Rewrite a file when its key changes");
+fn a_file_is_rewritten_when_its_key_changes(cluster: &Cluster) {
+    let [rewrite] = code_blocks("Rewrite a file when its key changes");
     let _rewrites = Script::start(cluster, rewrite);
     for text in ["one", "two\nlines\n"] {
         sh(cluster, &format!("paxos put config/app '{text}'")).expect(0);
         let file = cluster.path("app.conf");
-        poll_until("the file is new", || fs::read_to_string(&file).ok().filter(|it| it == text));
+        poll_until("the file has the new value", || {
+            fs::read_to_string(&file).ok().filter(|content| content == text)
+        });
     }
 }
 
@@ -85,19 +99,37 @@ fn discovery_and_configuration(cluster: &Cluster) {
 fn the_recipes_work_as_typed() {
     let _permit = permit::ordinary();
     let cluster = &Cluster::start();
-    cron_and_standby(cluster);
-    discovery_and_configuration(cluster);
+    a_cron_job_runs_on_one_host(cluster);
+    a_standby_takes_over_from_the_active_service(cluster);
+    a_service_is_discovered(cluster);
+    a_file_is_rewritten_when_its_key_changes(cluster);
+    a_stale_fencing_token_is_refused(cluster);
+    a_transaction_works_as_text_and_as_json(cluster);
+    keys_are_exported_and_imported(cluster);
+}
 
-    let [fenced] = blocks("A fencing token");
+fn a_stale_fencing_token_is_refused(cluster: &Cluster) {
+    // The recipe creates the script `append`, and runs it under a lock to write to `ledger`.
+    let [fenced] = code_blocks("A fencing token");
     sh(cluster, fenced).expect(0);
     sh(cluster, "PAXOS_LOCK_TOKEN=1 ./append late").expect(1);
     assert_eq!(fs::read_to_string(cluster.path("ledger")).unwrap(), "paid\n");
+}
 
-    let [lines, json] = blocks("Transactions");
+fn a_transaction_works_as_text_and_as_json(cluster: &Cluster) {
+    let [lines, json] = code_blocks("Transactions");
     sh(cluster, lines).expect(0);
-    assert_eq!(sh(cluster, &format!("paxos txn '{json}'")).expect(3).stdout(), "owner\talice\n");
+    // The JSON form of the same transaction takes its `else` branch, because the first one
+    // succeeded.
+    assert_eq!(
+        sh(cluster, &format!("paxos txn '{json}'")).expect(exit::REJECTED).stdout(),
+        "owner\talice\n"
+    );
+}
+
+fn keys_are_exported_and_imported(cluster: &Cluster) {
     sh(cluster, "paxos snapshot save > my.backup").expect(0);
-    for script in blocks::<2>("Export and import") {
+    for script in code_blocks::<2>("Export and import") {
         assert!(sh(cluster, script).expect(0).stdout().starts_with("imported 1,"));
     }
 }

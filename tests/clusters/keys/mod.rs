@@ -1,11 +1,20 @@
-//! Keys and certificates: revocation, rotation, secrecy and wrong clocks.
+//! Tests keys, certificates and access control. The tests use these terms:
+//!
+//! - The *keys directory* is where `paxos-ctl` keeps the CA keys, the issued certificates and the
+//!   journals of its runs. In a test, it is `keys/` in the cluster's directory.
+//! - The *trust bundle* lists the trusted CAs and the revocations. The root key signs it, every
+//!   node has a copy, and each new version has a higher *epoch*.
 
-mod access;
+mod access_lists;
+mod ca_rotation;
 mod company_ca;
-pub mod copied_inventory;
-mod copies;
-mod names;
-pub mod revocation;
-pub mod rotation;
-pub mod secrets;
-pub mod wrong_clock;
+mod copied_inventory;
+mod expiry;
+pub mod fixtures;
+mod key_rotation;
+mod keys_directory;
+mod misleading_names;
+mod resume;
+mod revocation;
+mod secrets;
+mod wrong_clock;

@@ -1,13 +1,15 @@
-//! Tests that private keys never appear in output or journals, even if another program prints one
-//! or a user passes one as an argument.
+//! Tests that a private key never appears in the output of `paxos-ctl` or in the journals of its
+//! runs, even if another program prints the key or a user passes it as an argument.
 
+use crate::coordination::one_node;
 use crate::permit;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use support::{ALL_ROLES, Cluster, Quorums, run};
+use support::run;
 
-/// A fake `kubectl` that fails after echoing the Secret verbatim, in base64, and in fragments.
+/// A fake `kubectl` that fails after it has echoed the Kubernetes Secret from its input, verbatim
+/// and in base64. It also prints the fourth line of the key file `$KEY` in fragments.
 const KUBECTL: &str = "#!/bin/sh
 secret=$(cat)
 {
@@ -22,13 +24,14 @@ exit 1
 #[test]
 fn a_private_key_is_in_no_error_and_no_journal() {
     let _permit = permit::ordinary();
-    let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let cluster = one_node();
     cluster.keys(&["issue", "app", "--role", "write"]).expect(0);
     let (key_file, kubectl) = (cluster.path("keys/people/app"), cluster.path("kubectl"));
     let key = fs::read_to_string(&key_file).unwrap();
     fs::write(&kubectl, KUBECTL).unwrap();
     fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).unwrap();
 
+    // `--secret` makes `paxos-ctl` pass the key to `kubectl`.
     let mut renew = Command::new(support::paxos_ctl());
     let path = format!("{}:{}", cluster.path("").display(), std::env::var("PATH").unwrap());
     renew.env("PATH", path).env("KEY", &key_file).env("XDG_STATE_HOME", cluster.path("state"));
@@ -44,5 +47,6 @@ fn a_private_key_is_in_no_error_and_no_journal() {
     for journal in fs::read_dir(cluster.path("keys/runs")).unwrap() {
         printed += &fs::read_to_string(journal.unwrap().path()).unwrap();
     }
-    assert!(!printed.contains(&key.lines().nth(3).unwrap()[..20]), "{printed}");
+    let key_fragment = &key.lines().nth(3).unwrap()[..20];
+    assert!(!printed.contains(key_fragment), "{printed}");
 }

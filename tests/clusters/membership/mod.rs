@@ -1,10 +1,10 @@
-//! Nodes that join, move, leave and are replaced.
+//! Tests clusters whose nodes join, move to other addresses, leave and are replaced.
 
-pub mod addresses;
-pub mod clients;
-pub mod dials_out;
-pub mod half_connected;
-pub mod joining;
-pub mod refused_plans;
-pub mod removed;
-pub mod replaced;
+mod addresses;
+mod clients;
+mod dials_out;
+mod half_connected;
+mod joining;
+mod refused_plans;
+mod removed;
+mod replaced;

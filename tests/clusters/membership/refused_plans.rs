@@ -1,43 +1,10 @@
 //! Tests that an operation that cannot finish is rejected before it stops a node or installs a
 //! file.
 
-use crate::permit;
+use crate::{exit, permit};
 use std::fs;
 use std::net::TcpListener;
-use support::{Cluster, NODES, free_port, poll_until};
-
-#[test]
-fn a_node_stops_writing_to_a_log_file_that_was_replaced() {
-    let _permit = permit::ordinary();
-    let cluster = Cluster::start();
-    let directory = cluster.directory("node3");
-    let (segment, copy) = (directory.join("log/00000000000000000001.log"), directory.join("copy"));
-    fs::copy(&segment, &copy).unwrap();
-    fs::rename(&copy, &segment).unwrap();
-    poll_until("a snapshot replaces the file", || (!segment.exists()).then_some(()));
-    cluster.wait_healthy();
-    cluster.ctl(&["restart", "node3"]).expect(0);
-    cluster.wait_healthy();
-}
-
-#[test]
-#[ignore = "long, so .ci/run runs it; see the other tests of refused plans"]
-fn a_deleted_log_uses_up_the_margin() {
-    let _permit = permit::ordinary();
-    let cluster = Cluster::start();
-    let pids = NODES.map(|node| cluster.pid(node));
-    fs::remove_dir_all(cluster.directory("node3").join("log")).unwrap();
-    poll_until("node1 reports the deleted log", || {
-        let status = cluster.status("node1")?;
-        let is_named = status["why"].as_str()?.contains("the log of node3");
-        (is_named && status["margin"]["nodes"] == 0 && status["health"] == "degraded").then_some(())
-    });
-    cluster.ctl(&["restart", "node3"]).expect(78);
-    let said = cluster.ctl(&["restart", "node2"]).expect(69).output();
-    assert!(said.contains("the log of node3"), "{said}");
-    assert_eq!(NODES.map(|node| cluster.pid(node)), pids);
-    cluster.ctl(&["restart", "node2", "--force"]).expect(0);
-}
+use support::{Cluster, NODES, free_port};
 
 #[test]
 fn a_node_that_would_not_start_again_is_not_stopped() {
@@ -46,7 +13,9 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
     let pids = NODES.map(|node| cluster.pid(node));
     let (settings, certificate) = ("config.yaml", "keys/peer-cert.pub");
     let text = fs::read_to_string(cluster.directory("node3").join(settings)).unwrap();
-    for (name, wrong, why) in [
+    // Each case has a file of node3, its broken content (`None` deletes it), and the expected
+    // error.
+    for (name, broken, reason) in [
         (settings, Some(format!("{text}log_level: verbose\n")), "log_level"),
         (settings, Some(text.replace("\nid: 3\n", "\nid: 9\n")), "id in "),
         (settings, None, "is missing"),
@@ -54,11 +23,11 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
         ("paxos", None, "its binary is missing"),
     ] {
         let path = cluster.directory("node3").join(name);
-        let right = fs::read(&path).unwrap();
-        wrong.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
-        let said = cluster.ctl(&["restart"]).expect(78).output();
-        assert!(said.contains("node3 would not start") && said.contains(why), "{said}");
-        fs::write(path, right).unwrap();
+        let original = fs::read(&path).unwrap();
+        broken.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        let output = cluster.ctl(&["restart"]).expect(exit::BAD_SETTINGS).output();
+        assert!(output.contains("node3 would not start") && output.contains(reason), "{output}");
+        fs::write(path, original).unwrap();
     }
     assert_eq!(NODES.map(|node| cluster.pid(node)), pids);
 }
@@ -68,38 +37,60 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
 fn plan_refuses_what_deploy_could_not_finish() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
-    let right = fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
-    let third = right.lines().find(|line| line.contains("node3:")).unwrap();
-    let refused = |line: &str, flags: &[&str], exit: i32, why: &str| {
-        cluster.edit_inventory(|_| right.replace(third, line));
+    let original = fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
+    let node3_line = original.lines().find(|line| line.contains("node3:")).unwrap();
+    // Replaces node3's line of the inventory. Both a dry run and a real deployment must then fail
+    // with `exit_code` and `reason`, without restarting a node.
+    let assert_refused = |line: &str, flags: &[&str], exit_code: i32, reason: &str| {
+        cluster.edit_inventory(|_| original.replace(node3_line, line));
         let pids = NODES.map(|node| cluster.pid(node));
-        for words in [["deploy", "--dry-run"], ["deploy", "--yes"]] {
-            let said = cluster.ctl(&[&words, flags].concat()).expect(exit).output();
-            assert!(said.contains(why), "{line}: {said}");
+        for args in [["deploy", "--dry-run"], ["deploy", "--yes"]] {
+            let output = cluster.ctl(&[&args, flags].concat()).expect(exit_code).output();
+            assert!(output.contains(reason), "{line}: {output}");
         }
         assert_eq!(NODES.map(|node| cluster.pid(node)), pids, "{line}");
     };
-    let other = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
-    let taken = other.local_addr().unwrap().port();
-    refused(&format!("    node3: {{paxos_id: 3, paxos_port: {taken}}}"), &[], 78, "is in use");
-    // An address for documentation, which is only bound and never dialled.
-    let absent = third.replace('}', ", paxos_listen: 192.0.2.1}");
-    refused(&absent, &[], 78, "no such address");
-    refused(&third.replace("paxos_id: 3", "paxos_id: 9"), &[], 78, "paxos_id of node3 differs");
+    let listener = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
+    let port_in_use = listener.local_addr().unwrap().port();
+    assert_refused(
+        &format!("    node3: {{paxos_id: 3, paxos_port: {port_in_use}}}"),
+        &[],
+        exit::BAD_SETTINGS,
+        "is in use",
+    );
+    // This address is reserved for documentation, so no host has it. It is only bound, never
+    // dialled.
+    let absent = node3_line.replace('}', ", paxos_listen: 192.0.2.1}");
+    assert_refused(&absent, &[], exit::BAD_SETTINGS, "no such address");
+    assert_refused(
+        &node3_line.replace("paxos_id: 3", "paxos_id: 9"),
+        &[],
+        exit::BAD_SETTINGS,
+        "paxos_id of node3 differs",
+    );
 
+    // This setting needs a restart of node3, which would lose the quorum while node2 is down.
     cluster.ctl(&["stop", "node2"]).expect(0);
-    let restarts = third.replace('}', ", paxos_http: 'off'}");
-    refused(&restarts, &["--limit", "node3"], 69, "would be refused");
+    let needs_restart = node3_line.replace('}', ", paxos_http: 'off'}");
+    assert_refused(&needs_restart, &["--limit", "node3"], exit::NO_QUORUM, "would be refused");
     cluster.ctl(&["start"]).expect(0);
-    cluster.edit_inventory(|_| right.replace(third, ""));
+
+    // `status` reports a member that the inventory omits.
+    cluster.edit_inventory(|_| original.replace(node3_line, ""));
     let status = cluster.ctl(&["status", "-o", "json"]).json();
     let differences = status["differences"].as_array().unwrap();
     assert!(differences.len() == 1 && differences[0]["in_inventory"].is_null(), "{status}");
     assert!(cluster.ctl(&["status"]).stdout().contains("not listed"));
 
+    // The name of a removed node cannot be reused, even with another ID.
     let removed =
         cluster.ctl(&["deploy", "--yes", "--remove", "node3", "--purge"]).expect(0).stdout();
     assert!(removed.contains("clients need a new ssh_config"), "{removed}");
-    refused(&third.replace("paxos_id: 3", "paxos_id: 9"), &[], 78, "another name");
+    assert_refused(
+        &node3_line.replace("paxos_id: 3", "paxos_id: 9"),
+        &[],
+        exit::BAD_SETTINGS,
+        "another name",
+    );
     assert!(!cluster.directory("node3").exists());
 }

@@ -1,27 +1,28 @@
 //! Tests that removal is permanent: a removed node serves no clients, and its ID is never reused.
 
-use crate::permit;
+use crate::{exit, permit};
 use support::{Cluster, free_port, poll_until};
 
 #[test]
 fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_again() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
-    let members = |words: &str| cluster.paxos("node1", &format!("members {words} --timeout 20s"));
+    let members = |args: &str| cluster.paxos("node1", &format!("members {args} --timeout 20s"));
     let add = |name: &str, id: u64| {
         members(&format!("add {name} --id {id} --address 127.0.0.1:{}", free_port()))
     };
+    // node7 never runs. It only adds another removed ID.
     add("node7", 7).expect(0);
     members("remove node7").expect(0);
     members("remove node3").expect(0);
-    poll_until("node3 knows", || {
-        (cluster.paxos("node3", "put /k v --timeout 1s").code() == 69).then_some(())
+    poll_until("node3 refuses writes", || {
+        (cluster.paxos("node3", "put /k v --timeout 1s").code() == exit::NO_QUORUM).then_some(())
     });
     cluster.ctl(&["stop", "node3"]).expect(0);
     cluster.start_node("node3");
-    poll_until("node3 answers", || cluster.status("node3"));
-    for words in ["put /k v", "get /k"] {
-        let refused = cluster.paxos("node3", words).expect(69).output();
+    poll_until("node3 responds", || cluster.status("node3"));
+    for args in ["put /k v", "get /k"] {
+        let refused = cluster.paxos("node3", args).expect(exit::NO_QUORUM).output();
         assert!(refused.contains("was removed"), "{refused}");
     }
 
@@ -30,9 +31,10 @@ fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_aga
     members("remove node8").expect(0);
     cluster.ctl(&["restart", "node1", "node2", "--force"]).expect(0);
     for (name, id) in [("node3", 3), ("other", 3), ("node7", 7), ("node8", 8)] {
-        let refused = add(name, id).expect(3).output();
+        let refused = add(name, id).expect(exit::REJECTED).output();
         assert!(refused.contains("was removed"), "{refused}");
     }
-    let refused = cluster.deploy().expect(78).output();
+    // The inventory still lists node3.
+    let refused = cluster.deploy().expect(exit::BAD_SETTINGS).output();
     assert!(refused.contains("cannot be reused"), "{refused}");
 }

@@ -19,23 +19,25 @@ const TYPING_TIME: Duration = Duration::from_secs(4);
 /// Programs that the pages use, and that the quick start does not require.
 const OPTIONAL_PROGRAMS: [&str; 2] = ["etcdctl", "python3"];
 
-/// A command that contains one of these needs other hosts or Kubernetes. `scripts/testbed` and
-/// `scripts/kubernetes` test those ways to deploy.
+/// Commands that contain one of these texts are skipped, because they need other hosts or
+/// Kubernetes. `scripts/testbed` and `scripts/kubernetes` test those deployments.
 const NOT_LOCAL: [&str; 3] = ["deploy inventory/my.yaml", "inventory/kubernetes.yaml", "kubectl"];
 
-fn follow(page: &str, pause: Duration) {
+/// Runs the commands of `page` in one shell, with a `pause` before each, and checks their output.
+fn run_page(page: &str, pause: Duration) {
     let _permit = permit::ordinary();
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();
     let steps = transcript::steps(&text);
     assert!(steps.len() > 15, "the commands of {page} were not found");
     let mut shell = Shell::open();
-    for (at, step) in steps.iter().enumerate() {
+    for (index, step) in steps.iter().enumerate() {
+        // The binaries are already built, so the test does not run Cargo.
         let command = step.command.replace("cargo run --release -- ", "target/release/paxos-ctl ");
         let program = command.split(' ').next().unwrap();
         if program == "cargo" || NOT_LOCAL.iter().any(|part| command.contains(part)) {
             continue;
         }
-        if OPTIONAL_PROGRAMS.contains(&program) && shell.run(&format!("type {program}")).0 != 0 {
+        if OPTIONAL_PROGRAMS.contains(&program) && !shell.has_program(program) {
             skip(&format!("one command needs {program}, which is not installed"));
             continue;
         }
@@ -43,7 +45,8 @@ fn follow(page: &str, pause: Duration) {
         std::thread::sleep(pause);
         let (code, output) = shell.run(&command);
         println!("$ {command}\n{output}");
-        let is_code_shown = steps.get(at + 1).is_some_and(|next| next.command == "echo $?");
+        // A command may fail only if the page then shows its exit code.
+        let is_code_shown = steps.get(index + 1).is_some_and(|next| next.command == "echo $?");
         assert!(code == 0 || is_code_shown, "{page}: `{command}` exited with {code}:\n{output}");
         assert!(
             transcript::matches(&step.output, &output.lines().collect::<Vec<_>>()),
@@ -56,21 +59,21 @@ fn follow(page: &str, pause: Duration) {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the test of the Portuguese README"]
 fn the_readme_works_when_typed() {
-    follow("README.md", TYPING_TIME);
+    run_page("README.md", TYPING_TIME);
 }
 
 #[test]
 fn the_portuguese_readme_works_when_pasted() {
-    follow("README.pt-BR.md", Duration::ZERO);
+    run_page("README.pt-BR.md", Duration::ZERO);
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the test of the Portuguese tutorial"]
 fn the_tutorial_works_when_typed() {
-    follow("docs/start/tutorial.md", TYPING_TIME);
+    run_page("docs/start/tutorial.md", TYPING_TIME);
 }
 
 #[test]
 fn the_portuguese_tutorial_works_when_pasted() {
-    follow("docs/start/tutorial.pt-BR.md", Duration::ZERO);
+    run_page("docs/start/tutorial.pt-BR.md", Duration::ZERO);
 }

@@ -1,6 +1,7 @@
-//! A cluster of real processes is backed up under load, destroyed, and restored as another one.
+//! Backs up a cluster under load, destroys it, and restores the backup as a new cluster with other
+//! ports and roles.
 
-use crate::permit;
+use crate::{exit, permit};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -11,13 +12,13 @@ use support::{
     poll_until, run,
 };
 
-/// The keys below a prefix, with their revisions.
-fn keys(cluster: &Cluster, node: &str, prefix: &str) -> Value {
+/// Lists the keys under a prefix, with their values and revisions.
+fn list_keys(cluster: &Cluster, node: &str, prefix: &str) -> Value {
     cluster.ssh(node, &format!("paxos list {prefix} -o json")).expect(0).json()["items"].clone()
 }
 
-/// `paxos snapshot info FILE` with the program that a node runs.
-fn info(cluster: &Cluster, file: &Path) -> CommandOutput {
+/// Runs `paxos snapshot info FILE`, using node1's binary.
+fn snapshot_info(cluster: &Cluster, file: &Path) -> CommandOutput {
     let mut program = Command::new(cluster.directory("node1").join("paxos"));
     run(program.args(["snapshot", "info"]).arg(file).args(["-o", "json"]), b"")
 }
@@ -38,36 +39,41 @@ fn restore_in_two_runs(cluster: &Cluster, file: &str) {
 }
 
 #[test]
-fn a_cluster_goes_on_elsewhere_from_its_backup() {
+fn a_backup_taken_under_load_is_restored_as_a_new_cluster() {
     let _permit = permit::ordinary();
     let old = Cluster::start();
     let lines: String = (0..200).map(|n| format!("put /kept/{n} value{n}\n")).collect();
     old.ssh_input("node1", "paxos batch --window 50", lines.as_bytes()).expect(0);
     old.ssh("node2", "paxos delete /kept/7").expect(0);
-    let kept = keys(&old, "node1", "/kept/");
+    let kept = list_keys(&old, "node1", "/kept/");
     let outside = tempfile::tempdir().unwrap();
     let file = outside.path().join("probe.backup");
     let path = file.to_str().unwrap();
 
-    let work = Workload::start(&old);
-    let told = old.ctl(&["backup", path, "-o", "json"]).expect(0).json();
+    // Take two backups while clients write.
+    let workload = Workload::start(&old);
+    let first_backup = old.ctl(&["backup", path, "-o", "json"]).expect(0).json();
     // `backup` overwrites an older backup, but no other kind of file.
-    let again = old.ctl(&["backup", path, "-o", "json"]).expect(0).json();
-    work.finish();
-    assert!(again["slot"].as_u64() >= told["slot"].as_u64() && told["slot"].is_u64(), "{again}");
+    let backup = old.ctl(&["backup", path, "-o", "json"]).expect(0).json();
+    workload.finish();
+    assert!(
+        backup["slot"].as_u64() >= first_backup["slot"].as_u64() && first_backup["slot"].is_u64(),
+        "{backup}"
+    );
     let config = old.path("ssh_config");
-    old.ctl(&["backup", config.to_str().unwrap()]).expect(64);
-    let found = info(&old, &file).expect(0).json();
+    old.ctl(&["backup", config.to_str().unwrap()]).expect(exit::USAGE);
+    let info = snapshot_info(&old, &file).expect(0).json();
     for field in ["slot", "keys", "revision", "bytes", "digest", "cluster_id"] {
-        assert_eq!(found[field], again[field], "{field}: {found}");
+        assert_eq!(info[field], backup[field], "{field}: {info}");
     }
+    // `paxos snapshot save` also produces a valid backup.
     let saved = old.ssh("node2", "paxos snapshot save").expect(0).stdout;
     let copy = outside.path().join("copy");
     fs::write(&copy, &saved).unwrap();
-    assert_eq!(info(&old, &copy).expect(0).json()["cluster_version"], 7);
+    assert_eq!(snapshot_info(&old, &copy).expect(0).json()["cluster_version"], 7);
 
     // `restore` rejects an existing cluster and a damaged file.
-    old.ctl(&["restore", path, "--yes"]).expect(78);
+    old.ctl(&["restore", path, "--yes"]).expect(exit::BAD_SETTINGS);
     old.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
     let new = Cluster::undeployed(vec!["node1", "node2", "node3"]);
     let [first, second] = ["node1", "node2"].map(|node| (node, ALL_ROLES));
@@ -82,22 +88,43 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
     fs::write(&copy, &damaged).unwrap();
-    let refused = new.ctl(&["restore", copy.to_str().unwrap(), "--yes"]).expect(65).output();
+    let refused =
+        new.ctl(&["restore", copy.to_str().unwrap(), "--yes"]).expect(exit::CORRUPT).output();
     assert!(refused.contains("is damaged at byte"), "{refused}");
-    assert!(!new.path("keys").exists(), "something was changed");
+    assert!(!new.path("keys").exists(), "the refused restore created a keys directory");
 
+    // The restored cluster has a new identity, and all of the backup's keys.
     restore_in_two_runs(&new, path);
     fs::write(new.ssh_config(), new.ctl(&["ssh-config"]).expect(0).stdout).unwrap();
     new.wait_healthy();
-    assert_ne!(new.status("node1").unwrap()["cluster_id"], again["cluster_id"]);
+    assert_ne!(new.status("node1").unwrap()["cluster_id"], backup["cluster_id"]);
     for node in new.nodes.clone() {
-        assert_eq!(keys(&new, node, "/kept/"), kept, "{node}");
+        assert_eq!(list_keys(&new, node, "/kept/"), kept, "{node}");
     }
     fs::write(&copy, new.ssh("node1", "paxos snapshot save").expect(0).stdout).unwrap();
-    assert_eq!(info(&new, &copy).expect(0).json()["keys"], again["keys"], "also those of the load");
+    assert_eq!(
+        snapshot_info(&new, &copy).expect(0).json()["keys"],
+        backup["keys"],
+        "the workload's keys were restored too"
+    );
+    // Revisions continue far above the backup's, so that none of the old cluster's is reused.
     let next = new.ssh("node3", "paxos put /kept/7 back -o json").expect(0).json();
-    let far_above = again["revision"].as_u64().map(|last| last + 1_000_000);
+    let far_above = backup["revision"].as_u64().map(|last| last + 1_000_000);
     assert!(next["revision"].as_u64() > far_above, "{next}");
+    the_nodes_restart_without_the_backup(&new);
+    new.ctl(&["restore", path, "--yes"]).expect(exit::BAD_SETTINGS);
+    new.ctl(&["plan"]).expect(0);
+
+    // A new node receives the restored data, although that data is not in any log.
+    write_inventory(4);
+    new.deploy().expect(0);
+    fs::write(new.ssh_config(), new.ctl(&["ssh-config"]).expect(0).stdout).unwrap();
+    let joined = poll_until("node4 has the data", || new.status("node4")?["revision"].as_u64());
+    assert!(Some(joined) >= next["revision"].as_u64(), "revision {joined}");
+    assert_eq!(list_keys(&new, "node4", "/kept/"), list_keys(&new, "node1", "/kept/"));
+}
+
+fn the_nodes_restart_without_the_backup(new: &Cluster) {
     // The nodes now have the data in their own files, and can restart without the backup.
     for node in new.nodes.clone() {
         assert!(!new.directory(node).join("restore.snapshot").exists());
@@ -105,15 +132,6 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     }
     new.nodes.iter().for_each(|node| new.start_node(node));
     new.wait_healthy();
-    assert_eq!(keys(&new, "node2", "/kept/7").as_array().unwrap().len(), 1 + 10);
-    new.ctl(&["restore", path, "--yes"]).expect(78);
-    new.ctl(&["plan"]).expect(0);
-
-    // A new node receives the restored data, although that data is not in any log.
-    write_inventory(4);
-    new.deploy().expect(0);
-    fs::write(new.ssh_config(), new.ctl(&["ssh-config"]).expect(0).stdout).unwrap();
-    let joined = poll_until("node4 keeps a store", || new.status("node4")?["revision"].as_u64());
-    assert!(Some(joined) >= next["revision"].as_u64(), "revision {joined}");
-    assert_eq!(keys(&new, "node4", "/kept/"), keys(&new, "node1", "/kept/"));
+    // The prefix matches `/kept/7`, and `/kept/70` to `/kept/79`.
+    assert_eq!(list_keys(new, "node2", "/kept/7").as_array().unwrap().len(), 1 + 10);
 }

@@ -1,7 +1,9 @@
-//! Backups, and clusters that lost their quorum or their stores.
+//! Tests backups, and the recovery of clusters that have lost their quorum, their data or their
+//! disk space.
 
-pub mod backup;
-pub mod backup_files;
-pub mod losses;
-pub mod recover;
-mod repairs;
+mod backup;
+mod backup_files;
+mod deleted_log;
+mod full_disk;
+mod lost_roles;
+mod recover;

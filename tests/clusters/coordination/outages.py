@@ -1,4 +1,10 @@
-"""Runs the Python cells of the table in long_lived.rs. Each appends to the file NAME.OPERATION."""
+"""Runs the long-running operations of the Python client for outages.rs, each on its own thread.
+
+Usage: outages.py NAME TTL_SECONDS
+
+NAME is Python (connect directly) or SidecarPython. Each operation appends what it receives, or its
+error, to the file NAME.OPERATION. The script exits when its standard input is closed.
+"""
 
 import sys
 import threading
@@ -11,6 +17,7 @@ if name == "Python":
 else:
     client = paxos.Client(socket="sidecar.sock", timeout=20)
 
+# Each function returns the items to log.
 OPERATIONS = {
     "Watch": lambda: client.watch("k", initial=True),
     "View": lambda: client.view("k"),

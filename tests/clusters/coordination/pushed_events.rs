@@ -1,4 +1,8 @@
-//! Tests pushed watch events between the client's RPC layer and real nodes, by counting frames.
+//! Tests how a node pushes watch events to the client's RPC layer.
+//!
+//! A watch *polls* for one *page* of events at a time. When a watch is busy, its poll carries
+//! *credit*: a number of pages and bytes that the node may send without waiting for another poll.
+//! The tests count the frames on the SSH channel to see how many polls and pages were sent.
 
 use super::{one_node, with_edge};
 use crate::permit;
@@ -24,36 +28,48 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use support::{Cluster, WAIT_TIMEOUT};
 
-/// The kinds of the requests and responses that watches use.
+/// The kind numbers of watch requests in the wire format.
 const POLL: usize = 5;
 const POLL_WITH_CREDIT: usize = 6;
+/// The kind numbers of the responses: the last page for a poll, and a page that others follow.
 const LAST_PAGE: usize = 6;
 const CONTINUED_PAGE: usize = 8;
+
+/// The greeting (first frame) of release 0.4.0, which does not offer to push events.
+const OLD_GREETING: &[u8] = b"\0\x06";
+
+/// The release that the greetings announce. For `Old`, the test rewrites them in both directions.
+#[derive(Clone, Copy, PartialEq)]
+enum Release {
+    Old,
+    Current,
+}
 
 /// The number of frames of each kind.
 type Counts = Arc<[AtomicUsize; 9]>;
 
-/// One direction of a channel.
-struct Counted<T> {
+/// Wraps one direction of an SSH channel, and counts the frames that pass through it.
+struct FrameCounter<T> {
     stream: T,
     decoder: FrameDecoder,
     counts: Counts,
-    /// Whether to replace the greeting with that of release 0.4.0.
-    is_old: bool,
+    release: Release,
 }
 
-impl<T> Counted<T> {
-    fn new(stream: T, is_old: bool) -> Counted<T> {
-        Counted { stream, decoder: FrameDecoder::new(), counts: Counts::default(), is_old }
+impl<T> FrameCounter<T> {
+    fn new(stream: T, release: Release) -> FrameCounter<T> {
+        FrameCounter { stream, decoder: FrameDecoder::new(), counts: Counts::default(), release }
     }
 
-    fn pass(&mut self, mut bytes: &[u8]) -> Bytes {
+    /// Counts the complete frames in `bytes`, and returns the bytes to forward.
+    fn forward(&mut self, mut bytes: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         while let Some(mut frame) = self.decoder.next(&mut bytes).unwrap() {
             if frame.kind != FrameKind::Hello {
+                // The second byte of the body is the kind.
                 self.counts[usize::from(frame.body[1])].fetch_add(1, Relaxed);
-            } else if self.is_old {
-                frame.body = Bytes::from_static(b"\0\x06");
+            } else if self.release == Release::Old {
+                frame.body = Bytes::from_static(OLD_GREETING);
             }
             put_frame(&mut out, frame.kind, &frame.body);
         }
@@ -61,17 +77,17 @@ impl<T> Counted<T> {
     }
 }
 
-impl Sends for Counted<ChannelSender> {
+impl Sends for FrameCounter<ChannelSender> {
     async fn send(&mut self, bytes: Bytes) -> bool {
-        let bytes = self.pass(&bytes);
+        let bytes = self.forward(&bytes);
         self.stream.send(bytes).await.is_ok()
     }
 }
 
-impl Receives for Counted<ChannelReceiver> {
+impl Receives for FrameCounter<ChannelReceiver> {
     async fn next(&mut self) -> ChannelEvent {
         match self.stream.next().await {
-            ChannelEvent::Stdout(bytes) => ChannelEvent::Stdout(self.pass(&bytes)),
+            ChannelEvent::Stdout(bytes) => ChannelEvent::Stdout(self.forward(&bytes)),
             other => other,
         }
     }
@@ -82,18 +98,21 @@ struct Watcher {
     client: RpcClient,
     sent: Counts,
     received: Counts,
+    /// The next poll to send.
     poll: Poll,
+    /// The revision and key of each write.
     written: Vec<(u64, &'static str)>,
     _connection: Connection,
 }
 
 impl Watcher {
-    async fn open(cluster: &Cluster, node: &str, is_old: bool) -> Watcher {
+    /// Connects to `node`, and prepares a watch of the prefix `a` that starts at a new revision.
+    async fn open(cluster: &Cluster, node: &str, release: Release) -> Watcher {
         let node = SshConfig::load(&cluster.ssh_config()).unwrap().node(node, None).unwrap();
         let connection = dial(&node.endpoint, &node.identity, &Settings::default()).await.unwrap();
         let channel = connection.subsystem("paxos-rpc-2").await.unwrap();
-        let to = Counted::new(channel.sender, is_old);
-        let from = Counted::new(channel.receiver, is_old);
+        let to = FrameCounter::new(channel.sender, release);
+        let from = FrameCounter::new(channel.receiver, release);
         let (sent, received) = (to.counts.clone(), from.counts.clone());
         let (client, written) = (RpcClient::start(to, from), Vec::new());
         let (watcher, keys, from) = (rand::random(), KeyRange::prefix("a"), Position::at(0));
@@ -113,23 +132,28 @@ impl Watcher {
     }
 
     /// Returns the revisions that the watch has yet to deliver.
-    fn unread(&self) -> impl Iterator<Item = u64> {
-        let watched = self.written.iter().filter(|it| KeyRange::prefix(it.1) == self.poll.keys);
-        watched.map(|it| it.0).filter(|revision| *revision >= self.poll.from.revision)
+    fn unread_revisions(&self) -> impl Iterator<Item = u64> {
+        let watched =
+            self.written.iter().filter(|(_, key)| KeyRange::prefix(*key) == self.poll.keys);
+        watched
+            .map(|(revision, _)| *revision)
+            .filter(|revision| *revision >= self.poll.from.revision)
     }
 
+    /// Polls once, and asserts that the page has exactly the expected events.
     async fn read_page(&mut self) {
         let response =
             self.client.submit(Request::Watch(self.poll.clone()).into(), WAIT_TIMEOUT).await;
         let Ok(Response::Events(page)) = response else { panic!("{response:?}") };
-        let expected: Vec<_> = self.unread().filter(|it| *it < page.next.revision).collect();
-        assert_eq!(page.events.iter().map(|it| it.revision).collect::<Vec<_>>(), expected);
+        let expected: Vec<_> =
+            self.unread_revisions().filter(|revision| *revision < page.next.revision).collect();
+        assert_eq!(page.events.iter().map(|event| event.revision).collect::<Vec<_>>(), expected);
         assert!(page.next >= self.poll.from);
         self.poll.from = page.next;
     }
 
     async fn read_all(&mut self) {
-        while self.unread().next().is_some() {
+        while self.unread_revisions().next().is_some() {
             self.read_page().await;
         }
     }
@@ -141,10 +165,12 @@ impl Watcher {
         }
     }
 
-    fn requests(&self) -> [usize; 2] {
+    /// Returns how many polls were sent without credit, and how many with credit.
+    fn poll_counts(&self) -> [usize; 2] {
         [POLL, POLL_WITH_CREDIT].map(|kind| self.sent[kind].load(Relaxed))
     }
 
+    /// Returns how many pages were received.
     fn pages(&self) -> usize {
         self.received[LAST_PAGE].load(Relaxed) + self.received[CONTINUED_PAGE].load(Relaxed)
     }
@@ -161,43 +187,49 @@ fn no_event_is_lost_repeated_or_reordered() {
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
     block_on(async {
+        // node2 stores data, and `edge` does not.
         for node in ["node2", "edge"] {
-            let mut watcher = Watcher::open(&cluster, node, false).await;
+            let mut watcher = Watcher::open(&cluster, node, Release::Current).await;
             for _ in 0..600 {
                 let key = ["a", "b"][random.random_range(0..2)];
                 let (earlier, _) = watcher.written[random.random_range(0..watcher.written.len())];
                 match random.random_range(0..64) {
+                    // Change the watch, which makes the pages that were already pushed obsolete.
                     0 => watcher.poll.keys = KeyRange::prefix(key),
                     1 => watcher.poll.from = Position::at(earlier),
                     2 => watcher.poll.wait_millis = random.random_range(1..200),
+                    // Write a large value, which may use up the credit.
                     3 => watcher.put(key, random.random_range(0..400_000)).await,
+                    // Start a poll and cancel it.
                     4..8 => _ = watcher.read_page().now_or_never(),
                     8..12 => _ = tokio::time::timeout(Duration::ZERO, watcher.read_page()).await,
-                    12..32 if watcher.unread().next().is_some() => watcher.read_page().await,
+                    12..32 if watcher.unread_revisions().next().is_some() => {
+                        watcher.read_page().await
+                    }
                     _ => watcher.put(key, 1).await,
                 }
             }
             watcher.read_all().await;
-            assert!(watcher.received[CONTINUED_PAGE].load(Relaxed) > 0);
+            assert!(watcher.received[CONTINUED_PAGE].load(Relaxed) > 0, "no page was pushed");
         }
     });
 }
 
 #[test]
-fn only_a_busy_watch_at_a_new_node_gets_several_pages_per_request() {
+fn pages_are_pushed_only_to_a_busy_watch_and_only_by_a_current_release() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
-        let mut old = Watcher::open(&cluster, "node1", true).await;
+        let mut old = Watcher::open(&cluster, "node1", Release::Old).await;
         old.write_and_read(10).await;
-        assert_eq!(old.requests(), [old.pages(), 0]);
+        assert_eq!(old.poll_counts(), [old.pages(), 0]);
 
-        let mut new = Watcher::open(&cluster, "node1", false).await;
+        let mut new = Watcher::open(&cluster, "node1", Release::Current).await;
         new.write_and_read(1).await;
-        assert_eq!(new.requests(), [new.pages(), 0]);
+        assert_eq!(new.poll_counts(), [new.pages(), 0]);
         new.write_and_read(99).await;
-        println!("{:?} requests for {} pages", new.requests(), new.pages());
-        assert!(new.requests().iter().sum::<usize>() < new.pages());
+        println!("{:?} requests for {} pages", new.poll_counts(), new.pages());
+        assert!(new.poll_counts().iter().sum::<usize>() < new.pages());
     });
 }
 
@@ -206,10 +238,12 @@ fn a_stalled_client_gets_no_more_than_its_credit() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
+        // The credit limits both pages and bytes, so larger values allow fewer pages.
         for (bytes, pages_max) in [(1, 32), (100 << 10, 4), (300 << 10, 2)] {
-            let mut watcher = Watcher::open(&cluster, "node1", false).await;
+            let mut watcher = Watcher::open(&cluster, "node1", Release::Current).await;
             watcher.write_and_read(1).await;
             let before = watcher.pages();
+            // The second poll carries credit. After it, the client writes without reading.
             watcher.write_and_read(1).await;
             for _ in 0..3 * pages_max {
                 watcher.put("a", bytes).await;
@@ -227,7 +261,7 @@ fn a_poll_that_waits_for_a_pushed_page_detects_a_hung_node() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
-        let mut watcher = Watcher::open(&cluster, "node1", false).await;
+        let mut watcher = Watcher::open(&cluster, "node1", Release::Current).await;
         watcher.poll.wait_millis = 500;
         watcher.write_and_read(3).await;
         cluster.signal("node1", Signal::STOP);

@@ -1,12 +1,16 @@
-//! Crosses every client and long-running operation with the events in the life of a cluster. Each
-//! combination must recover, or fail with an error that names the cause. [`expected_error`] is the
-//! table "Outages, restores and new clusters" in `docs/reference/outages.md`.
+//! Tests how long-running operations, such as watches, survive outages, compactions, restores and
+//! new clusters. Every combination of a [`ClientKind`] and an [`Operation`] must recover from each
+//! [`Event`], or fail with an error that names the cause. [`expected_error`] encodes the table in
+//! `docs/reference/outages.md`.
 //!
-//! Each event has its own cluster, with all clients attached at once. To cut the clients off, the
-//! node is restarted on another port. The test itself uses the node's local socket.
+//! Each test starts a one-node cluster with all combinations running, causes one event, changes the
+//! data, and checks what each client has logged. To cut the clients off, the node is restarted on
+//! another port. The test itself uses the node's local socket.
 
-use super::{Running, sh, shell};
+use super::{Background, sh, shell};
 use crate::permit;
+use ClientKind::{Command, Python, Rust, SidecarCommand, SidecarHttp, SidecarPython};
+use Operation::{Lock, Observe, Register, View, Watch};
 use paxos_ssh::client::{Client, Error, KeyRange, LockOptions, WatchOptions};
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -19,13 +23,16 @@ use tokio::runtime::Runtime;
 
 const NODE: &str = "node1";
 const TTL_SECONDS: u64 = 4;
+// Parts of the expected error messages.
 const REPLACED: &str = "the cluster was replaced";
 const DEPLOYING: &str = "still being deployed";
 /// Advances the revision further than the clients do during a test.
 const MANY_WRITES: &str = "seq 200 | sed 's/^/put other /' | paxos batch --window 200";
 
+/// The `paxos` command or a client library, connected directly or through a sidecar (a local
+/// proxy). `SidecarHttp` is `curl` on the sidecar's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Kind {
+enum ClientKind {
     Command,
     Rust,
     Python,
@@ -37,9 +44,13 @@ enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Operation {
     Watch,
+    /// Keeps a local copy of a key up to date.
     View,
+    /// Waits for a lock.
     Lock,
+    /// Follows the leader of an election.
     Observe,
+    /// Keeps a key present while a service runs.
     Register,
 }
 
@@ -48,23 +59,25 @@ enum Event {
     Outage,
     Compaction,
     Restore,
+    /// The cluster is destroyed and deployed again.
     NewCluster,
+    /// The clients start before the cluster's first deployment has finished.
     FirstDeployment,
 }
 
-use Kind::{Command, Python, Rust, SidecarCommand, SidecarHttp, SidecarPython};
-use Operation::{Lock, Observe, Register, View, Watch};
-
-const KINDS: [Kind; 6] = [Command, Rust, Python, SidecarCommand, SidecarPython, SidecarHttp];
+const KINDS: [ClientKind; 6] = [Command, Rust, Python, SidecarCommand, SidecarPython, SidecarHttp];
 
 /// Returns all combinations. The HTTP API offers no views or registrations.
-fn cells() -> impl Iterator<Item = (Kind, Operation)> {
+fn combinations() -> impl Iterator<Item = (ClientKind, Operation)> {
     let of_kind = |kind| [Watch, View, Lock, Observe, Register].map(|operation| (kind, operation));
-    KINDS.into_iter().flat_map(of_kind).filter(|it| !matches!(it, (SidecarHttp, View | Register)))
+    KINDS
+        .into_iter()
+        .flat_map(of_kind)
+        .filter(|pair| !matches!(pair, (SidecarHttp, View | Register)))
 }
 
 /// Returns part of the error with which the operation must fail, or `None` if it must recover.
-fn expected_error(kind: Kind, operation: Operation, event: Event) -> Option<&'static str> {
+fn expected_error(kind: ClientKind, operation: Operation, event: Event) -> Option<&'static str> {
     match (kind, operation, event) {
         (_, Watch, Event::Compaction) => Some("the history is compacted"),
         (_, Watch, Event::Restore | Event::NewCluster) | (SidecarHttp, Lock, Event::NewCluster) => {
@@ -77,6 +90,7 @@ fn expected_error(kind: Kind, operation: Operation, event: Event) -> Option<&'st
     }
 }
 
+/// Runs the operation with the Rust client, and logs everything that it receives.
 async fn run_in_rust(client: Client, operation: Operation, mut log: &File) -> Result<(), Error> {
     let ttl = Duration::from_secs(TTL_SECONDS);
     match operation {
@@ -112,7 +126,8 @@ async fn run_in_rust(client: Client, operation: Operation, mut log: &File) -> Re
     Ok(())
 }
 
-fn command_line(kind: Kind, operation: Operation) -> String {
+/// Returns the `paxos` or `curl` command that runs the operation.
+fn command_line(kind: ClientKind, operation: Operation) -> String {
     const CURL: &str = "curl -sSN --noproxy '*' --unix-socket http.sock http://localhost/v1";
     let route = if kind == Command { "-F ssh_config" } else { "--socket sidecar.sock" };
     let paxos = format!("env -u PAXOS_SSH_CONFIG paxos {route} --timeout 20s -o json");
@@ -133,14 +148,15 @@ fn command_line(kind: Kind, operation: Operation) -> String {
     }
 }
 
-/// A cluster and its clients. Each cell writes what it sees to its own log file.
-struct Table {
-    processes: Vec<Running>,
-    python_clients: Vec<Running>,
+/// A cluster and its clients. Each combination logs what it receives to the file `KIND.OPERATION`.
+struct Fixture {
+    processes: Vec<Background>,
+    python_clients: Vec<Background>,
     runtime: Runtime,
     cluster: Cluster,
     /// The port that the clients know.
     port: u16,
+    /// The port on which the node listens while the clients are cut off.
     hidden_port: u16,
 }
 
@@ -154,12 +170,12 @@ fn unfinished_inventory_at(port: u16) -> String {
     inventory_at(port).replacen("  vars:", binary, 1)
 }
 
-impl Table {
-    fn deploy(inventory_at: fn(u16) -> String) -> Table {
+impl Fixture {
+    fn deploy(inventory_at: fn(u16) -> String) -> Fixture {
         let (cluster, port, hidden_port) =
             (Cluster::undeployed(vec![NODE]), free_port(), free_port());
         cluster.deploy_inventory(&inventory_at(port));
-        Table {
+        Fixture {
             processes: Vec::new(),
             python_clients: Vec::new(),
             runtime: Runtime::new().unwrap(),
@@ -171,7 +187,7 @@ impl Table {
 
     /// Runs a script in which `paxos` uses the node's local socket, and returns its output.
     #[track_caller]
-    fn admin(&self, script: &str) -> String {
+    fn run_as_admin(&self, script: &str) -> String {
         let socket = self.cluster.directory(NODE).join("paxos.sock");
         let paxos = format!("command paxos --socket {} --timeout 20s \"$@\"", socket.display());
         let script = format!("set -e; unset PAXOS_SSH_CONFIG; paxos() {{ {paxos}; }}; {script}");
@@ -181,17 +197,17 @@ impl Table {
     #[track_caller]
     fn wait_for_count(&self, prefix: &str, count: usize) {
         poll_until(&format!("{prefix} has {count} keys"), || {
-            let counted = self.admin(&format!("paxos list {prefix} --count"));
+            let counted = self.run_as_admin(&format!("paxos list {prefix} --count"));
             (counted.trim() == count.to_string()).then_some(())
         });
     }
 
-    fn log(&self, kind: Kind, operation: Operation) -> Option<String> {
+    fn log(&self, kind: ClientKind, operation: Operation) -> Option<String> {
         fs::read_to_string(self.cluster.path(&format!("{kind:?}.{operation:?}"))).ok()
     }
 
     #[track_caller]
-    fn wait_for_log(&self, kind: Kind, operation: Operation, text: &str) -> String {
+    fn wait_for_log(&self, kind: ClientKind, operation: Operation, text: &str) -> String {
         poll_within(COMMAND_TIMEOUT / 2, &format!("{kind:?}.{operation:?} shows {text:?}"), || {
             self.log(kind, operation).filter(|log| log.contains(text))
         })
@@ -201,11 +217,11 @@ impl Table {
         let cluster = &self.cluster;
         let sidecar = "paxos sidecar --ssh-config ssh_config --socket $PWD/sidecar.sock \
                        --api-socket $PWD/http.sock 2>sidecar.log";
-        self.processes.push(Running::sh(cluster, sidecar));
+        self.processes.push(Background::sh(cluster, sidecar));
         let ready = "env -u PAXOS_SSH_CONFIG paxos --socket sidecar.sock health --ready";
         poll_until("the sidecar is ready", || (sh(cluster, ready).code() == 0).then_some(()));
         let client = Client::open(cluster.ssh_config()).unwrap();
-        for (kind, operation) in cells() {
+        for (kind, operation) in combinations() {
             let log = format!("{kind:?}.{operation:?}");
             match kind {
                 Rust => {
@@ -219,31 +235,32 @@ impl Table {
                 }
                 Command | SidecarCommand | SidecarHttp => {
                     let line = format!("{} >{log} 2>&1", command_line(kind, operation));
-                    self.processes.push(Running::sh(cluster, &line));
+                    self.processes.push(Background::sh(cluster, &line));
                 }
                 // One process runs all operations of a Python client.
                 Python | SidecarPython if operation == Watch => {
                     let root = env!("CARGO_MANIFEST_DIR");
                     let line = format!("exec python3 -B \"$0\" {kind:?} {TTL_SECONDS}");
                     let mut python = shell(cluster, &line);
-                    python.arg(format!("{root}/tests/clusters/coordination/long_lived.py"));
+                    python.arg(format!("{root}/tests/clusters/coordination/outages.py"));
                     python.env("PYTHONPATH", format!("{root}/examples"));
-                    self.python_clients.push(Running::start(&mut python));
+                    self.python_clients.push(Background::start(&mut python));
                 }
                 Python | SidecarPython => {}
             }
         }
     }
 
-    /// Takes all locks with the lease `a001`, starts the clients, and waits until they are idle.
-    fn attach(mut self) -> Table {
-        self.admin("paxos lease grant 1h --id a001");
-        self.admin("paxos put k old-value; paxos elect election old-value --lease a001");
+    /// Writes the initial data and takes all locks with the lease `a001`. Then starts the clients,
+    /// and waits until each has seen the data, joined its lock's queue or registered its key.
+    fn with_clients(mut self) -> Fixture {
+        self.run_as_admin("paxos lease grant 1h --id a001");
+        self.run_as_admin("paxos put k old-value; paxos elect election old-value --lease a001");
         for kind in KINDS {
-            self.admin(&format!("paxos lock locks/{kind:?} --lease a001"));
+            self.run_as_admin(&format!("paxos lock locks/{kind:?} --lease a001"));
         }
         self.start_clients();
-        for (kind, operation) in cells() {
+        for (kind, operation) in combinations() {
             match operation {
                 Watch | View | Observe => _ = self.wait_for_log(kind, operation, "old-value"),
                 Lock => self.wait_for_count(&format!("locks/{kind:?}/"), 2),
@@ -253,13 +270,14 @@ impl Table {
         self
     }
 
+    /// Restarts the node on another port, and waits until it serves requests.
     fn move_node(&self, from: u16, to: u16) {
         self.cluster.kill(NODE);
         let path = self.cluster.directory(NODE).join("config.yaml");
         let settings = fs::read_to_string(&path).unwrap();
         fs::write(path, settings.replace(&format!(":{from}"), &format!(":{to}"))).unwrap();
         self.cluster.start_node(NODE);
-        self.admin("paxos list --limit 1");
+        self.run_as_admin("paxos list --limit 1");
     }
 
     /// Pauses or resumes the Python clients. They start an `ssh` process for every retry, which
@@ -282,25 +300,29 @@ impl Table {
     }
 
     /// Destroys the cluster, and runs `paxos-ctl` to create one that the clients cannot reach yet.
-    fn replace(&self, inventory_at: fn(u16) -> String, arguments: &[&str]) {
+    fn replace_cluster(&self, inventory_at: fn(u16) -> String, arguments: &[&str]) {
         self.signal_python(Signal::STOP);
         self.cluster.ctl(&["destroy", "--confirm", support::CLUSTER]).expect(0);
         self.cluster.edit_inventory(|_| inventory_at(self.hidden_port));
         self.cluster.ctl(arguments).expect(0);
     }
 
+    /// Raises the cluster version, which is the step that an unfinished deployment lacks.
     fn finish_deployment(&self) {
-        self.admin("for version in $(seq 2 7); do paxos version raise $version; done");
+        self.run_as_admin("for version in $(seq 2 7); do paxos version raise $version; done");
     }
 
     /// Makes the changes that the clients must notice: a new value, a new leader and free locks.
-    fn change(&self) {
-        self.admin("paxos put k new-value; paxos lease revoke a001 || true");
-        self.admin("paxos lease grant 1h --id a002; paxos elect election new-value --lease a002");
+    fn change_data(&self) {
+        self.run_as_admin("paxos put k new-value; paxos lease revoke a001 || true");
+        self.run_as_admin(
+            "paxos lease grant 1h --id a002; paxos elect election new-value --lease a002",
+        );
     }
 
+    /// Waits until every client has either recovered from `event` or logged the expected error.
     fn check(&self, event: Event) {
-        for (kind, operation) in cells() {
+        for (kind, operation) in combinations() {
             match (expected_error(kind, operation, event), operation) {
                 (Some(cause), _) => {
                     let log = self.wait_for_log(kind, operation, cause);
@@ -314,7 +336,7 @@ impl Table {
                     // The key may have survived the event, so check that it is still maintained.
                     let key = format!("services/{kind:?}");
                     self.wait_for_count(&key, 1);
-                    self.admin(&format!("paxos delete {key} || true"));
+                    self.run_as_admin(&format!("paxos delete {key} || true"));
                     self.wait_for_count(&key, 1);
                 }
             }
@@ -322,119 +344,122 @@ impl Table {
     }
 }
 
-impl Drop for Table {
+impl Drop for Fixture {
+    /// Prints the logs if the test has failed.
     fn drop(&mut self) {
-        for (kind, operation) in cells().filter(|_| std::thread::panicking()) {
+        for (kind, operation) in combinations().filter(|_| std::thread::panicking()) {
             eprintln!("{kind:?}.{operation:?}: {}", self.log(kind, operation).unwrap_or_default());
         }
     }
 }
 
 #[test]
-fn an_outage_that_is_longer_than_the_ttl() {
+fn clients_handle_an_outage_that_is_longer_than_the_ttl() {
     let _permit = permit::ordinary();
-    let table = Table::deploy(inventory_at).attach();
-    table.disconnect();
-    table.signal_python(Signal::CONT);
+    let fixture = Fixture::deploy(inventory_at).with_clients();
+    fixture.disconnect();
+    fixture.signal_python(Signal::CONT);
     // Nothing renews the HTTP client's lease, so its TTL is long and its expiry is simulated.
-    table.admin("paxos lease revoke b001");
-    table.wait_for_count("services/", 0);
-    table.wait_for_count("locks/", KINDS.len());
-    table.change();
-    table.reconnect();
-    table.check(Event::Outage);
+    fixture.run_as_admin("paxos lease revoke b001");
+    // Wait until the other clients' leases have expired, and only the locks of `a001` are left.
+    fixture.wait_for_count("services/", 0);
+    fixture.wait_for_count("locks/", KINDS.len());
+    fixture.change_data();
+    fixture.reconnect();
+    fixture.check(Event::Outage);
 }
 
 #[test]
-fn a_compaction() {
+fn clients_handle_a_compaction() {
     let _permit = permit::ordinary();
-    let table = Table::deploy(inventory_at).attach();
-    table.disconnect();
-    table.change();
-    table.admin("paxos compact $(paxos put other v -o json | tr -dc 0-9)");
+    let fixture = Fixture::deploy(inventory_at).with_clients();
+    fixture.disconnect();
+    fixture.change_data();
+    fixture.run_as_admin("paxos compact $(paxos put other v -o json | tr -dc 0-9)");
     // A restarted node applies its last entry only after an election. Add more entries, so that no
     // watch can catch up before the compaction is applied again.
-    table.admin("for n in 1 2 3; do paxos put other $n; done");
-    table.reconnect();
-    table.check(Event::Compaction);
+    fixture.run_as_admin("for n in 1 2 3; do paxos put other $n; done");
+    fixture.reconnect();
+    fixture.check(Event::Compaction);
 }
 
 #[test]
-fn a_restore() {
+fn clients_handle_a_restore() {
     let _permit = permit::ordinary();
-    let table = Table::deploy(inventory_at).attach();
-    let backup = table.cluster.path("backup").display().to_string();
-    table.cluster.ctl(&["backup", &backup]).expect(0);
-    table.replace(inventory_at, &["restore", &backup, "--yes"]);
-    table.change();
-    table.reconnect();
-    table.check(Event::Restore);
+    let fixture = Fixture::deploy(inventory_at).with_clients();
+    let backup = fixture.cluster.path("backup").display().to_string();
+    fixture.cluster.ctl(&["backup", &backup]).expect(0);
+    fixture.replace_cluster(inventory_at, &["restore", &backup, "--yes"]);
+    fixture.change_data();
+    fixture.reconnect();
+    fixture.check(Event::Restore);
 }
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see a_restore"]
-fn a_new_cluster_with_a_higher_revision() {
+#[ignore = "long, so .ci/run runs it; see clients_handle_a_restore"]
+fn clients_handle_a_new_cluster_with_a_higher_revision() {
     let _permit = permit::ordinary();
-    let table = Table::deploy(inventory_at).attach();
-    table.replace(inventory_at, &["deploy", "--yes"]);
+    let fixture = Fixture::deploy(inventory_at).with_clients();
+    fixture.replace_cluster(inventory_at, &["deploy", "--yes"]);
     // These leases get the IDs that the old cluster assigned first. No client may adopt one.
-    table.admin("for n in $(seq 8); do paxos lease grant 1h; done >leases");
-    table.change();
-    table.admin(MANY_WRITES);
-    table.reconnect();
-    table.check(Event::NewCluster);
-    assert_eq!(table.admin("paxos export services/ | grep -f leases || true"), "");
+    fixture.run_as_admin("for n in $(seq 8); do paxos lease grant 1h; done >leases");
+    fixture.change_data();
+    fixture.run_as_admin(MANY_WRITES);
+    fixture.reconnect();
+    fixture.check(Event::NewCluster);
+    assert_eq!(fixture.run_as_admin("paxos export services/ | grep -f leases || true"), "");
 }
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see a_restore"]
-fn a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
+#[ignore = "long, so .ci/run runs it; see clients_handle_a_restore"]
+fn clients_handle_a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
     let _permit = permit::ordinary();
-    let table = Table::deploy(inventory_at);
-    table.admin(MANY_WRITES);
-    let table = table.attach();
-    table.replace(unfinished_inventory_at, &["deploy", "--yes"]);
-    table.reconnect();
+    let fixture = Fixture::deploy(inventory_at);
+    fixture.run_as_admin(MANY_WRITES);
+    let fixture = fixture.with_clients();
+    fixture.replace_cluster(unfinished_inventory_at, &["deploy", "--yes"]);
+    fixture.reconnect();
     // Give the clients time to meet the unfinished cluster. A slower client passes as well.
     #[expect(clippy::disallowed_methods, reason = "the outcome does not depend on this wait")]
     std::thread::sleep(Duration::from_secs(3));
-    table.finish_deployment();
-    table.change();
-    table.check(Event::NewCluster);
+    fixture.finish_deployment();
+    fixture.change_data();
+    fixture.check(Event::NewCluster);
 }
 
 #[test]
-fn a_first_deployment() {
+fn clients_wait_for_the_first_deployment() {
     let _permit = permit::ordinary();
-    let mut table = Table::deploy(unfinished_inventory_at);
-    table.start_clients();
-    for (kind, operation) in cells() {
-        let reports =
+    let mut fixture = Fixture::deploy(unfinished_inventory_at);
+    fixture.start_clients();
+    for (kind, operation) in combinations() {
+        let prints_message =
             matches!((kind, operation), (Command | SidecarCommand, _) | (SidecarHttp, Lock));
-        table.wait_for_log(kind, operation, if reports { DEPLOYING } else { "" });
+        fixture.wait_for_log(kind, operation, if prints_message { DEPLOYING } else { "" });
     }
     // The libraries wait silently. Give them time to send their first requests.
     #[expect(clippy::disallowed_methods, reason = "the outcome does not depend on this wait")]
     std::thread::sleep(Duration::from_secs(1));
-    table.finish_deployment();
-    table.change();
-    table.check(Event::FirstDeployment);
+    fixture.finish_deployment();
+    fixture.change_data();
+    fixture.check(Event::FirstDeployment);
 }
 
 #[test]
 #[ignore = "long: the Rust client waits 30 s for new credentials"]
-fn clients_with_the_credentials_of_the_old_cluster_report_it() {
+fn clients_with_old_credentials_report_that_the_new_cluster_is_not_trusted() {
     let _permit = permit::ordinary();
-    let table = Table::deploy(inventory_at);
-    table.admin("cp -a keys copied; sed -i 's,/keys/,/copied/,' ssh_config");
-    let table = table.attach();
-    table.replace(inventory_at, &["deploy", "--yes"]);
-    table.reconnect();
+    let fixture = Fixture::deploy(inventory_at);
+    // Give the clients a copy of the credentials, which the new deployment does not replace.
+    fixture.run_as_admin("cp -a keys copied; sed -i 's,/keys/,/copied/,' ssh_config");
+    let fixture = fixture.with_clients();
+    fixture.replace_cluster(inventory_at, &["deploy", "--yes"]);
+    fixture.reconnect();
     for operation in [Watch, Lock, Observe] {
         for kind in [Command, Rust] {
-            table.wait_for_log(kind, operation, "is not trusted");
+            fixture.wait_for_log(kind, operation, "is not trusted");
         }
-        table.wait_for_log(Python, operation, "verification failed");
+        fixture.wait_for_log(Python, operation, "verification failed");
     }
-    table.admin("grep 'is not trusted' sidecar.log");
+    fixture.run_as_admin("grep 'is not trusted' sidecar.log");
 }

@@ -3,7 +3,7 @@
 
 use crate::runner::Runner;
 use crate::scenarios::{elections, health, histories, links, members, requests, sites, storage};
-use crate::{checks, command_line, finished, harness, runner, world};
+use crate::{checks, command_line, harness, passed_seeds, runner, world};
 
 /// A test function and its module path. The function panics on failure.
 pub struct Named<F> {
@@ -146,7 +146,7 @@ pub const TESTS: &[Named<fn()>] = named![
     checks::linearizable::tests::a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once,
     checks::linearizable::tests::results_of_conditions_and_deletes_must_match_the_value,
     checks::linearizable::tests::many_unknown_writes_do_not_make_the_search_long,
-    world::network::tests::the_named_partitions_leave_a_node_that_reaches_a_quorum,
+    world::network::tests::each_partition_keeps_the_intended_links,
     world::tcp::tests::a_lost_packet_blocks_later_packets_until_the_path_recovers,
     health::generated::borderline_outages_are_reported,
     health::generated::a_relayed_node_fetches_what_it_missed,
@@ -175,22 +175,23 @@ pub const TESTS: &[Named<fn()>] = named![
     health::generated::forged_clients::a_stream_must_deliver_each_event_once,
     command_line::tests::seeds_are_a_range_or_a_count,
     command_line::tests::wrong_input_is_refused,
-    finished::tests::ranges_count_only_for_their_build_and_scenario,
+    passed_seeds::tests::ranges_count_only_for_their_build_and_scenario,
     runner::tests::keep_going_reports_every_failing_seed,
     harness::no_test_is_hidden_behind_an_attribute,
 ];
 
 /// Returns the scenario called `name`, or else the only scenario whose name contains `name`.
 pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
-    let matching: Vec<&Scenario> = SCENARIOS.iter().filter(|one| one.name.contains(name)).collect();
-    if let Some(exact) = matching.iter().find(|one| one.name == name) {
+    let matching: Vec<&Scenario> =
+        SCENARIOS.iter().filter(|scenario| scenario.name.contains(name)).collect();
+    if let Some(exact) = matching.iter().find(|scenario| scenario.name == name) {
         return Ok(exact);
     }
     match matching[..] {
         [only] => Ok(only),
         [] => Err("no scenario has that in its name; --list shows them".to_owned()),
         _ => {
-            let names: Vec<&str> = matching.iter().map(|one| one.name).collect();
+            let names: Vec<&str> = matching.iter().map(|scenario| scenario.name).collect();
             Err(format!("several scenarios match; choose one:\n  {}", names.join("\n  ")))
         }
     }

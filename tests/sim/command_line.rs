@@ -125,13 +125,14 @@ impl Options {
 
 /// Returns whether to run as `paxos-sim` instead of as a test harness. That is the case if the
 /// executable is called `paxos-sim`, or if it got a flag that only `paxos-sim` has.
-pub fn is_for_the_program() -> bool {
-    let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+pub fn is_command_line_run() -> bool {
+    let mut args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     let command = Options::command();
-    let is_named = words.next().is_some_and(|path| Path::new(&path).ends_with(command.get_name()));
+    let is_named = args.next().is_some_and(|path| Path::new(&path).ends_with(command.get_name()));
     let flags = command.get_arguments().filter_map(clap::Arg::get_long);
-    let flags: Vec<String> = flags.filter(|f| *f != "list").map(|f| format!("--{f}")).collect();
-    is_named || words.any(|word| flags.iter().any(|flag| word.split('=').next() == Some(flag)))
+    let flags: Vec<String> =
+        flags.filter(|flag| *flag != "list").map(|flag| format!("--{flag}")).collect();
+    is_named || args.any(|arg| flags.iter().any(|flag| arg.split('=').next() == Some(flag)))
 }
 
 /// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
@@ -139,8 +140,8 @@ pub mod tests {
     use super::*;
 
     fn seeds(line: &str) -> Result<Option<Range<u64>>, String> {
-        let words = std::iter::once("paxos-sim").chain(line.split(' '));
-        Options::try_parse_from(words).map_err(|error| error.to_string())?.seeds()
+        let args = std::iter::once("paxos-sim").chain(line.split(' '));
+        Options::try_parse_from(args).map_err(|error| error.to_string())?.seeds()
     }
 
     pub fn seeds_are_a_range_or_a_count() {

@@ -13,8 +13,10 @@ pub fn run() -> ExitCode {
     let arguments = Arguments::from_args();
     let shows_output = arguments.nocapture;
     let child = |name, flags| Trial::test(name, move || run_child(flags, shows_output));
-    let mut trials: Vec<Trial> =
-        SCENARIOS.iter().map(|one| child(one.name, ["--scenario", one.name])).collect();
+    let mut trials: Vec<Trial> = SCENARIOS
+        .iter()
+        .map(|scenario| child(scenario.name, ["--scenario", scenario.name]))
+        .collect();
     if cfg!(feature = "planted") {
         trials.push(child("planted_bugs_are_found", ["--hunt", "all"]));
     }

@@ -11,8 +11,8 @@
 mod catalog;
 mod checks;
 mod command_line;
-mod finished;
 mod harness;
+mod passed_seeds;
 #[cfg(feature = "planted")]
 mod planted;
 mod runner;
@@ -20,12 +20,12 @@ mod scenarios;
 #[cfg(feature = "planted")]
 mod schedules;
 mod stats;
-mod tape;
+mod trace;
 mod world;
 
 use clap::Parser as _;
 use command_line::Options;
-use finished::Finished;
+use passed_seeds::PassedSeeds;
 use runner::{FailedSeeds, Runner};
 use scenarios::health::generated;
 use std::ops::Range;
@@ -37,32 +37,32 @@ use std::sync::atomic::Ordering;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The exit status for wrong input.
-const USAGE: u8 = 64;
+const EXIT_USAGE: u8 = 64;
 
 fn main() -> ExitCode {
-    if !command_line::is_for_the_program() {
+    if !command_line::is_command_line_run() {
         return harness::run();
     }
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) => {
             let _ = error.print();
-            return ExitCode::from(if error.use_stderr() { USAGE } else { 0 });
+            return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
     match run(&options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(why) => {
-            eprintln!("paxos-sim: {why}");
-            ExitCode::from(USAGE)
+        Err(message) => {
+            eprintln!("paxos-sim: {message}");
+            ExitCode::from(EXIT_USAGE)
         }
     }
 }
 
 /// Returns whether the run passed, or why it could not begin.
 fn run(options: &Options) -> Result<bool, String> {
-    tape::PRINTS_NOTES.store(options.notes, Ordering::Relaxed);
+    trace::PRINTS_NOTES.store(options.notes, Ordering::Relaxed);
     let (seeds, threads) = (options.seeds()?, options.threads());
     if options.list {
         for scenario in catalog::SCENARIOS {
@@ -89,26 +89,26 @@ fn run(options: &Options) -> Result<bool, String> {
     if let Some(bug) = &options.plant {
         planted::plant_named(bug)?;
     }
-    let finished = match &seeds {
+    let passed = match &seeds {
         Some(seeds) if seeds.end - seeds.start > 1 && options.plant.is_none() => {
-            Some(Finished::beside_the_program(options.scenario().name, options.resume)?)
+            Some(PassedSeeds::open_next_to_executable(options.scenario().name, options.resume)?)
         }
         _ => None,
     };
     let (is_slice, keep_going) = (options.slice, options.keep_going);
-    let runner = Runner { seeds, is_slice, threads, keep_going, finished, replayed: 1 };
+    let runner = Runner { seeds, is_slice, threads, keep_going, passed, seeds_per_replay: 1 };
     Ok(run_scenario(options, &runner))
 }
 
 fn run_scenario(options: &Options, runner: &Runner) -> bool {
     let scenario = options.scenario();
-    let record = runner.finished.as_ref().zip(runner.seeds.as_ref());
-    if let Some((finished, seeds)) = record {
-        if finished.has_passed(seeds) {
+    let record = runner.passed.as_ref().zip(runner.seeds.as_ref());
+    if let Some((passed, seeds)) = record {
+        if passed.has_passed_with_totals(seeds) {
             println!("seeds {seeds:?} all passed before in this build; nothing was run");
             return true;
         }
-        if finished.is_clean(seeds) {
+        if passed.has_each_passed(seeds) {
             eprintln!(
                 "each of these seeds was clean before, but the checks of their totals failed or \
                  were made for another range; run it without --resume"
@@ -116,11 +116,11 @@ fn run_scenario(options: &Options, runner: &Runner) -> bool {
             return false;
         }
     }
-    let ended = std::thread::scope(|scope| runner::spawn(scope, || (scenario.run)(runner)).join());
-    match ended {
+    let result = std::thread::scope(|scope| runner::spawn(scope, || (scenario.run)(runner)).join());
+    match result {
         Ok(()) => {
-            if let Some((finished, seeds)) = record {
-                finished.add_passed(seeds);
+            if let Some((passed, seeds)) = record {
+                passed.record_passed_with_totals(seeds);
             }
             true
         }

@@ -17,9 +17,9 @@ use crate::scenarios::histories::{check_elections, ordinary};
 use crate::scenarios::members::amnesia;
 use crate::schedules;
 use crate::stats::percentile;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::planted::{Bug, plant};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,22 +31,22 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 const EXPECTED_MISSED: &[(Bug, &str)] = &[];
 
 /// The default limit on random simulations per hunt. Some bugs need a rare coincidence.
-const HISTORIES: u64 = 10_000;
+const HISTORIES_MAX: u64 = 10_000;
 
 /// The distance between the starting seeds of two hunts.
-const APART: u64 = 1_000_000;
+const HUNT_SEED_OFFSET: u64 = 1_000_000;
 
 /// The number of elections whose ballot counts are checked together.
 const ELECTIONS: u64 = 60;
 
 /// The number of seeds for each kind of partition.
-const PARTITIONS: u64 = 6;
+const PARTITION_SEEDS: u64 = 6;
 
 /// The number of seeds that restore an old backup of a data directory.
-const OLD_LOGS: u64 = 6;
+const OLD_LOG_SEEDS: u64 = 6;
 
 /// The number of seeds for each schedule.
-const SCHEDULED: u64 = 4;
+const SCHEDULE_SEEDS: u64 = 4;
 
 /// The number of random simulations that run before the specialized tests. They find most bugs.
 const FIRST_HISTORIES: u64 = 50;
@@ -58,193 +58,196 @@ thread_local! {
 
 /// One test case of a hunt, with its seed.
 #[derive(Debug, Clone, Copy)]
-enum Place {
+enum Case {
     History(u64),
     Election(u64),
     /// Checks the ballot counts of `ELECTIONS` elections, starting at this seed.
-    Elections(u64),
+    ElectionTotals(u64),
     Partitions(u64),
     /// Restores an old backup of a node's data directory.
-    Amnesia(u64),
+    OldLog(u64),
     /// An index into `schedules::ALL`, and a seed.
     Schedule(usize, u64),
 }
 
-impl Place {
+impl Case {
     /// Returns the test cases of a hunt that starts at seed `first`, in order.
-    fn all(bug: Bug, first: u64, histories: u64) -> impl Iterator<Item = Place> {
-        let elections = (first..first + ELECTIONS).map(Place::Election);
-        let partitions = (first..first + PARTITIONS).map(Place::Partitions);
-        let old_logs = (first..first + OLD_LOGS).map(Place::Amnesia);
-        let scheduled = (first..first + SCHEDULED).flat_map(move |seed| {
-            let own =
-                (0..schedules::ALL.len()).filter(move |at| schedules::ALL[*at].1.contains(&bug));
-            own.map(move |which| Place::Schedule(which, seed))
+    fn all(bug: Bug, first: u64, histories: u64) -> impl Iterator<Item = Case> {
+        let elections = (first..first + ELECTIONS).map(Case::Election);
+        let partitions = (first..first + PARTITION_SEEDS).map(Case::Partitions);
+        let old_logs = (first..first + OLD_LOG_SEEDS).map(Case::OldLog);
+        let scheduled = (first..first + SCHEDULE_SEEDS).flat_map(move |seed| {
+            let targeted = (0..schedules::ALL.len())
+                .filter(move |index| schedules::ALL[*index].1.contains(&bug));
+            targeted.map(move |index| Case::Schedule(index, seed))
         });
-        let later = first + FIRST_HISTORIES.min(histories);
+        let remaining_start = first + FIRST_HISTORIES.min(histories);
         scheduled
-            .chain((first..later).map(Place::History))
+            .chain((first..remaining_start).map(Case::History))
             .chain(elections)
-            .chain([Place::Elections(first)])
+            .chain([Case::ElectionTotals(first)])
             .chain(partitions)
             .chain(old_logs)
-            .chain((later..first + histories).map(Place::History))
+            .chain((remaining_start..first + histories).map(Case::History))
     }
 
     fn seed(self) -> u64 {
         match self {
-            Place::History(seed)
-            | Place::Election(seed)
-            | Place::Elections(seed)
-            | Place::Partitions(seed)
-            | Place::Amnesia(seed)
-            | Place::Schedule(_, seed) => seed,
+            Case::History(seed)
+            | Case::Election(seed)
+            | Case::ElectionTotals(seed)
+            | Case::Partitions(seed)
+            | Case::OldLog(seed)
+            | Case::Schedule(_, seed) => seed,
         }
     }
 
     /// Runs the test case, and panics if it fails.
-    fn visit(self) {
+    fn run(self) {
         match self {
-            Place::History(seed) => drop(ordinary(seed, &Tape::off())),
-            Place::Election(seed) => drop(elect(seed)),
-            Place::Elections(first) => {
-                let ballots: Vec<u64> = (first..first + ELECTIONS).map(elect).collect();
+            Case::History(seed) => drop(ordinary(seed, &Trace::off())),
+            Case::Election(seed) => drop(count_election_ballots(seed)),
+            Case::ElectionTotals(first) => {
+                let ballots: Vec<u64> =
+                    (first..first + ELECTIONS).map(count_election_ballots).collect();
                 check_elections(&ballots);
             }
-            Place::Partitions(seed) => connectivity::recover_all(seed, &Tape::off()),
-            Place::Amnesia(seed) => drop(amnesia::forget(seed, 5, &Tape::off())),
-            Place::Schedule(which, seed) => schedules::ALL[which].0(seed, &Tape::off()),
+            Case::Partitions(seed) => connectivity::recover_all(seed, &Trace::off()),
+            Case::OldLog(seed) => drop(amnesia::forget(seed, 5, &Trace::off())),
+            Case::Schedule(index, seed) => schedules::ALL[index].0(seed, &Trace::off()),
         }
     }
 
     /// Runs the test case, and returns its failure if there is one.
-    fn finding(self) -> Option<Finding> {
-        let panic = catch_unwind(AssertUnwindSafe(|| self.visit())).err()?;
-        Some(Finding::new(&panic_text(&*panic), &PANICKED_IN.take()))
+    fn failure(self) -> Option<Failure> {
+        let panic = catch_unwind(AssertUnwindSafe(|| self.run())).err()?;
+        Some(Failure::new(&panic_text(&*panic), &PANICKED_IN.take()))
     }
 }
 
 /// Returns how many ballots five nodes need to elect a leader.
-fn elect(seed: u64) -> u64 {
-    let mut world = World::new(seed, Shape::calm(5), &Tape::off());
+fn count_election_ballots(seed: u64) -> u64 {
+    let mut world = World::new(seed, Params::fault_free(5), &Trace::off());
     world.run_until_stable_leader();
     world.checks.elections.campaigns()
 }
 
 /// A failure: the name of the check, and its message.
-struct Finding {
+struct Failure {
     check: String,
-    what: String,
+    message: String,
 }
 
-impl Finding {
+impl Failure {
     /// Parses a panic message. Messages from checks start with the check's name in brackets. Any
     /// other message comes from an assertion, most likely in production code.
-    fn new(text: &str, file: &str) -> Finding {
+    fn new(text: &str, file: &str) -> Failure {
         let named = text.strip_prefix('[').and_then(|text| text.split_once("] "));
-        let (check, what) = match named {
-            Some((check, what)) => (check.to_owned(), what),
+        let (check, message) = match named {
+            Some((check, message)) => (check.to_owned(), message),
             None => (format!("assertion in {file}"), text),
         };
-        let what = what.lines().next().unwrap_or_default().chars().take(80).collect();
-        Finding { check, what }
+        let message = message.lines().next().unwrap_or_default().chars().take(80).collect();
+        Failure { check, message }
     }
 }
 
 /// The result of a successful hunt.
-struct Catch {
+struct Detection {
     /// The number of seeds tried, including the seed that failed.
     seeds: u64,
-    place: Place,
-    finding: Finding,
+    case: Case,
+    failure: Failure,
 }
 
-fn hunt(bug: Bug, first: u64, histories: u64, is_ordinary: bool) -> Option<Catch> {
-    Place::all(bug, first, histories)
-        .filter(|place| !is_ordinary || matches!(place, Place::History(_)))
+fn hunt(bug: Bug, first: u64, histories: u64, is_ordinary: bool) -> Option<Detection> {
+    Case::all(bug, first, histories)
+        .filter(|case| !is_ordinary || matches!(case, Case::History(_)))
         .zip(1..)
-        .find_map(|(place, seeds)| Some(Catch { seeds, place, finding: place.finding()? }))
+        .find_map(|(case, seeds)| Some(Detection { seeds, case, failure: case.failure()? }))
 }
 
 /// The results of all hunts for one bug.
-struct Score {
+struct BugResults {
     bug: Bug,
     hunts: u64,
-    caught: Vec<Catch>,
+    detections: Vec<Detection>,
     /// The failures that do not count, because they also occur without the bug.
-    unsound: Vec<String>,
+    unrelated_failures: Vec<String>,
 }
 
-impl Score {
-    fn of(bug: Bug, seeds: &Range<u64>, options: &Options) -> Score {
+impl BugResults {
+    fn of(bug: Bug, seeds: &Range<u64>, options: &Options) -> BugResults {
         let (hunts, threads, histories) =
             (options.hunts, options.threads(), seeds.end - seeds.start);
         plant(Some(bug));
-        let one = |nth: u64| hunt(bug, seeds.start + nth * APART, histories, options.ordinary);
-        let caught = in_parallel(threads, 0..hunts, |nth| Some(one(nth)));
+        let run_hunt =
+            |nth: u64| hunt(bug, seeds.start + nth * HUNT_SEED_OFFSET, histories, options.ordinary);
+        let detections = in_parallel(threads, 0..hunts, |nth| Some(run_hunt(nth)));
         plant(None);
-        let caught: Vec<Catch> = caught.into_iter().flatten().collect();
-        let control = |at: u64| Some(caught[at as usize].place.finding());
-        let controls = in_parallel(threads, 0..caught.len() as u64, control);
-        let mut score = Score { bug, hunts, caught: Vec::new(), unsound: Vec::new() };
-        for (catch, control) in caught.into_iter().zip(controls) {
-            let Some(Finding { check, what }) = control else {
-                score.caught.push(catch);
+        let detections: Vec<Detection> = detections.into_iter().flatten().collect();
+        let control = |index: u64| Some(detections[index as usize].case.failure());
+        let controls = in_parallel(threads, 0..detections.len() as u64, control);
+        let mut results =
+            BugResults { bug, hunts, detections: Vec::new(), unrelated_failures: Vec::new() };
+        for (detection, control) in detections.into_iter().zip(controls) {
+            let Some(Failure { check, message }) = control else {
+                results.detections.push(detection);
                 continue;
             };
-            let seed = catch.place.seed();
-            let what = format!(
-                "the program itself fails at seed {seed} ({:?}), without {}: [{check}] {what}",
-                catch.place,
+            let seed = detection.case.seed();
+            let message = format!(
+                "the program itself fails at seed {seed} ({:?}), without {}: [{check}] {message}",
+                detection.case,
                 bug.name()
             );
-            score.unsound.push(what);
+            results.unrelated_failures.push(message);
         }
-        score
+        results
     }
 
     fn is_found(&self) -> bool {
-        self.caught.len() as u64 == self.hunts
+        self.detections.len() as u64 == self.hunts
     }
 
     /// Returns how often each check caught the bug.
     fn checks(&self) -> BTreeMap<&str, u64> {
         let mut checks = BTreeMap::new();
-        for catch in &self.caught {
-            *checks.entry(catch.finding.check.as_str()).or_default() += 1;
+        for detection in &self.detections {
+            *checks.entry(detection.failure.check.as_str()).or_default() += 1;
         }
         checks
     }
 
     /// Returns the median number of seeds that a hunt needed.
     fn median(&self) -> u64 {
-        let seeds: Vec<u64> = self.caught.iter().map(|catch| catch.seeds).collect();
+        let seeds: Vec<u64> = self.detections.iter().map(|detection| detection.seeds).collect();
         percentile(&seeds, 500)
     }
 
-    fn line(&self) -> String {
+    fn summary_line(&self) -> String {
         let name = self.bug.name();
-        let took = match self.is_found() {
+        let outcome = match self.is_found() {
             true => format!("{:>6} seeds", self.median()),
             false => {
-                let missed = self.hunts - self.caught.len() as u64;
+                let missed = self.hunts - self.detections.len() as u64;
                 format!("MISSED by {missed} of {} hunts", self.hunts)
             }
         };
         let checks = self.checks();
         let checks: Vec<String> = checks.iter().map(|(name, n)| format!("{n} × {name}")).collect();
-        let first = self.caught.first().map(|catch| catch.finding.what.as_str());
-        let by =
+        let first = self.detections.first().map(|detection| detection.failure.message.as_str());
+        let detected_by =
             first.map_or(String::new(), |first| format!("  by {}: {first}", checks.join(", ")));
-        format!("{name:<26} {took}{by}")
+        format!("{name:<26} {outcome}{detected_by}")
     }
 
     /// Returns a message for each unexpected result.
-    fn complaints(&self) -> Vec<String> {
+    fn unexpected_results(&self) -> Vec<String> {
         let name = self.bug.name();
         let expected = EXPECTED_MISSED.iter().find(|(bug, _)| *bug == self.bug);
         match (self.is_found(), expected) {
-            _ if !self.unsound.is_empty() => self.unsound.clone(),
+            _ if !self.unrelated_failures.is_empty() => self.unrelated_failures.clone(),
             (true, None) | (false, Some(_)) => Vec::new(),
             (false, None) => vec![format!("{name} is not found")],
             (true, Some((_, why))) => {
@@ -256,22 +259,22 @@ impl Score {
 
 /// Prints how many bugs each check caught. A bug counts for every check that caught it in some
 /// hunt.
-fn print_table(scores: &[Score]) {
-    let mut caught: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for score in scores {
-        for check in score.checks().into_keys() {
-            caught.entry(check).or_default().insert(score.bug.name());
+fn print_table(all_results: &[BugResults]) {
+    let mut detections: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for results in all_results {
+        for check in results.checks().into_keys() {
+            detections.entry(check).or_default().insert(results.bug.name());
         }
     }
     println!("\n{:<40} bugs it caught", "check");
-    for (check, bugs) in &caught {
+    for (check, bugs) in &detections {
         println!("{check:<40} {:>4}", bugs.len());
     }
 }
 
 /// A panic hook that records the source file and prints nothing. Panics are expected during a hunt,
 /// and each is summarized in one line later.
-fn keep_place(panic: &PanicHookInfo<'_>) {
+fn record_panic_file(panic: &PanicHookInfo<'_>) {
     let file = panic.location().map_or("an unknown file", |location| location.file());
     PANICKED_IN.set(file.to_owned());
 }
@@ -281,14 +284,14 @@ pub fn names() -> Vec<&'static str> {
     Bug::ALL.iter().map(|bug| bug.name()).collect()
 }
 
-fn named(name: &str) -> Result<Bug, String> {
+fn bug_named(name: &str) -> Result<Bug, String> {
     let found = Bug::ALL.iter().copied().find(|bug| bug.name() == name);
     found.ok_or_else(|| format!("no bug is named {name}; there are: {}", names().join(", ")))
 }
 
 /// Enables the bug with this name.
 pub fn plant_named(name: &str) -> Result<(), String> {
-    named(name).map(|bug| plant(Some(bug)))
+    bug_named(name).map(|bug| plant(Some(bug)))
 }
 
 /// Hunts the bugs, prints the score, and returns whether all were found. Fails on a wrong name.
@@ -296,29 +299,30 @@ pub fn hunt_named(options: &Options, seeds: Option<Range<u64>>) -> Result<bool, 
     let (names, hunts) = (&options.hunt[..], options.hunts);
     let bugs: Vec<Bug> = match names {
         [only] if only == "all" => Bug::ALL.to_vec(),
-        _ => names.iter().map(|name| named(name)).collect::<Result<_, _>>()?,
+        _ => names.iter().map(|name| bug_named(name)).collect::<Result<_, _>>()?,
     };
-    let seeds = seeds.unwrap_or(0..HISTORIES);
-    std::panic::set_hook(Box::new(keep_place));
-    let mut scores = Vec::new();
+    let seeds = seeds.unwrap_or(0..HISTORIES_MAX);
+    std::panic::set_hook(Box::new(record_panic_file));
+    let mut all_results = Vec::new();
     for bug in bugs {
-        let score = Score::of(bug, &seeds, options);
-        println!("{}", score.line());
-        score.unsound.iter().for_each(|what| println!("  {what}"));
-        scores.push(score);
+        let results = BugResults::of(bug, &seeds, options);
+        println!("{}", results.summary_line());
+        results.unrelated_failures.iter().for_each(|message| println!("  {message}"));
+        all_results.push(results);
     }
     drop(std::panic::take_hook());
-    print_table(&scores);
-    let found = scores.iter().filter(|score| score.is_found()).count();
+    print_table(&all_results);
+    let found = all_results.iter().filter(|results| results.is_found()).count();
     println!(
         "\n{found} of {} planted bugs are found, by {hunts} of {hunts} hunts each; {} are expected \
          to be missed",
-        scores.len(),
+        all_results.len(),
         EXPECTED_MISSED.len()
     );
-    let complaints: Vec<String> = scores.iter().flat_map(Score::complaints).collect();
-    for complaint in &complaints {
-        eprintln!("{complaint}");
+    let unexpected_results: Vec<String> =
+        all_results.iter().flat_map(BugResults::unexpected_results).collect();
+    for message in &unexpected_results {
+        eprintln!("{message}");
     }
-    Ok(complaints.is_empty())
+    Ok(unexpected_results.is_empty())
 }

@@ -1,8 +1,8 @@
 //! Runs a scenario's seeds in parallel, one simulation per thread, and reports the seeds that fail.
 
-use crate::finished::Finished;
+use crate::passed_seeds::PassedSeeds;
 use crate::stats::Stats;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use std::any::Any;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
 /// Progress is recorded for `--resume` in batches of this many seeds.
-const BATCH: u64 = 500;
+const BATCH_SEEDS: u64 = 500;
 
 /// `--slice` divides a scenario's number of seeds by this value, and runs at most
 /// `SLICE_SEEDS_MAX`.
-const SLICE_PART: u64 = 10;
+const SLICE_DIVISOR: u64 = 10;
 const SLICE_SEEDS_MAX: u64 = 50;
 
 /// The stack size of a thread. The linearizability search recurses once per operation.
@@ -31,9 +31,9 @@ pub struct Runner {
     pub threads: u64,
     /// Whether the remaining seeds still run after one has failed.
     pub keep_going: bool,
-    pub finished: Option<Finished>,
+    pub passed: Option<PassedSeeds>,
     /// How many consecutive seeds, starting with the failing seed, are needed to replay a failure.
-    pub replayed: u64,
+    pub seeds_per_replay: u64,
 }
 
 /// The panic payload of a scenario whose failing seeds have already been reported.
@@ -45,40 +45,44 @@ pub struct FailedSeeds {
 type Failure = (u64, String);
 
 impl Runner {
-    /// Returns the requested seeds, or else `0..default`, shortened if `is_slice` is set.
-    pub fn seeds(&self, default: u64) -> Range<u64> {
-        let slice = default.div_ceil(SLICE_PART).min(SLICE_SEEDS_MAX);
-        self.seeds.clone().unwrap_or(0..if self.is_slice { slice } else { default })
+    /// Returns the requested seeds, or else `0..default_count`, shortened if `is_slice` is set.
+    pub fn seeds(&self, default_count: u64) -> Range<u64> {
+        let slice = default_count.div_ceil(SLICE_DIVISOR).min(SLICE_SEEDS_MAX);
+        self.seeds.clone().unwrap_or(0..if self.is_slice { slice } else { default_count })
     }
 
-    /// Runs `each` for every seed and returns the results in order. If a seed panics, this reports
-    /// it and ends the scenario.
+    /// Runs `run_seed` for every seed and returns the results in order. If a seed panics, this
+    /// reports it and ends the scenario.
     pub fn for_each_seed<T: Send>(
         &self,
-        default: u64,
-        each: impl Fn(u64, &Tape) -> T + Sync,
+        default_count: u64,
+        run_seed: impl Fn(u64, &Trace) -> T + Sync,
     ) -> Vec<T> {
-        let (results, failures) = self.try_seeds(self.seeds(default), &each);
-        self.end_if_failed(&failures, &|seed, tape| drop(each(seed, tape)));
+        let (results, failures) = self.try_seeds(self.seeds(default_count), &run_seed);
+        self.report_failures(&failures, &|seed, trace| drop(run_seed(seed, trace)));
         results
     }
 
     /// Like [`Runner::for_each_seed`], but adds up the statistics, and can be resumed.
-    pub fn add_up(&self, default: u64, each: impl Fn(u64, &Tape) -> Stats + Sync) -> Stats {
-        let seeds = self.seeds(default);
+    pub fn sum_stats(
+        &self,
+        default_count: u64,
+        run_seed: impl Fn(u64, &Trace) -> Stats + Sync,
+    ) -> Stats {
+        let seeds = self.seeds(default_count);
         let (mut total, mut failures) = (Stats::default(), Vec::new());
-        for first in seeds.clone().step_by(BATCH as usize) {
-            let batch = first..seeds.end.min(first + BATCH);
-            if self.finished.as_ref().is_some_and(|finished| finished.is_clean(&batch)) {
+        for first in seeds.clone().step_by(BATCH_SEEDS as usize) {
+            let batch = first..seeds.end.min(first + BATCH_SEEDS);
+            if self.passed.as_ref().is_some_and(|passed| passed.has_each_passed(&batch)) {
                 println!("seeds {batch:?} were clean before");
                 continue;
             }
-            let (results, failed) = self.try_seeds(batch.clone(), &each);
+            let (results, failed) = self.try_seeds(batch.clone(), &run_seed);
             for stats in &results {
                 total.add(stats);
             }
-            if let Some(finished) = self.finished.as_ref().filter(|_| failed.is_empty()) {
-                finished.add_clean(&batch);
+            if let Some(passed) = self.passed.as_ref().filter(|_| failed.is_empty()) {
+                passed.record_each_passed(&batch);
             }
             for (seed, _) in failed.iter().filter(|_| self.keep_going) {
                 eprintln!("seed {seed} failed; going on");
@@ -88,18 +92,18 @@ impl Runner {
                 break;
             }
         }
-        self.end_if_failed(&failures, &|seed, tape| drop(each(seed, tape)));
+        self.report_failures(&failures, &|seed, trace| drop(run_seed(seed, trace)));
         total
     }
 
     fn try_seeds<T: Send>(
         &self,
         seeds: Range<u64>,
-        each: &(dyn Fn(u64, &Tape) -> T + Sync),
+        run_seed: &(dyn Fn(u64, &Trace) -> T + Sync),
     ) -> (Vec<T>, Vec<Failure>) {
         let failures = Mutex::new(Vec::new());
         let results = in_parallel(self.threads, seeds, |seed| {
-            match catch_unwind(AssertUnwindSafe(|| each(seed, &Tape::off()))) {
+            match catch_unwind(AssertUnwindSafe(|| run_seed(seed, &Trace::off()))) {
                 Ok(result) => Some(Some(result)),
                 Err(panic) => {
                     failures.lock().unwrap().push((seed, panic_text(&*panic)));
@@ -114,28 +118,28 @@ impl Runner {
 
     /// If any seed failed, reruns the first such seed to print its last events, lists all failures,
     /// and panics.
-    fn end_if_failed(&self, failures: &[Failure], each: &dyn Fn(u64, &Tape)) {
-        let Some(&(first, ref what)) = failures.first() else { return };
-        let tape = Tape::told();
-        let again = catch_unwind(AssertUnwindSafe(|| each(first, &tape)));
-        eprintln!("\nthe last events of seed {first}:\n{}", tape.text());
-        if again.is_ok() {
+    fn report_failures(&self, failures: &[Failure], run_seed: &dyn Fn(u64, &Trace)) {
+        let Some(&(first, ref message)) = failures.first() else { return };
+        let trace = Trace::recent_events();
+        let rerun = catch_unwind(AssertUnwindSafe(|| run_seed(first, &trace)));
+        eprintln!("\nthe last events of seed {first}:\n{}", trace.text());
+        if rerun.is_ok() {
             eprintln!("it did not fail a second time: the simulation is not deterministic");
         }
-        eprintln!("seed {first} failed: {what}");
-        for (seed, what) in &failures[1..] {
-            eprintln!("seed {seed} failed: {}", what.lines().next().unwrap_or_default());
+        eprintln!("seed {first} failed: {message}");
+        for (seed, message) in &failures[1..] {
+            eprintln!("seed {seed} failed: {}", message.lines().next().unwrap_or_default());
         }
-        resume_unwind(Box::new(FailedSeeds { replay: first..first + self.replayed }));
+        resume_unwind(Box::new(FailedSeeds { replay: first..first + self.seeds_per_replay }));
     }
 }
 
-/// Calls `each` for every number and returns the results in order. Once a call returns `None`, no
+/// Calls `task` for every number and returns the results in order. Once a call returns `None`, no
 /// further call begins.
 pub fn in_parallel<T: Send>(
     threads: u64,
     numbers: Range<u64>,
-    each: impl Fn(u64) -> Option<T> + Sync,
+    task: impl Fn(u64) -> Option<T> + Sync,
 ) -> Vec<T> {
     let (next, stop) = (AtomicU64::new(numbers.start), AtomicBool::new(false));
     let results = Mutex::new(Vec::new());
@@ -145,7 +149,7 @@ pub fn in_parallel<T: Send>(
             if number >= numbers.end {
                 return;
             }
-            match each(number) {
+            match task(number) {
                 Some(result) => results.lock().unwrap().push((number, result)),
                 None => stop.store(true, Ordering::Relaxed),
             }
@@ -187,16 +191,16 @@ pub mod tests {
                 is_slice: false,
                 threads: 1,
                 keep_going,
-                finished: None,
-                replayed: 1,
+                passed: None,
+                seeds_per_replay: 1,
             };
-            let each = |seed, _: &Tape| match seed {
+            let run_seed = |seed, _: &Trace| match seed {
                 // Unlike `panic!`, this prints nothing.
                 2 | 5 => resume_unwind(Box::new("on purpose")),
                 _ => seed,
             };
-            let (clean, failures) = runner.try_seeds(0..7, &each);
-            (clean, failures.into_iter().map(|(seed, _)| seed).collect::<Vec<u64>>())
+            let (results, failures) = runner.try_seeds(0..7, &run_seed);
+            (results, failures.into_iter().map(|(seed, _)| seed).collect::<Vec<u64>>())
         };
         assert_eq!(failing(false), (vec![0, 1], vec![2]));
         assert_eq!(failing(true), (vec![0, 1, 3, 4, 6], vec![2, 5]));

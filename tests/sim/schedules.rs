@@ -11,11 +11,11 @@ use crate::scenarios::requests::{
 };
 use crate::scenarios::sites::round_trips;
 use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
-use crate::tape::Tape;
+use crate::trace::Trace;
 use paxos_ssh::planted::Bug;
 
 /// A scripted scenario. It runs one seed, and panics on failure.
-type Schedule = fn(u64, &Tape);
+type Schedule = fn(u64, &Trace);
 
 /// Each scenario, with the planted bugs that it was written to find.
 pub const ALL: &[(Schedule, &[Bug])] = &[

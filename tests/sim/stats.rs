@@ -20,7 +20,7 @@ pub struct Stats {
     pub events: u64,
     pub delivered: u64,
     pub lost: u64,
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Simulations in which a proposer ran on two machines. `clashes` counts the detections of such
     /// a clone.
     pub clones: u64,
@@ -28,7 +28,7 @@ pub struct Stats {
     /// How often a restarted proposer mistook its previous process for a clone.
     pub false_clashes: u64,
     /// Acceptors that silently lost durable data.
-    pub voters_forgot: u64,
+    pub silent_losses: u64,
     /// Acceptors that were barred from voting because they lost a promise or vote that a peer had
     /// seen.
     pub fenced: u64,
@@ -84,11 +84,11 @@ impl Stats {
         self.events += other.events;
         self.delivered += other.delivered;
         self.lost += other.lost;
-        self.doubled += other.doubled;
+        self.duplicated += other.duplicated;
         self.clones += other.clones;
         self.clashes += other.clashes;
         self.false_clashes += other.false_clashes;
-        self.voters_forgot += other.voters_forgot;
+        self.silent_losses += other.silent_losses;
         self.fenced += other.fenced;
         self.lost_machines += other.lost_machines;
         self.snapshots += other.snapshots;
@@ -143,7 +143,7 @@ impl Stats {
             "faults: {}, messages lost {}, doubled {}, machines lost for good {}",
             faults.join(", "),
             self.lost,
-            self.doubled,
+            self.duplicated,
             self.lost_machines
         );
         println!(

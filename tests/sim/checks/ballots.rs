@@ -18,25 +18,25 @@ pub struct Ballots {
 }
 
 impl Ballots {
-    /// Checks a ballot for which a process starts phase 1. `life` counts the machine's process
-    /// starts.
-    pub fn issued(&mut self, ballot: Ballot, machine: Machine, life: u64) {
-        if let Some((other, _)) = self.issued.insert(ballot, (machine, life)) {
+    /// Checks a ballot for which a process starts phase 1. `process_id` counts the machine's
+    /// process starts.
+    pub fn issued(&mut self, ballot: Ballot, machine: Machine, process_id: u64) {
+        if let Some((other, _)) = self.issued.insert(ballot, (machine, process_id)) {
             violated("ballots", &format!("{ballot} was issued by {other} and now by {machine}"));
         }
-        if *self.incarnations.entry(ballot.incarnation.0).or_insert((machine, life))
-            != (machine, life)
+        if *self.incarnations.entry(ballot.incarnation.0).or_insert((machine, process_id))
+            != (machine, process_id)
         {
             violated("ballots", &format!("{ballot} has the incarnation of another process"));
         }
     }
 
     /// Checks that a new leader issued its ballot itself, and is the only leader of that ballot.
-    pub fn leads(&mut self, ballot: Ballot, machine: Machine, life: u64) {
-        if self.issued.get(&ballot) != Some(&(machine, life)) {
+    pub fn leads(&mut self, ballot: Ballot, machine: Machine, process_id: u64) {
+        if self.issued.get(&ballot) != Some(&(machine, process_id)) {
             violated("ballots", &format!("{machine} leads under {ballot}, which it never issued"));
         }
-        if let Some((other, _)) = self.leaders.insert(ballot, (machine, life)) {
+        if let Some((other, _)) = self.leaders.insert(ballot, (machine, process_id)) {
             violated("ballots", &format!("{other} and {machine} lead under {ballot}"));
         }
     }

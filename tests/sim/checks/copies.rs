@@ -18,7 +18,7 @@
 
 use super::members::Members;
 use super::{Machine, violated};
-use crate::world::CLONE;
+use crate::world::CLONE_OFFSET;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
@@ -121,7 +121,7 @@ impl Copies {
         // A cloned node has a second disk, and either instance may have reported its snapshot to
         // the leader.
         let snapshot =
-            |id: Machine| self.of(id).snapshot.max(self.of(NodeId(id.0 + CLONE)).snapshot);
+            |id: Machine| self.of(id).snapshot.max(self.of(NodeId(id.0 + CLONE_OFFSET)).snapshot);
         let holding = now.learners().filter(|id| snapshot(*id) >= self.droppable).count();
         let needed = now.quorums().phase2().min(now.learners().count());
         if holding < if self.was_disk_full { 1 } else { needed } {

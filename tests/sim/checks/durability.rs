@@ -26,8 +26,8 @@ impl Log {
     fn advance(&mut self, end: usize) -> Vec<Record<Bytes>> {
         let news: Vec<_> = self.records[self.durable.min(end)..end].to_vec();
         for record in &news {
-            let replayed = self.state.replay(record.clone());
-            replayed.unwrap_or_else(|error| violated("durability", &error.to_string()));
+            let seeds_per_replay = self.state.replay(record.clone());
+            seeds_per_replay.unwrap_or_else(|error| violated("durability", &error.to_string()));
         }
         self.durable = self.durable.max(end);
         news

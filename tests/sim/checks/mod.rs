@@ -58,7 +58,7 @@ pub mod time;
 pub mod validity;
 pub mod versions;
 
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use bytes::Bytes;
 use paxos_ssh::node::driver::StoreView;
 use paxos_ssh::paxos::ballot::{Ballot, NodeId};
@@ -112,11 +112,11 @@ pub struct Checks {
 
 impl Checks {
     /// Creates the checks for a simulation with the given parameters.
-    pub fn new(shape: &Shape) -> Checks {
+    pub fn new(params: &Params) -> Checks {
         Checks {
             agreement: Default::default(),
             chosen: Default::default(),
-            coordination: Rc::new(RefCell::new(coordination::Coordination::new(shape))),
+            coordination: Rc::new(RefCell::new(coordination::Coordination::new(params))),
             copies: Default::default(),
             validity: Default::default(),
             promises: Default::default(),
@@ -128,10 +128,10 @@ impl Checks {
             elections: Default::default(),
             queues: Default::default(),
             durability: Default::default(),
-            snapshots: snapshots::Snapshots::new(shape.snapshot_after),
+            snapshots: snapshots::Snapshots::new(params.snapshot_after),
             members: Default::default(),
             space: Default::default(),
-            time: time::Time::new(shape.drift_per_mille),
+            time: time::Time::new(params.drift_per_mille),
             versions: Default::default(),
         }
     }
@@ -161,7 +161,7 @@ impl Checks {
 
     /// Resets a machine that lost its log and rejoins as a new voter, with only the initial
     /// `genesis` record.
-    pub fn founded_anew(&mut self, machine: Machine, genesis: Record<Bytes>) {
+    pub fn reinitialized(&mut self, machine: Machine, genesis: Record<Bytes>) {
         self.promises.forgot(machine);
         self.agreement.forgot(machine);
         self.durability.forgot(machine, LogPosition(0));
@@ -289,15 +289,16 @@ impl Checks {
         }
     }
 
-    /// Checks a protocol event that a process reported. `life` counts the machine's process starts.
-    pub fn noted(&mut self, machine: Machine, life: u64, note: &Note) {
+    /// Checks a protocol event that a process reported. `process_id` counts the machine's process
+    /// starts.
+    pub fn noted(&mut self, machine: Machine, process_id: u64, note: &Note) {
         match note {
             Note::Campaigning(ballot) => {
-                self.ballots.issued(*ballot, machine, life);
+                self.ballots.issued(*ballot, machine, process_id);
                 self.elections.campaigning();
             }
             Note::Leading(ballot) => {
-                self.ballots.leads(*ballot, machine, life);
+                self.ballots.leads(*ballot, machine, process_id);
                 let next = self.agreement.chosen(machine).next();
                 self.promises.leads(machine, *ballot, self.members.governing(next));
             }

@@ -5,9 +5,9 @@
 use crate::runner::Runner;
 use crate::scenarios::health::judge;
 use crate::stats::{Stats, distribution, percentile};
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use std::time::Instant;
 use support::random::Random;
 
@@ -26,12 +26,12 @@ const FENCED_OF: u64 = 4;
 const HALF_DEAD_PER_MILLE: u64 = 40;
 
 /// Runs one history: injects faults, heals them, and runs the final checks.
-pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
-    let is_cloned = shape.cloned.is_some();
-    let mut world = World::new(seed, shape, tape);
+pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
+    let is_cloned = params.cloned_node.is_some();
+    let mut world = World::new(seed, params, trace);
     world.run_faults();
     world.heal_and_check();
-    world.run_aftermath();
+    world.run_final_tests();
     let checks = &world.checks;
     let coordination = checks.coordination.borrow().counts.clone();
     Stats {
@@ -47,35 +47,35 @@ pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
         simulated: world.now(),
         delivered: world.network.delivered,
         lost: world.network.lost,
-        doubled: world.network.doubled,
+        duplicated: world.network.duplicated,
         clashes: if is_cloned { world.clashes } else { 0 },
         false_clashes: if is_cloned { 0 } else { world.clashes },
         clones: u64::from(is_cloned),
         at_newest_version: u64::from(checks.time.has_marks()),
         void: checks.time.void,
-        joined: world.joined(),
+        joined: world.joined_voters(),
         deepest: checks.queues.deepest(),
         ..world.stats
     }
 }
 
 /// Runs one seed of the default scenario. `--hunt` also uses this to search for deliberate bugs.
-pub fn ordinary(seed: u64, tape: &Tape) -> Stats {
+pub fn ordinary(seed: u64, trace: &Trace) -> Stats {
     if Random::new(!seed).per_mille(HALF_DEAD_PER_MILLE) {
-        return judge::history(seed, tape);
+        return judge::history(seed, trace);
     }
-    history(seed, Shape::ordinary(seed), tape)
+    history(seed, Params::for_default_scenario(seed), trace)
 }
 
 pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
     let began = Instant::now();
-    let total = runner.add_up(SEEDS, ordinary);
+    let total = runner.sum_stats(SEEDS, ordinary);
     total.print(began.elapsed());
     // A history with a long partial failure counts no writes, and may be replayed on its own.
     let is_replay = total.seeds == 1;
     assert!(is_replay || total.acknowledged >= total.seeds, "the clients hardly got anything done");
     assert!(total.given_up * 1_000 <= total.seeds, "the search of histories gives up too often");
-    let forgot = total.voters_forgot;
+    let forgot = total.silent_losses;
     println!("{forgot} acceptors lost memory unnoticed, and {} were fenced", total.fenced);
     let Stats { at_newest_version, void, joined, left_lagging, .. } = total;
     println!(
@@ -108,9 +108,9 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
 
 pub fn one_seed_is_one_history(runner: &Runner) {
     let tell = |seed| {
-        let tape = Tape::raw();
-        history(seed, Shape::ordinary(seed), &tape);
-        tape.text()
+        let trace = Trace::full();
+        history(seed, Params::for_default_scenario(seed), &trace);
+        trace.text()
     };
     runner.for_each_seed(10, |seed, _| {
         let (first, second) = (tell(seed), tell(seed));
@@ -124,9 +124,9 @@ pub fn one_seed_is_one_history(runner: &Runner) {
 /// enabled.
 pub fn recording_events_does_not_change_a_history(runner: &Runner) {
     runner.for_each_seed(5, |seed, _| {
-        let told = Tape::told();
-        let with = history(seed, Shape::ordinary(seed), &told);
-        let without = history(seed, Shape::ordinary(seed), &Tape::off());
+        let told = Trace::recent_events();
+        let with = history(seed, Params::for_default_scenario(seed), &told);
+        let without = history(seed, Params::for_default_scenario(seed), &Trace::off());
         assert_eq!((with.events, with.acknowledged), (without.events, without.acknowledged));
         let text = told.text();
         assert!(text.contains("Accept") && text.lines().count() > 100, "{text}");
@@ -137,8 +137,8 @@ pub fn recording_events_does_not_change_a_history(runner: &Runner) {
 /// remaining nodes must stay correct.
 pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
     let began = Instant::now();
-    let total = runner.add_up(FEWER_SEEDS, |seed, tape| {
-        history(seed, Shape::damaged(&mut Random::new(seed)), tape)
+    let total = runner.sum_stats(FEWER_SEEDS, |seed, trace| {
+        history(seed, Params::with_excess_damage(&mut Random::new(seed)), trace)
     });
     total.print(began.elapsed());
     let is_hard = total.lost_machines > total.seeds;
@@ -151,9 +151,9 @@ pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
 /// guarantee for a copied *acceptor*.
 pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
     let began = Instant::now();
-    let total = runner.add_up(FEWER_SEEDS, |seed, tape| {
-        let shape = Shape::cloned_proposer(&mut Random::new(seed));
-        let mut stats = history(seed, shape, tape);
+    let total = runner.sum_stats(FEWER_SEEDS, |seed, trace| {
+        let params = Params::with_cloned_proposer(&mut Random::new(seed));
+        let mut stats = history(seed, params, trace);
         stats.clashes = stats.clashes.min(1);
         stats
     });
@@ -168,8 +168,8 @@ pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
 /// clients.
 pub fn learners_come_and_go(runner: &Runner) {
     let began = Instant::now();
-    let total = runner.add_up(FEWER_SEEDS / 2, |seed, tape| {
-        history(seed, Shape::changing_learners(&mut Random::new(seed)), tape)
+    let total = runner.sum_stats(FEWER_SEEDS / 2, |seed, trace| {
+        history(seed, Params::with_changing_learners(&mut Random::new(seed)), trace)
     });
     total.print(began.elapsed());
     assert!(total.seeds < 100 || total.changes > total.seeds, "the learners hardly changed");
@@ -179,8 +179,8 @@ pub fn learners_come_and_go(runner: &Runner) {
 /// any faults in between.
 pub fn large_stores_make_room(runner: &Runner) {
     let began = Instant::now();
-    let total = runner.add_up(FEWER_SEEDS / 4, |seed, tape| {
-        history(seed, Shape::with_large_stores(&mut Random::new(seed)), tape)
+    let total = runner.sum_stats(FEWER_SEEDS / 4, |seed, trace| {
+        history(seed, Params::with_large_stores(&mut Random::new(seed)), trace)
     });
     total.print(began.elapsed());
     assert!(total.seeds < 50 || total.installed * 10 > total.seeds, "hardly any transfers");
@@ -189,8 +189,8 @@ pub fn large_stores_make_room(runner: &Runner) {
 /// Starts five proposers at the same time, the case in which candidates could preempt each other
 /// forever.
 pub fn an_election_among_five_settles_soon(runner: &Runner) {
-    let results = runner.for_each_seed(SEEDS, |seed, tape| {
-        let mut world = World::new(seed, Shape::calm(5), tape);
+    let results = runner.for_each_seed(SEEDS, |seed, trace| {
+        let mut world = World::new(seed, Params::fault_free(5), trace);
         let wait = world.run_until_stable_leader();
         (world.checks.elections.campaigns(), wait.as_millis() as u64)
     });

@@ -28,46 +28,46 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The base timeout of a request.
-const CLIENT_DEADLINE: Duration = Duration::from_secs(2);
+const BASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout is extended by this many syncs of the slowest disk, and by `CLIENT_TRANSFERS` times
+/// The timeout is extended by this many syncs of the slowest disk, and by `TIMEOUT_TRANSFERS` times
 /// the transfer time of the largest value.
-const CLIENT_SYNCS: u32 = 5;
-const CLIENT_TRANSFERS: u64 = 8;
+const TIMEOUT_SYNCS: u32 = 5;
+const TIMEOUT_TRANSFERS: u64 = 8;
 
-/// Replaces `CLIENT_SYNCS` below cluster version 4, where the leader does not know request
+/// Replaces `TIMEOUT_SYNCS` below cluster version 4, where the leader does not know request
 /// deadlines. With the smallest proposal window, only two commands are chosen per sync, so a dozen
 /// clients with a shorter timeout would never be served.
-const CLIENT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
+const TIMEOUT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
 
 /// How long a client waits beyond the timeout, in case the node is paused.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The range of intervals at which a client polls for its response.
-const PAUSE_MICROS: (u64, u64) = (500, 4_000);
-const LIGHT_PAUSE_MICROS: (u64, u64) = (2_000, 16_000);
+const POLL_MICROS: (u64, u64) = (500, 4_000);
+const LIGHT_POLL_MICROS: (u64, u64) = (2_000, 16_000);
 
 /// The number of registers.
 const REGISTERS: u64 = 3;
 
 /// The page size of a listing. It is small, so that listings have many pages.
-const LISTED: u64 = 3;
+const PAGE_SIZE: u64 = 3;
 
 /// The offset of the ids of probe clients, which check that one node serves every kind of request.
-const PROBES: u64 = 100_000;
+const PROBE_ID_OFFSET: u64 = 100_000;
 
 /// The prefix of the keys that are written only once.
-const OWN_KEYS: &[u8] = b"c";
+const UNIQUE_KEY_PREFIX: &[u8] = b"c";
 
 /// The most pages that a client reads from one listing.
 const PAGES_MAX: u64 = 8;
 
 /// Receives a node's response, unless the node crashes first.
-struct Answer<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
+struct ResponseSlot<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
-enum Told<T> {
-    Nothing,
-    Answer(T),
+enum Attempt<T> {
+    NoResponse,
+    Succeeded(T),
     /// The request was definitely not applied.
     Refused,
     /// The request was rejected for lack of space.
@@ -76,32 +76,34 @@ enum Told<T> {
     Unknown,
 }
 
-impl<T: Send + 'static> Answer<T> {
-    fn new() -> (Answer<T>, Reply<T>) {
-        let answer = Arc::new(Mutex::new(None));
-        let slot = Arc::clone(&answer);
-        (Answer(answer), Box::new(move |told| *slot.lock().unwrap() = Some(told)))
+impl<T: Send + 'static> ResponseSlot<T> {
+    fn new() -> (ResponseSlot<T>, Reply<T>) {
+        let response = Arc::new(Mutex::new(None));
+        let slot = Arc::clone(&response);
+        (ResponseSlot(response), Box::new(move |attempt| *slot.lock().unwrap() = Some(attempt)))
     }
 
-    fn look(&self) -> Told<T> {
+    fn poll(&self) -> Attempt<T> {
         match self.0.lock().unwrap().take() {
-            Some(Ok(answer)) => Told::Answer(answer),
-            Some(Err(RequestError::NoSpace { .. })) => Told::Full,
-            Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Told::Full,
-            Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => Told::Unknown,
-            Some(Err(_)) => Told::Refused,
+            Some(Ok(response)) => Attempt::Succeeded(response),
+            Some(Err(RequestError::NoSpace { .. })) => Attempt::Full,
+            Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Attempt::Full,
+            Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => {
+                Attempt::Unknown
+            }
+            Some(Err(_)) => Attempt::Refused,
             // The node crashed and dropped the reply callback.
-            None if Arc::strong_count(&self.0) == 1 => Told::Unknown,
-            None => Told::Nothing,
+            None if Arc::strong_count(&self.0) == 1 => Attempt::Unknown,
+            None => Attempt::NoResponse,
         }
     }
 }
 
 /// The result of a read: the store's revision, and the key's value with its modification revision.
-type Seen = (u64, Option<(Bytes, u64)>);
+type ReadResult = (u64, Option<(Bytes, u64)>);
 
 /// A write, from its first attempt to its last.
-struct Request {
+struct WriteRequest {
     key: Bytes,
     value: u64,
     operation: Operation,
@@ -109,68 +111,69 @@ struct Request {
     /// The operation as recorded by the linearizability checker, if the key is a register.
     register: Option<(Open, linearizable::Operation)>,
     /// Whether an attempt may have been applied without an acknowledgement.
-    perhaps: bool,
+    may_be_applied: bool,
     /// The expected outcome, if this request reuses the id of a completed request.
-    known: Option<Outcome>,
+    expected_outcome: Option<Outcome>,
 }
 
-enum Waiting {
+enum InFlight {
     Write {
-        request: Request,
-        answer: Answer<Outcome>,
+        request: WriteRequest,
+        response: ResponseSlot<Outcome>,
     },
     Read {
-        floor: u64,
+        min_revision: u64,
         register: u64,
-        open: Open,
-        answer: Answer<Seen>,
+        history_entry: Open,
+        response: ResponseSlot<ReadResult>,
     },
     List {
         listing: Listing,
-        answer: Answer<Found>,
+        response: ResponseSlot<Found>,
     },
     /// A single page of the keys that follow `after`, read from a node's own store.
     Page {
-        floor: u64,
+        min_revision: u64,
         after: Bytes,
-        answer: Answer<Found>,
+        response: ResponseSlot<Found>,
     },
 }
 
 /// A list that is read page by page, through a node without a store.
 struct Listing {
-    floor: u64,
+    min_revision: u64,
     machine: Machine,
-    life: u64,
+    process_id: u64,
     token: u64,
     page: u64,
     /// The last key of the previous page, and the revision that all pages must have.
-    before: Option<(Bytes, u64)>,
+    previous_page: Option<(Bytes, u64)>,
 }
 
 impl Listing {
     /// Builds the request for the next page.
-    fn event(&self, deadline: Duration, reply: Reply<Found>) -> Event {
+    fn next_page_event(&self, deadline: Duration, reply: Reply<Found>) -> Event {
         let query = Query::List {
-            prefix: Bytes::from_static(OWN_KEYS),
-            after: self.before.as_ref().map(|(key, _)| key.clone()),
+            prefix: Bytes::from_static(UNIQUE_KEY_PREFIX),
+            after: self.previous_page.as_ref().map(|(key, _)| key.clone()),
             keys_only: false,
-            limit: LISTED,
+            limit: PAGE_SIZE,
         };
         let (token, page, linearizable) = (self.token, self.page, true);
         Event::Lookup(Lookup { token, page, linearizable, deadline, query, reply })
     }
 
     /// Checks that a page continues the previous page. Returns whether to read another page.
-    fn turn(&mut self, found: &Found, acknowledged: &mut Acknowledged) -> bool {
-        acknowledged.read(self.floor, found.revision);
-        let after = self.before.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
+    fn check_page(&mut self, found: &Found, acknowledged: &mut Acknowledged) -> bool {
+        acknowledged.read(self.min_revision, found.revision);
+        let after = self.previous_page.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
         acknowledged.listed(&after, found);
         let last = found.records.last().map(|record| record.key.clone());
-        let last = last.or(self.before.as_ref().map(|(key, _)| key.clone()));
+        let last = last.or(self.previous_page.as_ref().map(|(key, _)| key.clone()));
         // Stop if the revision has changed. A real node would fail the listing in this case.
-        let is_same = self.before.as_ref().is_none_or(|(_, revision)| *revision == found.revision);
-        self.before = last.map(|key| (key, found.revision));
+        let is_same =
+            self.previous_page.as_ref().is_none_or(|(_, revision)| *revision == found.revision);
+        self.previous_page = last.map(|key| (key, found.revision));
         self.page += 1;
         is_same && !found.ended && self.page < PAGES_MAX
     }
@@ -178,21 +181,21 @@ impl Listing {
 
 /// The numbers of requests that a client has completed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct Completed {
     writes: u64,
     reads: u64,
     lists: u64,
 }
 
-impl Done {
-    fn reaches(&self, goal: &Done) -> bool {
+impl Completed {
+    fn reaches(&self, goal: &Completed) -> bool {
         self.writes >= goal.writes && self.reads >= goal.reads && self.lists >= goal.lists
     }
 }
 
 /// A kind of request.
-enum Wish {
-    OwnWrite,
+enum RequestKind {
+    UniqueWrite,
     RegisterWrite,
     Read,
     List,
@@ -200,31 +203,33 @@ enum Wish {
 
 /// The bandwidth of a client, about 30 Mbit/s, if the network has no limit. Without it, six clients
 /// with megabyte values would write a gigabyte per second, and a lagging node could never catch up.
-const LINE_BYTES_PER_MICRO: u64 = 4;
+const CLIENT_BYTES_PER_MICRO: u64 = 4;
 
 #[derive(Default)]
 struct Client {
-    done: Done,
-    waiting: Option<Waiting>,
+    completed: Completed,
+    in_flight: Option<InFlight>,
     /// When the pending request was sent.
-    since: u64,
+    sent_at: u64,
     /// The write to retry next.
-    again: Option<Request>,
+    retry: Option<WriteRequest>,
     /// The value and modification revision that the client last read from each register.
-    seen: BTreeMap<u64, Option<(u64, u64)>>,
+    last_read: BTreeMap<u64, Option<(u64, u64)>>,
     /// If set, the client uses only this node.
-    only: Option<Machine>,
+    fixed_machine: Option<Machine>,
     /// Whether this is a probe, which makes one request of each kind at its node.
     is_probe: bool,
 }
 
-impl Waiting {
+impl InFlight {
     /// Returns the size of the value being written, or 0 for other requests.
     fn value_bytes(&self) -> u64 {
         match self {
-            Waiting::Write {
+            InFlight::Write {
                 request:
-                    Request { operation: Operation::Request(StoreRequest::Put { value, .. }), .. },
+                    WriteRequest {
+                        operation: Operation::Request(StoreRequest::Put { value, .. }), ..
+                    },
                 ..
             } => value.len() as u64,
             _ => 0,
@@ -236,61 +241,68 @@ impl Waiting {
 #[derive(Default)]
 pub struct Clients {
     /// Reduces the request rate to a quarter, for tests that only need background load.
-    pub are_light: bool,
+    pub have_light_load: bool,
     clients: BTreeMap<u64, Box<Client>>,
     /// The request counts at which each client stops.
-    enough: BTreeMap<u64, Done>,
+    stop_counts: BTreeMap<u64, Completed>,
     /// Makes values and names unique.
-    next: u64,
+    last_number: u64,
 }
 
 impl Clients {
     /// Returns the request counts that each client must reach to show that the cluster has
     /// recovered.
-    pub fn goal(&self) -> BTreeMap<u64, Done> {
-        let more = |client: &Client| match client.is_probe {
-            true => Done { writes: 1, reads: 1, lists: 1 },
-            false => Done { writes: client.done.writes + 4, ..Done::default() },
+    pub fn goal(&self) -> BTreeMap<u64, Completed> {
+        let goal_of = |client: &Client| match client.is_probe {
+            true => Completed { writes: 1, reads: 1, lists: 1 },
+            false => Completed { writes: client.completed.writes + 4, ..Completed::default() },
         };
-        self.clients.iter().map(|(id, client)| (*id, more(client))).collect()
+        self.clients.iter().map(|(id, client)| (*id, goal_of(client))).collect()
     }
 
-    /// Returns whether all clients have reached their goal, ignoring clients that only use a `lost`
-    /// node.
-    pub fn have_reached(&self, goal: &BTreeMap<u64, Done>, lost: impl Fn(Machine) -> bool) -> bool {
-        let has =
-            |client: &Client, goal| client.done.reaches(goal) || client.only.is_some_and(&lost);
-        goal.iter().all(|(id, goal)| self.clients.get(id).is_some_and(|c| has(c, goal)))
+    /// Returns whether all clients have reached their goal, ignoring clients that only use a
+    /// `is_excused` node.
+    pub fn have_reached(
+        &self,
+        goal: &BTreeMap<u64, Completed>,
+        is_excused: impl Fn(Machine) -> bool,
+    ) -> bool {
+        let is_done = |client: &Client, goal| {
+            client.completed.reaches(goal) || client.fixed_machine.is_some_and(&is_excused)
+        };
+        goal.iter()
+            .all(|(id, goal)| self.clients.get(id).is_some_and(|client| is_done(client, goal)))
     }
 
     /// Describes each client that has not reached its goal.
-    pub fn stuck(&self, goal: &BTreeMap<u64, Done>) -> Vec<String> {
-        let behind = self.clients.iter().filter(|(id, client)| !client.done.reaches(&goal[id]));
-        let tell = |(id, client): (&u64, &Client)| {
-            let what = match &client.waiting {
+    pub fn describe_stuck(&self, goal: &BTreeMap<u64, Completed>) -> Vec<String> {
+        let behind =
+            self.clients.iter().filter(|(id, client)| !client.completed.reaches(&goal[id]));
+        let describe = |(id, client): (&u64, &Client)| {
+            let activity = match &client.in_flight {
                 None => "asks nobody".to_owned(),
-                Some(Waiting::Write { request, .. }) => format!("writes {:?}", request.key),
-                Some(Waiting::Read { register, .. }) => format!("reads register {register}"),
-                Some(Waiting::List { listing, .. }) => format!("lists at {}", listing.machine),
-                Some(Waiting::Page { .. }) => "lists".to_owned(),
+                Some(InFlight::Write { request, .. }) => format!("writes {:?}", request.key),
+                Some(InFlight::Read { register, .. }) => format!("reads register {register}"),
+                Some(InFlight::List { listing, .. }) => format!("lists at {}", listing.machine),
+                Some(InFlight::Page { .. }) => "lists".to_owned(),
             };
-            format!("client {id} did {:?} of {:?}, {what}", client.done, goal[id])
+            format!("client {id} did {:?} of {:?}, {activity}", client.completed, goal[id])
         };
-        behind.map(|(id, client)| tell((id, client))).collect()
+        behind.map(|(id, client)| describe((id, client))).collect()
     }
 
     /// Makes each client stop when it reaches its goal.
-    pub fn stop_at(&mut self, goal: BTreeMap<u64, Done>) {
-        self.enough = goal;
+    pub fn stop_at(&mut self, goal: BTreeMap<u64, Completed>) {
+        self.stop_counts = goal;
     }
 
     /// Stops all clients. The outcomes of their pending requests stay unknown.
-    pub fn leave(&mut self) {
+    pub fn stop_all(&mut self) {
         self.clients.clear();
     }
 
-    pub fn done(&self, client: u64) -> u64 {
-        self.clients.get(&client).map_or(0, |client| client.done.writes)
+    pub fn completed_writes(&self, client: u64) -> u64 {
+        self.clients.get(&client).map_or(0, |client| client.completed.writes)
     }
 }
 
@@ -299,19 +311,19 @@ fn register_key(register: u64) -> Bytes {
 }
 
 /// Returns the number at the start of a value. The rest of the value is padding.
-fn as_value(bytes: &Bytes) -> Option<u64> {
+fn decode_value(bytes: &Bytes) -> Option<u64> {
     bytes.first_chunk().map(|number| u64::from_be_bytes(*number))
 }
 
 /// Returns the error for a node that dropped its store during a read.
-fn no_store() -> RequestError {
+fn no_store_error() -> RequestError {
     RequestError::NoQuorum("this node keeps no store any more".to_owned())
 }
 
-/// Encodes `number` as a value. Multiples of `large_every` are padded to the maximum size.
-fn value_of(number: u64, large_every: Option<u64>) -> Bytes {
+/// Encodes `number` as a value. Multiples of `large_value_every` are padded to the maximum size.
+fn encode_value(number: u64, large_value_every: Option<u64>) -> Bytes {
     let mut value = number.to_be_bytes().to_vec();
-    if large_every.is_some_and(|every| number.is_multiple_of(every)) {
+    if large_value_every.is_some_and(|every| number.is_multiple_of(every)) {
         value.resize(VALUE_BYTES_MAX, number as u8);
     }
     Bytes::from(value)
@@ -320,143 +332,163 @@ fn value_of(number: u64, large_every: Option<u64>) -> Bytes {
 impl World {
     pub fn add_client(&mut self, id: u64) {
         self.clients.clients.insert(id, Box::default());
-        self.after(1_000, Action::Client(id));
+        self.schedule(1_000, Action::ClientStep(id));
     }
 
     /// Adds a client that only writes unique keys, and only uses `machine`.
-    pub fn add_client_of(&mut self, id: u64, machine: Machine) {
+    pub fn add_client_at(&mut self, id: u64, machine: Machine) {
         self.add_client(id);
-        self.clients.clients.get_mut(&id).unwrap().only = Some(machine);
+        self.clients.clients.get_mut(&id).unwrap().fixed_machine = Some(machine);
     }
 
-    pub fn deadline(&self, machine: Machine) -> Duration {
+    pub fn default_deadline(&self, machine: Machine) -> Duration {
         let driver = self.nodes[&machine].driver.as_ref();
-        driver.map_or(Duration::ZERO, |driver| driver.now()) + self.answers_within()
+        driver.map_or(Duration::ZERO, |driver| driver.now()) + self.request_timeout()
     }
 
     /// Returns the request timeout for this simulation.
-    pub fn answers_within(&self) -> Duration {
-        let rate = self.shape.bytes_per_second.filter(|_| self.shape.large_every.is_some());
+    pub fn request_timeout(&self) -> Duration {
+        let rate = self.params.bytes_per_second.filter(|_| self.params.large_value_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
-        let transfers = Duration::from_micros(transfer * CLIENT_TRANSFERS);
+        let transfers = Duration::from_micros(transfer * TIMEOUT_TRANSFERS);
         let has_deadlines = self.checks.time.has_marks();
-        let syncs = if has_deadlines { CLIENT_SYNCS } else { CLIENT_SYNCS_WITHOUT_DEADLINES };
-        CLIENT_DEADLINE + self.slowest_sync() * syncs + transfers
+        let syncs = if has_deadlines { TIMEOUT_SYNCS } else { TIMEOUT_SYNCS_WITHOUT_DEADLINES };
+        BASE_TIMEOUT + self.slowest_sync() * syncs + transfers
     }
 
     /// Runs one step of a client: polls for a response, and sends the next request if none is
     /// pending.
-    pub fn client(&mut self, id: u64) {
+    pub fn step_client(&mut self, id: u64) {
         let Some(mut client) = self.clients.clients.remove(&id) else { return };
-        if let Some(waiting) = client.waiting.take() {
-            client.waiting = self.look(&mut client, waiting);
+        if let Some(in_flight) = client.in_flight.take() {
+            client.in_flight = self.poll_response(&mut client, in_flight);
         }
-        let mut sent = 0;
-        let has_enough = self.clients.enough.get(&id).is_some_and(|goal| client.done.reaches(goal));
-        if client.waiting.is_none() && !has_enough {
-            self.ask(id, &mut client);
-            sent = client.waiting.as_ref().map_or(0, Waiting::value_bytes);
+        let mut sent_bytes = 0;
+        let has_stopped =
+            self.clients.stop_counts.get(&id).is_some_and(|goal| client.completed.reaches(goal));
+        if client.in_flight.is_none() && !has_stopped {
+            self.send_next_request(id, &mut client);
+            sent_bytes = client.in_flight.as_ref().map_or(0, InFlight::value_bytes);
         }
         self.clients.clients.insert(id, client);
-        let is_bounded = self.shape.bytes_per_second.is_some();
-        let line = if is_bounded { 0 } else { sent / LINE_BYTES_PER_MICRO };
-        let (least, most) = if self.clients.are_light { LIGHT_PAUSE_MICROS } else { PAUSE_MICROS };
-        let pause = self.random.between(least, most) + line;
-        self.after(pause, Action::Client(id));
+        let has_bandwidth_limit = self.params.bytes_per_second.is_some();
+        let send_micros = if has_bandwidth_limit { 0 } else { sent_bytes / CLIENT_BYTES_PER_MICRO };
+        let (min, max) = if self.clients.have_light_load { LIGHT_POLL_MICROS } else { POLL_MICROS };
+        let pause = self.random.between(min, max) + send_micros;
+        self.schedule(pause, Action::ClientStep(id));
     }
 
     /// Adds a client that sends a write, a read and a listing to `machine`.
     pub fn add_probe(&mut self, machine: Machine) {
-        let id = PROBES + machine.0;
-        self.add_client_of(id, machine);
+        let id = PROBE_ID_OFFSET + machine.0;
+        self.add_client_at(id, machine);
         self.clients.clients.get_mut(&id).unwrap().is_probe = true;
     }
 
     /// Handles the response to a pending request, if it has arrived. Returns the request that is
     /// pending afterwards.
-    fn look(&mut self, client: &mut Client, waiting: Waiting) -> Option<Waiting> {
-        let patience = (self.answers_within() + CLIENT_PATIENCE).as_micros() as u64;
-        let late = self.micros() - client.since > patience;
-        match waiting {
-            Waiting::Write { request, answer } => match answer.look() {
-                Told::Nothing if !late => Some(Waiting::Write { request, answer }),
-                told => {
-                    let is_full = matches!(told, Told::Answer(Outcome::RequestIdsFull));
-                    self.settle(client, request, if is_full { Told::Full } else { told });
+    fn poll_response(&mut self, client: &mut Client, in_flight: InFlight) -> Option<InFlight> {
+        let wait_micros = (self.request_timeout() + GRACE_PERIOD).as_micros() as u64;
+        let is_late = self.now_micros() - client.sent_at > wait_micros;
+        match in_flight {
+            InFlight::Write { request, response } => match response.poll() {
+                Attempt::NoResponse if !is_late => Some(InFlight::Write { request, response }),
+                attempt => {
+                    let is_full = matches!(attempt, Attempt::Succeeded(Outcome::RequestIdsFull));
+                    self.handle_write_attempt(
+                        client,
+                        request,
+                        if is_full { Attempt::Full } else { attempt },
+                    );
                     None
                 }
             },
-            Waiting::Read { floor, register, open, answer } => match answer.look() {
-                Told::Nothing if !late => Some(Waiting::Read { floor, register, open, answer }),
-                Told::Answer((revision, value)) => {
-                    client.done.reads += 1;
-                    self.checks.acknowledged.read(floor, revision);
-                    let seen = value.and_then(|(value, since)| Some((as_value(&value)?, since)));
-                    client.seen.insert(register, seen);
-                    let value = seen.map(|(value, _)| value);
-                    let (read, now) = (linearizable::Operation::Read(value), self.micros());
-                    self.checks.registers.end(open, read, now);
-                    None
+            InFlight::Read { min_revision, register, history_entry, response } => {
+                match response.poll() {
+                    Attempt::NoResponse if !is_late => {
+                        Some(InFlight::Read { min_revision, register, history_entry, response })
+                    }
+                    Attempt::Succeeded((revision, value)) => {
+                        client.completed.reads += 1;
+                        self.checks.acknowledged.read(min_revision, revision);
+                        let seen =
+                            value.and_then(|(value, since)| Some((decode_value(&value)?, since)));
+                        client.last_read.insert(register, seen);
+                        let value = seen.map(|(value, _)| value);
+                        let (read, now) = (linearizable::Operation::Read(value), self.now_micros());
+                        self.checks.registers.end(history_entry, read, now);
+                        None
+                    }
+                    _ => None,
                 }
-                _ => None,
-            },
-            Waiting::Page { floor, after, answer } => match answer.look() {
-                Told::Nothing if !late => Some(Waiting::Page { floor, after, answer }),
-                Told::Answer(found) => {
-                    client.done.lists += 1;
-                    self.checks.acknowledged.read(floor, found.revision);
+            }
+            InFlight::Page { min_revision, after, response } => match response.poll() {
+                Attempt::NoResponse if !is_late => {
+                    Some(InFlight::Page { min_revision, after, response })
+                }
+                Attempt::Succeeded(found) => {
+                    client.completed.lists += 1;
+                    self.checks.acknowledged.read(min_revision, found.revision);
                     self.checks.acknowledged.listed(&after, &found);
                     None
                 }
                 _ => None,
             },
-            Waiting::List { mut listing, answer } => {
+            InFlight::List { mut listing, response } => {
                 let machine = listing.machine;
-                let goes_on = match answer.look() {
-                    Told::Nothing if !late => return Some(Waiting::List { listing, answer }),
-                    Told::Answer(found) => {
-                        client.done.lists += 1;
-                        listing.turn(&found, &mut self.checks.acknowledged)
+                let has_more_pages = match response.poll() {
+                    Attempt::NoResponse if !is_late => {
+                        return Some(InFlight::List { listing, response });
+                    }
+                    Attempt::Succeeded(found) => {
+                        client.completed.lists += 1;
+                        listing.check_page(&found, &mut self.checks.acknowledged)
                     }
                     _ => false,
                 };
-                let is_same = |node: &SimNode| node.life == listing.life;
+                let is_same = |node: &SimNode| node.process_id == listing.process_id;
                 if !self.nodes.get(&machine).is_some_and(is_same) {
                     return None;
                 }
-                if !goes_on || !self.is_awake(machine) {
-                    self.event(machine, Event::Leave(listing.token));
+                if !has_more_pages || !self.is_awake(machine) {
+                    self.deliver_event(machine, Event::Leave(listing.token));
                     return None;
                 }
-                client.since = self.micros();
-                let (answer, reply) = Answer::new();
-                let event = listing.event(self.deadline(machine), reply);
-                self.event(machine, event);
-                Some(Waiting::List { listing, answer })
+                client.sent_at = self.now_micros();
+                let (response, reply) = ResponseSlot::new();
+                let event = listing.next_page_event(self.default_deadline(machine), reply);
+                self.deliver_event(machine, event);
+                Some(InFlight::List { listing, response })
             }
         }
     }
 
     /// Handles the result of one write attempt.
-    fn settle(&mut self, client: &mut Client, mut request: Request, told: Told<Outcome>) {
-        if let Some(known) = &request.known {
-            if let Told::Answer(outcome) = told {
-                self.checks.sessions.told(&request.key, known, &outcome);
+    fn handle_write_attempt(
+        &mut self,
+        client: &mut Client,
+        mut request: WriteRequest,
+        attempt: Attempt<Outcome>,
+    ) {
+        if let Some(expected_outcome) = &request.expected_outcome {
+            if let Attempt::Succeeded(outcome) = attempt {
+                self.checks.sessions.told(&request.key, expected_outcome, &outcome);
             }
             return;
         }
         // A rejection counts as progress if a store really is short of space.
-        client.done.writes += u64::from(matches!(told, Told::Full) && self.is_half_full());
-        match told {
-            Told::Answer(outcome) => self.answered(client, request, &outcome),
-            Told::Refused | Told::Full if !request.perhaps => match request.register {
-                Some((open, _)) => self.checks.registers.forget(open),
+        client.completed.writes +=
+            u64::from(matches!(attempt, Attempt::Full) && self.is_half_full());
+        match attempt {
+            Attempt::Succeeded(outcome) => self.handle_write_outcome(client, request, &outcome),
+            Attempt::Refused | Attempt::Full if !request.may_be_applied => match request.register {
+                Some((history_entry, _)) => self.checks.registers.forget(history_entry),
                 None => self.checks.acknowledged.refused(&request.key),
             },
-            Told::Refused | Told::Full | Told::Unknown | Told::Nothing => {
-                request.perhaps = true;
+            Attempt::Refused | Attempt::Full | Attempt::Unknown | Attempt::NoResponse => {
+                request.may_be_applied = true;
                 if request.request_id.is_some() && self.random.per_mille(900) {
-                    client.again = Some(request);
+                    client.retry = Some(request);
                 }
             }
         }
@@ -466,10 +498,15 @@ impl World {
     /// be rejected.
     fn is_half_full(&self) -> bool {
         let mut stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
-        self.shape.store_limit.is_some_and(|limit| stores.any(|store| 2 * store.memory() > limit))
+        self.params.store_limit.is_some_and(|limit| stores.any(|store| 2 * store.memory() > limit))
     }
 
-    fn answered(&mut self, client: &mut Client, request: Request, outcome: &Outcome) {
+    fn handle_write_outcome(
+        &mut self,
+        client: &mut Client,
+        request: WriteRequest,
+        outcome: &Outcome,
+    ) {
         let may_fail = |condition: &Condition| *condition != Condition::Always;
         let revision = match (outcome, &request.operation) {
             (Outcome::Written { revision }, Operation::Request(StoreRequest::Put { .. }))
@@ -482,192 +519,205 @@ impl World {
                 Operation::Request(StoreRequest::Put { condition, .. })
                 | Operation::Request(StoreRequest::Delete { condition, .. }),
             ) if may_fail(condition) => None,
-            (other, asked) => violated("sessions", &format!("{asked:?} was answered {other:?}")),
+            (other, requested) => {
+                violated("sessions", &format!("{requested:?} was answered {other:?}"))
+            }
         };
-        client.done.writes += 1;
-        self.repeat_at_times(client, &request, outcome);
-        let Some((open, asked)) = request.register else {
+        client.completed.writes += 1;
+        self.maybe_reuse_request_id(client, &request, outcome);
+        let Some((history_entry, requested)) = request.register else {
             let Some(revision) = revision else {
                 violated("sessions", "a plain put failed");
             };
-            let value = value_of(request.value, self.shape.large_every);
+            let value = encode_value(request.value, self.params.large_value_every);
             self.checks.acknowledged.wrote(&request.key, value, revision);
             return;
         };
         if let Some(revision) = revision {
             self.checks.acknowledged.changed(revision);
         }
-        let told = Some(revision.is_some());
-        let operation = match asked {
+        let succeeded = Some(revision.is_some());
+        let operation = match requested {
             linearizable::Operation::WriteIf { holds, value, .. } => {
-                linearizable::Operation::WriteIf { holds, value, told }
+                linearizable::Operation::WriteIf { holds, value, told: succeeded }
             }
-            linearizable::Operation::Delete { .. } => linearizable::Operation::Delete { told },
+            linearizable::Operation::Delete { .. } => {
+                linearizable::Operation::Delete { told: succeeded }
+            }
             linearizable::Operation::DeleteIf { holds, .. } => {
-                linearizable::Operation::DeleteIf { holds, told }
+                linearizable::Operation::DeleteIf { holds, told: succeeded }
             }
             plain => plain,
         };
-        let now = self.micros();
-        self.checks.registers.end(open, operation, now);
+        let now = self.now_micros();
+        self.checks.registers.end(history_entry, operation, now);
     }
 
     /// Occasionally schedules a retry of a completed request, or a different request with the same
     /// id.
-    fn repeat_at_times(&mut self, client: &mut Client, request: &Request, outcome: &Outcome) {
+    fn maybe_reuse_request_id(
+        &mut self,
+        client: &mut Client,
+        request: &WriteRequest,
+        outcome: &Outcome,
+    ) {
         if request.request_id.is_none() || client.is_probe {
             return;
         }
         let key = Bytes::from_static(b"nobody's");
         let other = Operation::delete(key, Condition::Always);
-        let (operation, known) = match self.random.below(1_000) {
+        let (operation, expected_outcome) = match self.random.below(1_000) {
             0..80 => (request.operation.clone(), *outcome),
             80..100 => (other, Outcome::RequestIdReused),
             _ => return,
         };
-        client.again = Some(Request {
+        client.retry = Some(WriteRequest {
             key: request.key.clone(),
             value: request.value,
             operation,
             request_id: request.request_id.clone(),
             register: None,
-            perhaps: false,
-            known: Some(known),
+            may_be_applied: false,
+            expected_outcome: Some(expected_outcome),
         });
     }
 
-    fn ask(&mut self, id: u64, client: &mut Client) {
-        let machine = client.only.unwrap_or_else(|| self.any_machine());
+    fn send_next_request(&mut self, id: u64, client: &mut Client) {
+        let machine = client.fixed_machine.unwrap_or_else(|| self.random_machine());
         // Skip a paused node half of the time. Otherwise, send the request and let it wait.
         if !self.is_up(machine) || (!self.is_awake(machine) && self.random.per_mille(500)) {
             return;
         }
         // After the faults are healed, clients use only current members.
-        if !self.faulty && !self.is_member(machine) {
+        if !self.faults_enabled && !self.is_member(machine) {
             return;
         }
-        client.since = self.micros();
-        self.clients.next += 1;
-        let waiting = if let Some(request) = client.again.take() {
+        client.sent_at = self.now_micros();
+        self.clients.last_number += 1;
+        let in_flight = if let Some(request) = client.retry.take() {
             self.checks.sessions.repeated();
-            self.write(id, machine, request)
+            self.start_write(id, machine, request)
         } else {
-            match self.wish(client) {
-                Wish::OwnWrite => {
-                    let request = self.own_write(id);
-                    self.write(id, machine, request)
+            match self.choose_request_kind(client) {
+                RequestKind::UniqueWrite => {
+                    let request = self.new_unique_write(id);
+                    self.start_write(id, machine, request)
                 }
-                Wish::RegisterWrite => {
-                    let request = self.register_write(id, client);
-                    self.write(id, machine, request)
+                RequestKind::RegisterWrite => {
+                    let request = self.new_register_write(id, client);
+                    self.start_write(id, machine, request)
                 }
-                Wish::Read => self.read(machine),
-                Wish::List => self.list(machine),
+                RequestKind::Read => self.start_read(machine),
+                RequestKind::List => self.start_listing(machine),
             }
         };
-        client.waiting = Some(waiting);
+        client.in_flight = Some(in_flight);
     }
 
     /// Chooses the kind of the client's next request.
-    fn wish(&mut self, client: &Client) -> Wish {
-        let done = client.done;
-        if client.only.is_some() {
-            return match client.is_probe && done.writes > 0 {
-                true if done.reads == 0 => Wish::Read,
-                true if done.lists == 0 => Wish::List,
-                _ => Wish::OwnWrite,
+    fn choose_request_kind(&mut self, client: &Client) -> RequestKind {
+        let completed = client.completed;
+        if client.fixed_machine.is_some() {
+            return match client.is_probe && completed.writes > 0 {
+                true if completed.reads == 0 => RequestKind::Read,
+                true if completed.lists == 0 => RequestKind::List,
+                _ => RequestKind::UniqueWrite,
             };
         }
         match self.random.below(1_000) {
-            0..400 => Wish::OwnWrite,
-            400..650 => Wish::RegisterWrite,
-            650..880 => Wish::Read,
-            _ => Wish::List,
+            0..400 => RequestKind::UniqueWrite,
+            400..650 => RequestKind::RegisterWrite,
+            650..880 => RequestKind::Read,
+            _ => RequestKind::List,
         }
     }
 
     /// A write of a key that no other client writes.
-    fn own_write(&mut self, id: u64) -> Request {
-        let number = self.clients.next;
+    fn new_unique_write(&mut self, id: u64) -> WriteRequest {
+        let number = self.clients.last_number;
         let key = Bytes::from(format!("c{id}-{number}"));
-        let value = value_of(number, self.shape.large_every);
+        let value = encode_value(number, self.params.large_value_every);
         let condition = Condition::Always;
-        Request {
+        WriteRequest {
             key: key.clone(),
             value: number,
             operation: Operation::put(key, value, condition),
             request_id: self.random.per_mille(500).then(|| format!("id{number}")),
             register: None,
-            perhaps: false,
-            known: None,
+            may_be_applied: false,
+            expected_outcome: None,
         }
     }
 
     /// Generates a put or a delete of a register, which may be conditional.
-    fn register_write(&mut self, id: u64, client: &Client) -> Request {
-        let number = self.clients.next;
+    fn new_register_write(&mut self, id: u64, client: &Client) -> WriteRequest {
+        let number = self.clients.last_number;
         let register = self.random.below(REGISTERS);
         let key = register_key(register);
-        let value = value_of(number, self.shape.large_every);
+        let value = encode_value(number, self.params.large_value_every);
         let put = |condition| Operation::put(key.clone(), value, condition);
-        let seen = client.seen.get(&register).copied().flatten();
-        let holds = seen.map(|(held, _)| held);
-        let condition = match seen {
+        let last_read = client.last_read.get(&register).copied().flatten();
+        let holds = last_read.map(|(number_read, _)| number_read);
+        let condition = match last_read {
             None => Condition::Absent,
             // Values are unique, so comparing the revision is equivalent to comparing the value.
-            Some((_, since)) if self.random.per_mille(500) => Condition::Revision(since),
-            Some((held, _)) => Condition::Value(value_of(held, self.shape.large_every)),
+            Some((_, revision)) if self.random.per_mille(500) => Condition::Revision(revision),
+            Some((number_read, _)) => {
+                Condition::Value(encode_value(number_read, self.params.large_value_every))
+            }
         };
         let delete = |condition| Operation::delete(key.clone(), condition);
-        let (operation, asked) = match self.random.below(8) {
+        let (operation, recorded) = match self.random.below(8) {
             0..4 => (put(Condition::Always), linearizable::Operation::Write(number)),
             4..6 => {
-                let asked = linearizable::Operation::WriteIf { holds, value: number, told: None };
-                (put(condition), asked)
+                let recorded =
+                    linearizable::Operation::WriteIf { holds, value: number, told: None };
+                (put(condition), recorded)
             }
-            6 if seen.is_some() => {
+            6 if last_read.is_some() => {
                 (delete(condition), linearizable::Operation::DeleteIf { holds, told: None })
             }
             _ => {
-                let asked = linearizable::Operation::Delete { told: None };
-                (delete(Condition::Always), asked)
+                let recorded = linearizable::Operation::Delete { told: None };
+                (delete(Condition::Always), recorded)
             }
         };
-        let open = self.checks.registers.begin(register, asked, self.now().as_micros() as u64);
-        Request {
+        let history_entry =
+            self.checks.registers.begin(register, recorded, self.now().as_micros() as u64);
+        WriteRequest {
             key,
             value: number,
             operation,
             request_id: self.random.per_mille(600).then(|| format!("id{id}-{number}")),
-            register: Some((open, asked)),
-            perhaps: false,
-            known: None,
+            register: Some((history_entry, recorded)),
+            may_be_applied: false,
+            expected_outcome: None,
         }
     }
 
-    fn write(&mut self, id: u64, machine: Machine, request: Request) -> Waiting {
+    fn start_write(&mut self, id: u64, machine: Machine, request: WriteRequest) -> InFlight {
         self.checks.validity.asked(&request.operation);
-        let (answer, reply) = Answer::new();
+        let (response, reply) = ResponseSlot::new();
         let write = Write {
             caller: caller(&format!("client{id}")),
             operation: request.operation.clone(),
             request_id: request.request_id.clone(),
-            deadline: self.deadline(machine),
+            deadline: self.default_deadline(machine),
             reply,
         };
-        self.event(machine, Event::Write(write));
-        if let Some(Err(error @ RequestError::NoSpace { .. })) = &*answer.0.lock().unwrap()
+        self.deliver_event(machine, Event::Write(write));
+        if let Some(Err(error @ RequestError::NoSpace { .. })) = &*response.0.lock().unwrap()
             && error.to_string().contains("store_bytes_max")
         {
-            self.check_full(machine);
+            self.check_full_store(machine);
         }
-        Waiting::Write { request, answer }
+        InFlight::Write { request, response }
     }
 
     /// Checks that a store reported as full is filled with data, not with request ids.
-    fn check_full(&self, machine: Machine) {
+    fn check_full_store(&self, machine: Machine) {
         let store = self.nodes[&machine].driver.as_ref().and_then(|driver| driver.store());
-        let Some((store, limit)) = store.zip(self.shape.store_limit) else { return };
+        let Some((store, limit)) = store.zip(self.params.store_limit) else { return };
         let data = store.memory() - store.request_ids().1;
         if data < limit - limit / 8 {
             violated("space", &format!("{machine} is full with {data} bytes of data of {limit}"));
@@ -675,62 +725,65 @@ impl World {
     }
 
     /// Starts a read of a random register.
-    fn read(&mut self, machine: Machine) -> Waiting {
-        let floor = self.checks.acknowledged.revision();
-        let deadline = self.deadline(machine);
+    fn start_read(&mut self, machine: Machine) -> InFlight {
+        let min_revision = self.checks.acknowledged.revision();
+        let deadline = self.default_deadline(machine);
         let register = self.random.below(REGISTERS);
         let key = register_key(register);
-        let now = self.micros();
-        let open = self.checks.registers.begin(register, linearizable::Operation::Read(None), now);
-        let (answer, told) = Answer::<Seen>::new();
+        let now = self.now_micros();
+        let history_entry =
+            self.checks.registers.begin(register, linearizable::Operation::Read(None), now);
+        let (response, respond) = ResponseSlot::<ReadResult>::new();
         let event = if let Some(views) = self.views(machine) {
-            let reply = Box::new(move |allowed: Result<(), RequestError>| {
-                let Some(view) = views.load_full() else { return told(Err(no_store())) };
+            let reply = Box::new(move |read_barrier: Result<(), RequestError>| {
+                let Some(view) = views.load_full() else { return respond(Err(no_store_error())) };
                 let found = view.get(&key).map(|found| (found.value, found.mod_revision));
-                told(allowed.map(|()| (view.revision(), found)));
+                respond(read_barrier.map(|()| (view.revision(), found)));
             });
             Event::Read(Read { deadline, reply })
         } else {
             let reply = Box::new(move |found: Result<Found, RequestError>| {
-                told(found.map(|found| {
+                respond(found.map(|found| {
                     let record = found.records.into_iter().next();
                     let value = record.and_then(|record| Some((record.value?, record.revision)));
                     (found.revision, value)
                 }));
             });
-            let token = self.next_lookup(machine);
+            let token = self.next_lookup_token(machine);
             let (page, linearizable, query) = (0, true, Query::Get { key });
             Event::Lookup(Lookup { token, page, linearizable, query, deadline, reply })
         };
-        self.event(machine, event);
-        Waiting::Read { floor, register, open, answer }
+        self.deliver_event(machine, event);
+        InFlight::Read { min_revision, register, history_entry, response }
     }
 
     /// Starts a listing of the write-once keys: page by page at a node without a store, and a
     /// single random page at other nodes.
-    fn list(&mut self, machine: Machine) -> Waiting {
-        let floor = self.checks.acknowledged.revision();
-        let deadline = self.deadline(machine);
-        let (answer, told) = Answer::<Found>::new();
+    fn start_listing(&mut self, machine: Machine) -> InFlight {
+        let min_revision = self.checks.acknowledged.revision();
+        let deadline = self.default_deadline(machine);
+        let (response, respond) = ResponseSlot::<Found>::new();
         let Some(views) = self.views(machine) else {
-            let (token, life) = (self.next_lookup(machine), self.nodes[&machine].life);
-            let listing = Listing { floor, machine, life, token, page: 0, before: None };
-            let event = listing.event(deadline, told);
-            self.event(machine, event);
-            return Waiting::List { listing, answer };
+            let (token, process_id) =
+                (self.next_lookup_token(machine), self.nodes[&machine].process_id);
+            let listing =
+                Listing { min_revision, machine, process_id, token, page: 0, previous_page: None };
+            let event = listing.next_page_event(deadline, respond);
+            self.deliver_event(machine, event);
+            return InFlight::List { listing, response };
         };
-        let number = self.random.below(self.clients.next.max(1));
+        let number = self.random.below(self.clients.last_number.max(1));
         let after = Bytes::from(format!("c{}-{number}", self.random.below(8)));
         let from = after.clone();
-        let reply = Box::new(move |allowed: Result<(), RequestError>| {
-            let Some(view) = views.load_full() else { return told(Err(no_store())) };
-            let rows = view.list(OWN_KEYS, Some(&from), LISTED as usize);
-            let ended = rows.len() < LISTED as usize;
+        let reply = Box::new(move |read_barrier: Result<(), RequestError>| {
+            let Some(view) = views.load_full() else { return respond(Err(no_store_error())) };
+            let rows = view.list(UNIQUE_KEY_PREFIX, Some(&from), PAGE_SIZE as usize);
+            let ended = rows.len() < PAGE_SIZE as usize;
             let records = rows.into_iter().map(|(key, found)| Record::new(key, found)).collect();
-            told(allowed.map(|()| Found { revision: view.revision(), records, ended }));
+            respond(read_barrier.map(|()| Found { revision: view.revision(), records, ended }));
         });
-        self.event(machine, Event::Read(Read { deadline, reply }));
-        Waiting::Page { floor, after, answer }
+        self.deliver_event(machine, Event::Read(Read { deadline, reply }));
+        InFlight::Page { min_revision, after, response }
     }
 
     /// Returns the handle through which a node publishes its store, if it has a store.
@@ -739,7 +792,7 @@ impl World {
         views.load().is_some().then_some(views)
     }
 
-    pub fn next_lookup(&mut self, machine: Machine) -> u64 {
+    pub fn next_lookup_token(&mut self, machine: Machine) -> u64 {
         let node = self.nodes.get_mut(&machine).unwrap();
         node.lookups += 1;
         node.lookups

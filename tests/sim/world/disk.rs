@@ -40,7 +40,7 @@ struct State {
     /// The paths that are certain to survive a power cut.
     durable_names: BTreeMap<PathBuf, usize>,
     /// The unsynced directory changes, which turn `durable_names` into `names`.
-    renames: Vec<Rename>,
+    directory_changes: Vec<DirectoryChange>,
     /// A directory that was deleted while the process was running.
     deleted_directory: Option<PathBuf>,
     random: Random,
@@ -52,35 +52,37 @@ struct State {
     /// The next sync fails.
     sync_fails: bool,
     /// If set, syncs report success but do nothing.
-    lies: bool,
+    ignores_syncs: bool,
     /// The number of operations until a power cut, which interrupts the last of them.
     operations_left: Option<u64>,
 }
 
-enum Rename {
+enum DirectoryChange {
     Create(PathBuf, usize),
     /// A rename within one directory.
     Move(PathBuf, PathBuf),
     Remove(PathBuf),
 }
 
-impl Rename {
+impl DirectoryChange {
     fn directory(&self) -> Option<&Path> {
-        let (Rename::Create(name, _) | Rename::Move(name, _) | Rename::Remove(name)) = self;
+        let (DirectoryChange::Create(name, _)
+        | DirectoryChange::Move(name, _)
+        | DirectoryChange::Remove(name)) = self;
         name.parent()
     }
 
-    fn settle(self, durable_names: &mut BTreeMap<PathBuf, usize>) {
+    fn make_durable(self, durable_names: &mut BTreeMap<PathBuf, usize>) {
         match self {
-            Rename::Create(name, file) => {
+            DirectoryChange::Create(name, file) => {
                 durable_names.insert(name, file);
             }
-            Rename::Move(from, to) => {
+            DirectoryChange::Move(from, to) => {
                 if let Some(file) = durable_names.remove(&from) {
                     durable_names.insert(to, file);
                 }
             }
-            Rename::Remove(name) => _ = durable_names.remove(&name),
+            DirectoryChange::Remove(name) => _ = durable_names.remove(&name),
         }
     }
 }
@@ -92,9 +94,9 @@ struct File {
     handles: Arc<()>,
     /// Whether the file has been initialized. A new log segment is initialized by writing it to its
     /// end.
-    filled: bool,
+    is_initialized: bool,
     /// The end of the data written since initialization.
-    used: usize,
+    data_end: usize,
     /// How long the file is after a power cut.
     synced_length: usize,
     /// The offset and the previous contents for each write since the last sync, oldest first.
@@ -103,7 +105,7 @@ struct File {
     dropped: BTreeMap<usize, Vec<u8>>,
 }
 
-fn gone(what: &str) -> io::Error {
+fn simulated_error(what: &str) -> io::Error {
     io::Error::other(format!("{what} (simulated)"))
 }
 
@@ -115,25 +117,25 @@ impl File {
         }
         // A write to a page makes the whole page dirty.
         for page in offset / PAGE_BYTES..=end.saturating_sub(1) / PAGE_BYTES {
-            if let Some(held) = self.dropped.remove(&page) {
-                self.unsynced.push((page * PAGE_BYTES, held));
+            if let Some(old_bytes) = self.dropped.remove(&page) {
+                self.unsynced.push((page * PAGE_BYTES, old_bytes));
             }
         }
         match self.unsynced.last_mut() {
             // Merge this write with the previous write at the same offset.
-            Some((at, held)) if *at == offset => {
-                let from = (offset + held.len()).min(end);
-                held.extend_from_slice(&self.cache[from..end]);
+            Some((at, old_bytes)) if *at == offset => {
+                let from = (offset + old_bytes.len()).min(end);
+                old_bytes.extend_from_slice(&self.cache[from..end]);
             }
             _ => self.unsynced.push((offset, self.cache[offset..end].to_vec())),
         }
         self.cache[offset..end].copy_from_slice(bytes);
         // A sparse segment is not prefilled, so its header marks it as initialized.
-        self.filled |= bytes.starts_with(b"PAXOSLOG");
-        if self.filled {
-            self.used = self.used.max(end);
+        self.is_initialized |= bytes.starts_with(b"PAXOSLOG");
+        if self.is_initialized {
+            self.data_end = self.data_end.max(end);
         }
-        self.filled |= end == self.cache.len();
+        self.is_initialized |= end == self.cache.len();
     }
 
     fn sync(&mut self) {
@@ -149,17 +151,19 @@ impl File {
     /// Simulates a failed sync: some writes reach the disk, and the pages of the others are
     /// dropped.
     fn drop_pages(&mut self, random: &mut Random) {
-        for (offset, held) in std::mem::take(&mut self.unsynced).into_iter().rev() {
+        for (offset, old_bytes) in std::mem::take(&mut self.unsynced).into_iter().rev() {
             if random.per_mille(500) {
                 continue;
             }
-            for page in offset / PAGE_BYTES..=(offset + held.len()).saturating_sub(1) / PAGE_BYTES {
+            for page in
+                offset / PAGE_BYTES..=(offset + old_bytes.len()).saturating_sub(1) / PAGE_BYTES
+            {
                 let (from, to) = (page * PAGE_BYTES, (page + 1) * PAGE_BYTES);
-                let Some(shown) = self.cache.get(from..to.min(self.cache.len())) else { continue };
-                let page_held = self.dropped.entry(page).or_insert_with(|| shown.to_vec());
-                let (first, last) = (offset.max(from), (offset + held.len()).min(to));
-                page_held[first - from..last - from]
-                    .copy_from_slice(&held[first - offset..last - offset]);
+                let Some(cached) = self.cache.get(from..to.min(self.cache.len())) else { continue };
+                let page_on_disk = self.dropped.entry(page).or_insert_with(|| cached.to_vec());
+                let (first, last) = (offset.max(from), (offset + old_bytes.len()).min(to));
+                page_on_disk[first - from..last - from]
+                    .copy_from_slice(&old_bytes[first - offset..last - offset]);
             }
         }
         self.synced_length = self.cache.len();
@@ -167,26 +171,28 @@ impl File {
 
     /// Evicts the dropped pages from the cache, so that reads see the on-disk contents.
     fn evict(&mut self) {
-        for (page, held) in std::mem::take(&mut self.dropped) {
+        for (page, old_bytes) in std::mem::take(&mut self.dropped) {
             let from = page * PAGE_BYTES;
-            self.cache[from..from + held.len()].copy_from_slice(&held);
+            self.cache[from..from + old_bytes.len()].copy_from_slice(&old_bytes);
         }
     }
 
     /// Applies a power cut to this file.
-    fn cut(&mut self, random: &mut Random) {
-        for (offset, held) in std::mem::take(&mut self.unsynced).into_iter().rev() {
+    fn apply_power_cut(&mut self, random: &mut Random) {
+        for (offset, old_bytes) in std::mem::take(&mut self.unsynced).into_iter().rev() {
             match random.below(6) {
                 0 | 1 => {}
-                2 | 3 => self.put_back(offset, &held, |_| true),
+                2 | 3 => self.undo_write(offset, &old_bytes, |_| true),
                 4 => {
                     // A random subset of the sectors survives.
-                    let arrived = random.next();
-                    self.put_back(offset, &held, |at| arrived >> (at / SECTOR_BYTES % 64) & 1 == 0);
+                    let survived = random.next();
+                    self.undo_write(offset, &old_bytes, |at| {
+                        survived >> (at / SECTOR_BYTES % 64) & 1 == 0
+                    });
                 }
                 _ => {
-                    let arrived = offset + random.below(held.len() as u64 + 1) as usize;
-                    self.put_back(offset, &held, |at| at >= arrived);
+                    let survived = offset + random.below(old_bytes.len() as u64 + 1) as usize;
+                    self.undo_write(offset, &old_bytes, |at| at >= survived);
                 }
             }
         }
@@ -196,9 +202,9 @@ impl File {
         }
     }
 
-    fn put_back(&mut self, offset: usize, held: &[u8], lost: impl Fn(usize) -> bool) {
-        for (index, byte) in held.iter().enumerate() {
-            if lost(offset + index) {
+    fn undo_write(&mut self, offset: usize, old_bytes: &[u8], is_lost: impl Fn(usize) -> bool) {
+        for (index, byte) in old_bytes.iter().enumerate() {
+            if is_lost(offset + index) {
                 self.cache[offset + index] = *byte;
             }
         }
@@ -207,15 +213,15 @@ impl File {
 
 impl State {
     /// Returns the total size of all files that have not been removed.
-    fn used(&self) -> usize {
+    fn total_bytes(&self) -> usize {
         self.names.values().map(|file| self.files[*file].cache.len()).sum()
     }
 
     /// Frees the memory of removed files that are closed and cannot reappear after a power cut.
     fn free_deleted(&mut self) {
-        let created = self.renames.iter().filter_map(|rename| match rename {
-            Rename::Create(_, file) => Some(file),
-            Rename::Move(..) | Rename::Remove(_) => None,
+        let created = self.directory_changes.iter().filter_map(|change| match change {
+            DirectoryChange::Create(_, file) => Some(file),
+            DirectoryChange::Move(..) | DirectoryChange::Remove(_) => None,
         });
         let named = self.names.values().chain(self.durable_names.values()).chain(created);
         let named: BTreeSet<usize> = named.copied().collect();
@@ -228,19 +234,19 @@ impl State {
     }
 
     /// Returns whether a file has unsynced writes. Always false while the disk ignores syncs.
-    fn awaits_sync(&self, path: &Path) -> bool {
-        !self.lies
+    fn has_unsynced_writes(&self, path: &Path) -> bool {
+        !self.ignores_syncs
             && self.names.get(path).is_some_and(|file| !self.files[*file].unsynced.is_empty())
     }
 
     /// Returns whether there is enough free space to extend the file to `length`.
     fn fits(&self, file: usize, length: usize) -> bool {
         let more = length.saturating_sub(self.files[file].cache.len());
-        more == 0 || self.bytes_max.is_none_or(|bytes_max| self.used() + more <= bytes_max)
+        more == 0 || self.bytes_max.is_none_or(|bytes_max| self.total_bytes() + more <= bytes_max)
     }
 
     /// Counts a modifying operation, and returns whether the power fails during it.
-    fn is_last(&mut self) -> bool {
+    fn is_interrupted(&mut self) -> bool {
         let Some(left) = &mut self.operations_left else { return false };
         *left = left.saturating_sub(1);
         *left == 0
@@ -252,22 +258,34 @@ impl State {
     }
 
     fn check_power(&self) -> io::Result<()> {
-        if self.operations_left == Some(0) { Err(gone("the power is gone")) } else { Ok(()) }
+        if self.operations_left == Some(0) {
+            Err(simulated_error("the power is gone"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs a modifying operation, unless the power is off. If the power fails during the
     /// operation, its changes remain as unsynced data.
-    fn change<T>(&mut self, what: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn run_operation<T>(
+        &mut self,
+        operation: impl FnOnce(&mut State) -> io::Result<T>,
+    ) -> io::Result<T> {
         self.check_power()?;
-        let is_last = self.is_last();
-        let done = what(self)?;
-        if is_last { Err(gone("the power is gone")) } else { Ok(done) }
+        let is_interrupted = self.is_interrupted();
+        let done = operation(self)?;
+        if is_interrupted { Err(simulated_error("the power is gone")) } else { Ok(done) }
     }
 
-    /// Like [`State::change`], but for syncs: a sync that a power cut interrupts has no effect.
-    fn settle(&mut self, what: impl FnOnce(&mut State) -> io::Result<()>) -> io::Result<()> {
+    /// Like [`State::run_operation`], but for syncs: a sync that a power cut interrupts has no
+    /// effect.
+    fn run_sync(&mut self, operation: impl FnOnce(&mut State) -> io::Result<()>) -> io::Result<()> {
         self.check_power()?;
-        if self.is_last() { Err(gone("the power is gone")) } else { what(self) }
+        if self.is_interrupted() {
+            Err(simulated_error("the power is gone"))
+        } else {
+            operation(self)
+        }
     }
 }
 
@@ -277,13 +295,13 @@ impl SimDisk {
             files: Vec::new(),
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
-            renames: Vec::new(),
+            directory_changes: Vec::new(),
             deleted_directory: None,
             random: Random::new(seed),
             full: false,
             bytes_max: None,
             sync_fails: false,
-            lies: false,
+            ignores_syncs: false,
             operations_left: None,
         })))
     }
@@ -293,11 +311,11 @@ impl SimDisk {
     }
 
     /// Handles the exit of the process. The cache survives, unless the power has already failed.
-    pub fn kill(&self) {
+    pub fn process_exited(&self) {
         let mut state = self.state();
         if state.operations_left == Some(0) {
             drop(state);
-            self.cut();
+            self.cut_power();
             return;
         }
         state.sync_fails = false;
@@ -307,14 +325,17 @@ impl SimDisk {
     }
 
     /// Simulates a power cut.
-    pub fn cut(&self) {
+    pub fn cut_power(&self) {
         let state = &mut *self.state();
-        let State { files, names, durable_names, renames, random, .. } = state;
-        files.iter_mut().for_each(|file| file.cut(random));
-        let kept = random.below(renames.len() as u64 + 1) as usize;
-        renames.drain(..).take(kept).for_each(|rename| rename.settle(durable_names));
+        let State { files, names, durable_names, directory_changes, random, .. } = state;
+        files.iter_mut().for_each(|file| file.apply_power_cut(random));
+        let kept = random.below(directory_changes.len() as u64 + 1) as usize;
+        directory_changes
+            .drain(..)
+            .take(kept)
+            .for_each(|change| change.make_durable(durable_names));
         names.clone_from(durable_names);
-        (state.sync_fails, state.lies, state.operations_left) = (false, false, None);
+        (state.sync_fails, state.ignores_syncs, state.operations_left) = (false, false, None);
     }
 
     pub fn set_full(&self, full: bool) {
@@ -322,9 +343,9 @@ impl SimDisk {
     }
 
     /// Sets the free space in bytes. `None` removes the limit.
-    pub fn set_room(&self, room: Option<usize>) {
+    pub fn set_free_bytes(&self, free_bytes: Option<usize>) {
         let mut state = self.state();
-        state.bytes_max = room.map(|room| state.used() + room);
+        state.bytes_max = free_bytes.map(|free_bytes| state.total_bytes() + free_bytes);
     }
 
     pub fn fail_next_sync(&self) {
@@ -335,23 +356,23 @@ impl SimDisk {
     pub fn heal(&self) {
         let state = &mut *self.state();
         if state.operations_left != Some(0) {
-            (state.sync_fails, state.lies, state.operations_left) = (false, false, None);
+            (state.sync_fails, state.ignores_syncs, state.operations_left) = (false, false, None);
         }
         (state.full, state.bytes_max) = (false, None);
     }
 
     /// Makes the disk ignore syncs until the next power cut.
-    pub fn lie(&self) {
-        self.state().lies = true;
+    pub fn ignore_syncs(&self) {
+        self.state().ignores_syncs = true;
     }
 
     /// Whether syncs do nothing.
-    pub fn is_lying(&self) -> bool {
-        self.state().lies
+    pub fn is_ignoring_syncs(&self) -> bool {
+        self.state().ignores_syncs
     }
 
     /// Schedules a power cut during the n-th modifying operation from now, where n is `operations`.
-    pub fn cut_after(&self, operations: u64) {
+    pub fn cut_power_after(&self, operations: u64) {
         self.state().operations_left = Some(operations.max(1));
     }
 }
@@ -390,22 +411,23 @@ impl SimDisk {
 impl SimDisk {
     /// Picks a random file that contains records, and an offset in it. The offset is usually within
     /// the records, and occasionally beyond them.
-    fn any_place(state: &mut State) -> Option<(usize, usize)> {
-        // The file may have been truncated to less than `used`.
-        let used_of = |file: usize| state.files[file].used.min(state.files[file].cache.len());
+    fn random_position(state: &mut State) -> Option<(usize, usize)> {
+        // The file may have been truncated to less than `total_bytes`.
+        let used_bytes_of =
+            |file: usize| state.files[file].data_end.min(state.files[file].cache.len());
         let used: Vec<usize> =
-            state.names.values().copied().filter(|file| used_of(*file) > 0).collect();
-        let place = state.random.below(used.len() as u64) as usize;
-        let file = *used.get(place)?;
-        let (used, all) = (used_of(file), state.files[file].cache.len());
-        let within = if state.random.per_mille(950) { used } else { all };
-        Some((file, state.random.below(within as u64) as usize))
+            state.names.values().copied().filter(|file| used_bytes_of(*file) > 0).collect();
+        let index = state.random.below(used.len() as u64) as usize;
+        let file = *used.get(index)?;
+        let (used, length) = (used_bytes_of(file), state.files[file].cache.len());
+        let bound = if state.random.per_mille(950) { used } else { length };
+        Some((file, state.random.below(bound as u64) as usize))
     }
 
     /// Flips a random bit, and returns a description of the damage.
     pub fn flip_bit(&self) -> Option<String> {
         let state = &mut *self.state();
-        let (file, at) = SimDisk::any_place(state)?;
+        let (file, at) = SimDisk::random_position(state)?;
         state.files[file].cache[at] ^= 1 << state.random.below(8);
         Some(format!("a bit of byte {at} flips"))
     }
@@ -436,24 +458,24 @@ impl SimDisk {
     /// the disk.
     pub fn misdirect(&self) -> Option<String> {
         let state = &mut *self.state();
-        let (file, at) = SimDisk::any_place(state)?;
-        let (source, from) = SimDisk::any_place(state)?;
+        let (file, at) = SimDisk::random_position(state)?;
+        let (source, from) = SimDisk::random_position(state)?;
         let (at, from) = (at / SECTOR_BYTES * SECTOR_BYTES, from / SECTOR_BYTES * SECTOR_BYTES);
         if (file, at) == (source, from) {
             return None;
         }
         let sectors = state.random.between(1, 8) as usize;
         let bytes = &state.files[source].cache[from..];
-        let room = state.files[file].cache.len() - at;
-        let bytes = bytes[..bytes.len().min(sectors * SECTOR_BYTES).min(room)].to_vec();
+        let space = state.files[file].cache.len() - at;
+        let bytes = bytes[..bytes.len().min(sectors * SECTOR_BYTES).min(space)].to_vec();
         state.files[file].cache[at..at + bytes.len()].copy_from_slice(&bytes);
-        let what = format!("{} bytes of byte {from} land on byte {at}", bytes.len());
+        let description = format!("{} bytes of byte {from} land on byte {at}", bytes.len());
         if state.random.per_mille(500) {
-            return Some(what);
+            return Some(description);
         }
         // Also remove the data from its intended location.
         state.files[source].cache[from..from + bytes.len()].fill(0);
-        Some(what + ", and are not where they belong")
+        Some(description + ", and are not where they belong")
     }
 
     /// Deletes a directory as `rm -r` does. Open files lose their names, but can still be read,
@@ -462,7 +484,7 @@ impl SimDisk {
         let state = &mut *self.state();
         state.names.retain(|name, _| name.parent() != Some(directory));
         state.durable_names.retain(|name, _| name.parent() != Some(directory));
-        state.renames.retain(|rename| rename.directory() != Some(directory));
+        state.directory_changes.retain(|change| change.directory() != Some(directory));
         state.deleted_directory = Some(directory.to_owned());
     }
 
@@ -472,8 +494,8 @@ impl SimDisk {
         state.files.clear();
         state.names.clear();
         state.durable_names.clear();
-        state.renames.clear();
-        (state.sync_fails, state.lies, state.operations_left) = (false, false, None);
+        state.directory_changes.clear();
+        (state.sync_fails, state.ignores_syncs, state.operations_left) = (false, false, None);
     }
 
     /// Copies the durable contents of the directory.
@@ -484,23 +506,23 @@ impl SimDisk {
             files: state.files.clone(),
             names: state.names.clone(),
             durable_names: state.durable_names.clone(),
-            renames: Vec::new(),
+            directory_changes: Vec::new(),
             deleted_directory: None,
             random: state.random.clone(),
             full: false,
             bytes_max: None,
             sync_fails: false,
-            lies: false,
+            ignores_syncs: false,
             operations_left: None,
         };
-        copy.cut();
+        copy.cut_power();
         copy
     }
 
     /// Swaps the contents of two disks.
     pub fn swap(&self, other: &SimDisk) {
-        let (mut mine, mut others) = (self.state(), other.state());
-        std::mem::swap(&mut *mine, &mut *others);
+        let (mut first, mut second) = (self.state(), other.state());
+        std::mem::swap(&mut *first, &mut *second);
     }
 }
 
@@ -518,58 +540,68 @@ impl Storage for SimDisk {
         state.check_power()?;
         let missing = || io::Error::from(io::ErrorKind::NotFound);
         let file = *state.names.get(path).ok_or_else(missing)?;
-        Ok(Box::new(Opened { disk: self.clone(), file, _open: state.files[file].handles.clone() }))
+        Ok(Box::new(OpenFile {
+            disk: self.clone(),
+            file,
+            _open: state.files[file].handles.clone(),
+        }))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
         let name = path.to_owned();
         let handles = Arc::new(());
-        let file = self.state().change(|state| {
+        let file = self.state().run_operation(|state| {
             state.check_directory(path.parent())?;
             state.free_deleted();
             let file = state.files.len();
             state.files.push(File { handles: handles.clone(), ..File::default() });
             state.names.insert(name.clone(), file);
-            state.renames.push(Rename::Create(name, file));
+            state.directory_changes.push(DirectoryChange::Create(name, file));
             Ok(file)
         })?;
-        Ok(Box::new(Opened { disk: self.clone(), file, _open: handles }))
+        Ok(Box::new(OpenFile { disk: self.clone(), file, _open: handles }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if to.extension().is_some_and(|it| it == "log") && self.state().awaits_sync(from) {
+        if to.extension().is_some_and(|extension| extension == "log")
+            && self.state().has_unsynced_writes(from)
+        {
             violated("durability", &format!("{} is named before it is synced", to.display()));
         }
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.state().change(|state| {
+        self.state().run_operation(|state| {
             let missing = || io::Error::from(io::ErrorKind::NotFound);
             let file = state.names.remove(&from).ok_or_else(missing)?;
             state.names.insert(to.clone(), file);
-            state.renames.push(Rename::Move(from, to));
+            state.directory_changes.push(DirectoryChange::Move(from, to));
             Ok(())
         })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let name = path.to_owned();
-        self.state().change(|state| {
+        self.state().run_operation(|state| {
             let missing = || io::Error::from(io::ErrorKind::NotFound);
             state.names.remove(&name).ok_or_else(missing)?;
-            state.renames.push(Rename::Remove(name));
+            state.directory_changes.push(DirectoryChange::Remove(name));
             Ok(())
         })
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        self.state().settle(|state| {
+        self.state().run_sync(|state| {
             state.check_directory(Some(directory))?;
             if std::mem::take(&mut state.sync_fails) {
-                return Err(gone("input/output error"));
+                return Err(simulated_error("input/output error"));
             }
-            if !state.lies {
-                let of_it = |rename: &mut Rename| rename.directory() == Some(directory);
-                let durable: Vec<Rename> = state.renames.extract_if(.., of_it).collect();
-                durable.into_iter().for_each(|rename| rename.settle(&mut state.durable_names));
+            if !state.ignores_syncs {
+                let is_in_directory =
+                    |change: &mut DirectoryChange| change.directory() == Some(directory);
+                let durable: Vec<DirectoryChange> =
+                    state.directory_changes.extract_if(.., is_in_directory).collect();
+                durable
+                    .into_iter()
+                    .for_each(|change| change.make_durable(&mut state.durable_names));
             }
             Ok(())
         })
@@ -580,13 +612,13 @@ impl Storage for SimDisk {
     }
 }
 
-struct Opened {
+struct OpenFile {
     disk: SimDisk,
     file: usize,
     _open: Arc<()>,
 }
 
-impl Handle for Opened {
+impl Handle for OpenFile {
     fn length(&self) -> io::Result<u64> {
         let state = self.disk.state();
         state.check_power()?;
@@ -594,7 +626,7 @@ impl Handle for Opened {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.disk.state().change(|state| {
+        self.disk.state().run_operation(|state| {
             if state.full || !state.fits(self.file, bytes as usize) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -615,7 +647,7 @@ impl Handle for Opened {
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.disk.state().change(|state| {
+        self.disk.state().run_operation(|state| {
             if state.full {
                 // Sometimes a prefix is written before the error.
                 let part = state.random.below(2 * bytes.len() as u64) as usize;
@@ -632,12 +664,12 @@ impl Handle for Opened {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.disk.state().settle(|state| {
+        self.disk.state().run_sync(|state| {
             if std::mem::take(&mut state.sync_fails) {
                 state.files[self.file].drop_pages(&mut state.random);
-                return Err(gone("input/output error"));
+                return Err(simulated_error("input/output error"));
             }
-            if !state.lies {
+            if !state.ignores_syncs {
                 state.files[self.file].sync();
             }
             Ok(())

@@ -9,36 +9,36 @@ use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 
 /// A kind of fault. Message loss, delay, duplication, reordering and clock drift are not listed,
-/// because they are continuous. `Shape` sets their rates.
+/// because they are continuous. `Params` sets their rates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FaultKind {
     /// One process crashes.
     Crash,
     /// One process crashes and stays down long enough to fall far behind.
-    Absence,
+    LongCrash,
     /// All processes crash at once.
-    Storm,
+    CrashAll,
     /// One process is paused, as if by SIGSTOP.
     Pause,
     /// One link is cut, perhaps in one direction only.
-    Cut,
+    CutLink,
     /// The network is partitioned.
     Partition,
     /// A link repeatedly goes down and up.
-    Flap,
+    FlappingLink,
     /// A link adds a long delay.
-    Slow,
+    SlowLink,
     /// A link holds messages back, and delivers them in a burst.
-    Stall,
+    StalledLink,
     /// A connection breaks and is re-established. The first attempt may be refused even though the
     /// peer is running.
-    Reset,
+    ConnectionReset,
     /// Connections that carry a snapshot break, again and again.
-    CutTransfers,
+    BrokenTransfers,
     /// An operator requests a leadership transfer.
-    Transfer,
+    LeaderTransfer,
     /// A machine's wall clock jumps.
-    Wall,
+    WallClockJump,
     /// The power fails in the middle of a disk operation.
     PowerCut,
     /// A sync fails.
@@ -46,318 +46,336 @@ pub enum Kind {
     /// A disk is full for a while.
     DiskFull,
     /// Syncs hang for a while.
-    DiskStall,
+    DiskHang,
     /// Damage that a node detects at startup: a bit flip, a misdirected write or a wiped data
     /// directory.
     Damage,
     /// Silent data loss: a disk ignores syncs, or an old backup is restored.
-    Forget,
+    SilentLoss,
     /// Two machines are given each other's directories.
-    Swap,
+    SwappedDirectories,
     /// Memory corruption changes a value in one store.
-    Memory,
+    MemoryCorruption,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 21] = [
-        Kind::Crash,
-        Kind::Absence,
-        Kind::Storm,
-        Kind::Pause,
-        Kind::Cut,
-        Kind::Partition,
-        Kind::Flap,
-        Kind::Slow,
-        Kind::Stall,
-        Kind::Reset,
-        Kind::CutTransfers,
-        Kind::Transfer,
-        Kind::Wall,
-        Kind::PowerCut,
-        Kind::SyncFails,
-        Kind::DiskFull,
-        Kind::DiskStall,
-        Kind::Damage,
-        Kind::Forget,
-        Kind::Swap,
-        Kind::Memory,
+impl FaultKind {
+    pub const ALL: [FaultKind; 21] = [
+        FaultKind::Crash,
+        FaultKind::LongCrash,
+        FaultKind::CrashAll,
+        FaultKind::Pause,
+        FaultKind::CutLink,
+        FaultKind::Partition,
+        FaultKind::FlappingLink,
+        FaultKind::SlowLink,
+        FaultKind::StalledLink,
+        FaultKind::ConnectionReset,
+        FaultKind::BrokenTransfers,
+        FaultKind::LeaderTransfer,
+        FaultKind::WallClockJump,
+        FaultKind::PowerCut,
+        FaultKind::SyncFails,
+        FaultKind::DiskFull,
+        FaultKind::DiskHang,
+        FaultKind::Damage,
+        FaultKind::SilentLoss,
+        FaultKind::SwappedDirectories,
+        FaultKind::MemoryCorruption,
     ];
 
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Crash => "crash",
-            Kind::Absence => "absence",
-            Kind::Storm => "all crash",
-            Kind::Pause => "pause",
-            Kind::Cut => "cut",
-            Kind::Partition => "partition",
-            Kind::Flap => "flap",
-            Kind::Slow => "slow link",
-            Kind::Stall => "stalled link",
-            Kind::Reset => "reset",
-            Kind::CutTransfers => "cut transfers",
-            Kind::Transfer => "transfer",
-            Kind::Wall => "wall clock jump",
-            Kind::PowerCut => "power cut",
-            Kind::SyncFails => "failed sync",
-            Kind::DiskFull => "full disk",
-            Kind::DiskStall => "stalled disk",
-            Kind::Damage => "damaged log",
-            Kind::Forget => "forgotten log",
-            Kind::Swap => "swapped directories",
-            Kind::Memory => "damaged memory",
+            FaultKind::Crash => "crash",
+            FaultKind::LongCrash => "absence",
+            FaultKind::CrashAll => "all crash",
+            FaultKind::Pause => "pause",
+            FaultKind::CutLink => "cut",
+            FaultKind::Partition => "partition",
+            FaultKind::FlappingLink => "flap",
+            FaultKind::SlowLink => "slow link",
+            FaultKind::StalledLink => "stalled link",
+            FaultKind::ConnectionReset => "reset",
+            FaultKind::BrokenTransfers => "cut transfers",
+            FaultKind::LeaderTransfer => "transfer",
+            FaultKind::WallClockJump => "wall clock jump",
+            FaultKind::PowerCut => "power cut",
+            FaultKind::SyncFails => "failed sync",
+            FaultKind::DiskFull => "full disk",
+            FaultKind::DiskHang => "stalled disk",
+            FaultKind::Damage => "damaged log",
+            FaultKind::SilentLoss => "forgotten log",
+            FaultKind::SwappedDirectories => "swapped directories",
+            FaultKind::MemoryCorruption => "damaged memory",
         }
     }
 }
 
 /// The range of fault durations.
-const LENGTH_MICROS: (u64, u64) = (20_000, 2_000_000);
+const DURATION_MICROS: (u64, u64) = (20_000, 2_000_000);
 
-/// The range of durations for `Kind::Absence`.
-const ABSENCE_MICROS: (u64, u64) = (2_000_000, 6_000_000);
+/// The range of durations for `FaultKind::LongCrash`.
+const LONG_CRASH_MICROS: (u64, u64) = (2_000_000, 6_000_000);
 
-/// `Kind::CutTransfers` lasts this many times as long as other faults.
-const CUTS_TRANSFERS_TIMES: u64 = 4;
+/// `FaultKind::BrokenTransfers` lasts this many times as long as other faults.
+const BROKEN_TRANSFERS_FACTOR: u64 = 4;
 
 /// The range of extra delays on a slow link.
-const SLOW_MICROS: (u64, u64) = (20_000, 400_000);
+const EXTRA_DELAY_MICROS: (u64, u64) = (20_000, 400_000);
 
 impl World {
     /// Injects a random fault of one of the enabled kinds, and schedules the next fault.
-    pub fn fault(&mut self) {
-        if !self.faulty || self.shape.kinds.is_empty() {
+    pub fn inject_random_fault(&mut self) {
+        if !self.faults_enabled || self.params.fault_kinds.is_empty() {
             return;
         }
-        let every = self.shape.fault_every_millis * 1_000;
+        let every = self.params.fault_every_millis * 1_000;
         let wait = self.random.between(every / 2, every * 2);
-        self.after(wait, Action::Fault);
-        let at = self.random.below(self.shape.kinds.len() as u64) as usize;
-        let kind = self.shape.kinds[at];
-        let length = self.random.between(LENGTH_MICROS.0, LENGTH_MICROS.1);
-        let happens = match kind {
-            Kind::Damage | Kind::Forget if !self.memory.tainted.is_empty() => false,
-            Kind::Memory => self.damage_memory(),
-            Kind::Damage => self.damage(length),
-            Kind::Forget => self.make_forget(length),
-            Kind::Swap => self.swap(length),
-            kind => self.passing(kind, length),
+        self.schedule(wait, Action::Fault);
+        let index = self.random.below(self.params.fault_kinds.len() as u64) as usize;
+        let kind = self.params.fault_kinds[index];
+        let duration_micros = self.random.between(DURATION_MICROS.0, DURATION_MICROS.1);
+        let was_injected = match kind {
+            FaultKind::Damage | FaultKind::SilentLoss if !self.memory.tainted.is_empty() => false,
+            FaultKind::MemoryCorruption => self.damage_memory(),
+            FaultKind::Damage => self.inject_damage(duration_micros),
+            FaultKind::SilentLoss => self.inject_silent_loss(duration_micros),
+            FaultKind::SwappedDirectories => self.swap_directories(duration_micros),
+            kind => self.inject_transient_fault(kind, duration_micros),
         };
-        if happens {
+        if was_injected {
             *self.stats.faults.entry(kind.name()).or_default() += 1;
         }
     }
 
     /// Injects a fault that causes no permanent damage. Returns false if there was no suitable
     /// target.
-    fn passing(&mut self, kind: Kind, length: u64) -> bool {
-        let is_of_links = matches!(
+    fn inject_transient_fault(&mut self, kind: FaultKind, duration_micros: u64) -> bool {
+        let is_link_fault = matches!(
             kind,
-            Kind::Cut | Kind::Partition | Kind::Flap | Kind::Slow | Kind::Stall | Kind::Reset
+            FaultKind::CutLink
+                | FaultKind::Partition
+                | FaultKind::FlappingLink
+                | FaultKind::SlowLink
+                | FaultKind::StalledLink
+                | FaultKind::ConnectionReset
         );
-        if is_of_links && self.shape.roles.len() == 1 {
+        if is_link_fault && self.params.roles.len() == 1 {
             return false;
         }
         match kind {
-            Kind::Crash => {
-                let machine = self.any_machine();
-                return self.crash_for(machine, length);
+            FaultKind::Crash => {
+                let machine = self.random_machine();
+                return self.crash_for(machine, duration_micros);
             }
-            Kind::Absence => {
-                let machine = self.any_machine();
-                let length = self.random.between(ABSENCE_MICROS.0, ABSENCE_MICROS.1);
-                return self.crash_for(machine, length);
+            FaultKind::LongCrash => {
+                let machine = self.random_machine();
+                let duration_micros = self.random.between(LONG_CRASH_MICROS.0, LONG_CRASH_MICROS.1);
+                return self.crash_for(machine, duration_micros);
             }
-            Kind::Storm => return self.storm(length),
-            Kind::Pause => return self.pause(length),
-            Kind::Cut => {
-                let both = self.random.per_mille(500);
-                let (from, to) = self.any_link();
-                self.note(&format!("cut {from} -> {to}{}", if both { " and back" } else { "" }));
-                self.cut_for((from, to), length);
-                if both {
-                    self.cut_for((to, from), length);
+            FaultKind::CrashAll => return self.crash_all(duration_micros),
+            FaultKind::Pause => return self.pause_random_process(duration_micros),
+            FaultKind::CutLink => {
+                let is_bidirectional = self.random.per_mille(500);
+                let (from, to) = self.random_link();
+                self.trace(&format!(
+                    "cut {from} -> {to}{}",
+                    if is_bidirectional { " and back" } else { "" }
+                ));
+                self.cut_for((from, to), duration_micros);
+                if is_bidirectional {
+                    self.cut_for((to, from), duration_micros);
                 }
             }
-            Kind::Partition => self.partition(length),
-            Kind::Flap => {
-                let link = self.any_link();
-                let left = self.random.between(3, 20);
-                self.note(&format!("{} -> {} flaps", link.0, link.1));
-                self.flap(link, left, false);
+            FaultKind::Partition => self.partition_network(duration_micros),
+            FaultKind::FlappingLink => {
+                let link = self.random_link();
+                let toggles_left = self.random.between(3, 20);
+                self.trace(&format!("{} -> {} flaps", link.0, link.1));
+                self.flap(link, toggles_left, false);
             }
-            Kind::Slow => {
-                let link = self.any_link();
-                let micros = self.random.between(SLOW_MICROS.0, SLOW_MICROS.1);
-                self.note(&format!("{} -> {} is slower by {micros} µs", link.0, link.1));
-                self.network.slow(link, micros);
-                self.after(length, Action::Quicken(link));
+            FaultKind::SlowLink => {
+                let link = self.random_link();
+                let micros = self.random.between(EXTRA_DELAY_MICROS.0, EXTRA_DELAY_MICROS.1);
+                self.trace(&format!("{} -> {} is slower by {micros} µs", link.0, link.1));
+                self.network.set_extra_delay(link, micros);
+                self.schedule(duration_micros, Action::RemoveExtraDelay(link));
             }
-            Kind::Stall => {
-                let link = self.any_link();
-                self.note(&format!("{} -> {} stalls", link.0, link.1));
+            FaultKind::StalledLink => {
+                let link = self.random_link();
+                self.trace(&format!("{} -> {} stalls", link.0, link.1));
                 self.network.stall(link);
-                self.after(length, Action::Unstall(link));
+                self.schedule(duration_micros, Action::Unstall(link));
             }
-            Kind::Reset => self.reset(length),
-            Kind::CutTransfers => {
-                self.note("connections that carry snapshots break");
-                self.cuts_transfers = self.micros() + CUTS_TRANSFERS_TIMES * length;
+            FaultKind::ConnectionReset => self.reset_random_connection(duration_micros),
+            FaultKind::BrokenTransfers => {
+                self.trace("connections that carry snapshots break");
+                self.break_transfers_until =
+                    self.now_micros() + BROKEN_TRANSFERS_FACTOR * duration_micros;
             }
-            Kind::Transfer => return self.want_leader(),
-            Kind::Wall => {
-                let machine = self.any_machine();
+            FaultKind::LeaderTransfer => return self.request_leader_transfer(),
+            FaultKind::WallClockJump => {
+                let machine = self.random_machine();
                 // The offset is in microseconds, and can amount to years.
                 let offset = self.random.below(1 << 50);
-                self.note(&format!("the time of day of {machine} jumps"));
+                self.trace(&format!("the time of day of {machine} jumps"));
                 self.wall_offsets.insert(machine, offset);
             }
-            Kind::PowerCut | Kind::SyncFails | Kind::DiskFull | Kind::DiskStall => {
-                self.disk_fault(kind, length);
+            FaultKind::PowerCut
+            | FaultKind::SyncFails
+            | FaultKind::DiskFull
+            | FaultKind::DiskHang => {
+                self.inject_disk_fault(kind, duration_micros);
             }
-            Kind::Damage | Kind::Forget | Kind::Swap | Kind::Memory => return false,
+            FaultKind::Damage
+            | FaultKind::SilentLoss
+            | FaultKind::SwappedDirectories
+            | FaultKind::MemoryCorruption => return false,
         }
         true
     }
 
-    fn any_id(&mut self) -> NodeId {
-        NodeId(self.random.between(1, self.shape.roles.len() as u64))
+    fn random_node_id(&mut self) -> NodeId {
+        NodeId(self.random.between(1, self.params.roles.len() as u64))
     }
 
-    fn any_link(&mut self) -> Link {
-        let from = self.any_id();
+    fn random_link(&mut self) -> Link {
+        let from = self.random_node_id();
         // Pick a different node, unless the cluster has only one.
-        let others = (self.shape.roles.len() as u64).saturating_sub(1);
-        let to = (from.0 + self.random.below(others)) % self.shape.roles.len() as u64 + 1;
+        let others = (self.params.roles.len() as u64).saturating_sub(1);
+        let to = (from.0 + self.random.below(others)) % self.params.roles.len() as u64 + 1;
         (from, NodeId(to))
     }
 
-    /// Crashes a machine, and restarts it after `length` microseconds. Returns whether it was
-    /// running.
-    pub fn crash_for(&mut self, machine: Machine, length: u64) -> bool {
+    /// Crashes a machine, and restarts it after `duration_micros` microseconds. Returns whether it
+    /// was running.
+    pub fn crash_for(&mut self, machine: Machine, duration_micros: u64) -> bool {
         if !self.crash(machine) {
             return false;
         }
-        self.after(length, Action::Restart(machine));
+        self.schedule(duration_micros, Action::Restart(machine));
         let others: Vec<Machine> = self.nodes.keys().copied().filter(|at| *at != machine).collect();
         for at in others {
             if self.random.per_mille(500) {
-                self.after(2_000, Action::Evidence { at, about: machine });
+                self.schedule(2_000, Action::ConnectionRefused { at, peer: machine });
             }
         }
         true
     }
 
     /// Crashes all machines at once, and restarts each after a random delay.
-    fn storm(&mut self, length: u64) -> bool {
+    fn crash_all(&mut self, duration_micros: u64) -> bool {
         let machines: Vec<Machine> = self.nodes.keys().copied().collect();
-        let mut anybody = false;
+        let mut has_crashed_any = false;
         for machine in machines {
             if self.crash(machine) {
-                anybody = true;
-                let micros = self.random.below(length / 4);
-                self.after(micros, Action::Restart(machine));
+                has_crashed_any = true;
+                let micros = self.random.below(duration_micros / 4);
+                self.schedule(micros, Action::Restart(machine));
             }
         }
-        anybody
+        has_crashed_any
     }
 
-    fn pause(&mut self, length: u64) -> bool {
-        let machine = self.any_machine();
-        let is_frozen = self.freeze(machine);
-        if is_frozen {
-            self.after(length, Action::Resume(machine));
+    fn pause_random_process(&mut self, duration_micros: u64) -> bool {
+        let machine = self.random_machine();
+        let is_paused = self.pause(machine);
+        if is_paused {
+            self.schedule(duration_micros, Action::Resume(machine));
         }
-        is_frozen
+        is_paused
     }
 
     /// Pauses a process until `resume` is called. Returns false if it was already paused or down.
-    pub fn freeze(&mut self, machine: Machine) -> bool {
+    pub fn pause(&mut self, machine: Machine) -> bool {
         let is_awake = self.is_awake(machine);
         if is_awake {
-            self.note(&format!("pause {machine}"));
+            self.trace(&format!("pause {machine}"));
             self.nodes.get_mut(&machine).unwrap().paused = true;
         }
         is_awake
     }
 
     /// Cuts every link of a machine.
-    pub fn isolate(&mut self, machine: Machine, length: u64) {
-        self.note(&format!("{machine} is cut off"));
+    pub fn isolate(&mut self, machine: Machine, duration_micros: u64) {
+        self.trace(&format!("{machine} is cut off"));
         let others: Vec<Machine> = self.nodes.keys().copied().filter(|at| *at != machine).collect();
         for other in others {
-            self.cut_for((machine, other), length);
-            self.cut_for((other, machine), length);
+            self.cut_for((machine, other), duration_micros);
+            self.cut_for((other, machine), duration_micros);
         }
     }
 
-    pub fn cut_for(&mut self, link: Link, length: u64) {
+    pub fn cut_for(&mut self, link: Link, duration_micros: u64) {
         self.network.cut(link);
-        self.after(length, Action::Mend(link));
+        self.schedule(duration_micros, Action::RestoreLink(link));
     }
 
     /// Applies a random partition. The current leader, if there is one, gets the leader's position
     /// in the partition's layout.
-    fn partition(&mut self, length: u64) {
-        let mut order: Vec<NodeId> = (1..=self.shape.roles.len() as u64).map(NodeId).collect();
-        for at in (1..order.len()).rev() {
-            let other = self.random.below(at as u64 + 1) as usize;
-            order.swap(at, other);
+    fn partition_network(&mut self, duration_micros: u64) {
+        let mut order: Vec<NodeId> = (1..=self.params.roles.len() as u64).map(NodeId).collect();
+        for index in (1..order.len()).rev() {
+            let other = self.random.below(index as u64 + 1) as usize;
+            order.swap(index, other);
         }
         if let Some(leader) = self.newest_leader() {
-            let at = order.iter().position(|id| *id == leader).unwrap_or(0);
-            order.swap(0, at);
+            let index = order.iter().position(|id| *id == leader).unwrap_or(0);
+            order.swap(0, index);
         }
-        let which = self.random.below(Partition::ALL.len() as u64) as usize;
-        let partition = Partition::ALL[which];
-        self.note(&format!("partition {partition:?} over {order:?}"));
+        let choice = self.random.below(Partition::ALL.len() as u64) as usize;
+        let partition = Partition::ALL[choice];
+        self.trace(&format!("partition {partition:?} over {order:?}"));
         for link in partition.cuts(&order) {
-            self.cut_for(link, length);
+            self.cut_for(link, duration_micros);
         }
     }
 
     /// Toggles a flapping link, and schedules the next toggle.
-    pub fn flap(&mut self, link: Link, left: u64, is_cut: bool) {
+    pub fn flap(&mut self, link: Link, toggles_left: u64, is_cut: bool) {
         if is_cut {
-            self.network.mend(link);
+            self.network.restore(link);
         }
-        if left == 0 || !self.faulty {
+        if toggles_left == 0 || !self.faults_enabled {
             return;
         }
         if !is_cut {
             self.network.cut(link);
         }
         let micros = self.random.between(5_000, 150_000);
-        self.after(micros, Action::Flap { link, left: left - 1, is_cut: !is_cut });
+        self.schedule(
+            micros,
+            Action::Flap { link, toggles_left: toggles_left - 1, is_cut: !is_cut },
+        );
     }
 
-    fn reset(&mut self, length: u64) {
-        let link = self.any_link();
-        self.sever(link, length / 20);
+    fn reset_random_connection(&mut self, duration_micros: u64) {
+        let link = self.random_link();
+        self.break_connection(link, duration_micros / 20);
     }
 
     /// Breaks a connection, and re-establishes it after `micros`.
-    pub fn sever(&mut self, (at, peer): Link, micros: u64) {
+    pub fn break_connection(&mut self, (at, peer): Link, micros: u64) {
         let refused = self.random.per_mille(200);
-        self.note(&format!("the connection of {at} and {peer} breaks"));
+        self.trace(&format!("the connection of {at} and {peer} breaks"));
         let error = "connection reset by peer".to_owned();
-        self.event(at, Event::LinkDown { peer, refused, error: error.clone() });
-        self.event(peer, Event::LinkDown { peer: at, refused: false, error });
+        self.deliver_event(at, Event::LinkDown { peer, refused, error: error.clone() });
+        self.deliver_event(peer, Event::LinkDown { peer: at, refused: false, error });
         for link in [(at, peer), (peer, at)] {
             self.cut_for(link, micros);
-            self.after(micros, Action::LinkUp(link));
+            self.schedule(micros, Action::LinkUp(link));
         }
     }
 
-    fn want_leader(&mut self) -> bool {
-        let machine = self.any_machine();
+    fn request_leader_transfer(&mut self) -> bool {
+        let machine = self.random_machine();
         if !self.is_awake(machine) {
             return false;
         }
-        let to = self.random.per_mille(500).then(|| self.any_id());
-        self.note(&format!("{machine} asks for another leader"));
-        let deadline = self.deadline(machine);
+        let to = self.random.per_mille(500).then(|| self.random_node_id());
+        self.trace(&format!("{machine} asks for another leader"));
+        let deadline = self.default_deadline(machine);
         let transfer = Transfer { to, deadline, reply: Box::new(|_| ()) };
-        self.event(machine, Event::Transfer(transfer));
+        self.deliver_event(machine, Event::Transfer(transfer));
         true
     }
 }

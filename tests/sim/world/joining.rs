@@ -12,33 +12,35 @@ const STEP_MICROS: (u64, u64) = (50_000, 500_000);
 
 impl World {
     /// An operator takes the next step for one of the joining nodes.
-    pub fn join(&mut self) {
-        if !self.faulty {
+    pub fn step_joining(&mut self) {
+        if !self.faults_enabled {
             return;
         }
         let wait = self.random.between(STEP_MICROS.0, STEP_MICROS.1);
-        self.after(wait, Action::Join);
-        let id = NodeId(self.shape.roles.len() as u64 - self.random.below(self.shape.joining));
+        self.schedule(wait, Action::JoinStep);
+        let id =
+            NodeId(self.params.roles.len() as u64 - self.random.below(self.params.joining_nodes));
         let name = format!("node{}", id.0);
-        let has = self.checks.members.newest().1.member(id).map(|member| RoleSet::of(member.roles));
+        let roles =
+            self.checks.members.newest().1.member(id).map(|member| RoleSet::of(member.roles));
         let all = RoleSet { proposer: true, acceptor: true, learner: true };
-        let change = match has {
+        let change = match roles {
             None => MemberChange::Add { address: format!("{name}:1"), name, id },
-            Some(has) if !has.learner => {
-                MemberChange::Promote { name, to: RoleSet { learner: true, ..has } }
+            Some(roles) if !roles.learner => {
+                MemberChange::Promote { name, to: RoleSet { learner: true, ..roles } }
             }
-            Some(has) if has != all => MemberChange::Promote { name, to: all },
+            Some(roles) if roles != all => MemberChange::Promote { name, to: all },
             Some(_) => return,
         };
-        let machine = self.any_machine();
+        let machine = self.random_machine();
         if self.is_up(machine) {
-            self.ask_for(machine, change);
+            self.request_change(machine, change);
         }
     }
 
     /// Returns how many of the joining nodes have become voters.
-    pub fn joined(&self) -> u64 {
-        let founders = self.shape.roles.len() as u64 - self.shape.joining;
-        self.checks.members.newest().1.acceptors().filter(|id| id.0 > founders).count() as u64
+    pub fn joined_voters(&self) -> u64 {
+        let initial_count = self.params.roles.len() as u64 - self.params.joining_nodes;
+        self.checks.members.newest().1.acceptors().filter(|id| id.0 > initial_count).count() as u64
     }
 }

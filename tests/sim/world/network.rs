@@ -37,7 +37,7 @@ use support::random::Random;
 pub type Link = (NodeId, NodeId);
 
 /// The most messages that a stalled link buffers. Further messages are dropped.
-const HELD_MAX: usize = 2_000;
+const BUFFERED_MAX: usize = 2_000;
 
 /// A placeholder for the remote end of a shared uplink or downlink.
 const ANY_NODE: NodeId = NodeId(0);
@@ -73,19 +73,19 @@ impl Partition {
     pub fn cuts(self, order: &[NodeId]) -> BTreeSet<Link> {
         let count = order.len();
         let quorum = count / 2 + 1;
-        let middle = count - 1;
+        let hub = count - 1;
         let half = count / 2;
         // Build the chain, with the leader at one end and the hub in the middle.
-        let mut line: Vec<usize> = (0..middle).collect();
-        line.insert(middle.div_ceil(2), middle);
-        let place = |at: usize| line.iter().position(|x| *x == at).unwrap_or(0);
+        let mut chain: Vec<usize> = (0..hub).collect();
+        chain.insert(hub.div_ceil(2), hub);
+        let position = |node: usize| chain.iter().position(|other| *other == node).unwrap_or(0);
         let connects = |a: usize, b: usize| match self {
             Partition::Split => (a < half) == (b < half),
             Partition::Ring => a.abs_diff(b) == 1 || a.abs_diff(b) == count - 1,
-            Partition::Star | Partition::QuorumLoss => a == middle || b == middle,
-            Partition::Bridge => a == middle || b == middle || (a < half) == (b < half),
-            Partition::Constrained => (a == middle || b == middle) && a != 0 && b != 0,
-            Partition::Chained => place(a).abs_diff(place(b)) <= (quorum - 1).div_ceil(2),
+            Partition::Star | Partition::QuorumLoss => a == hub || b == hub,
+            Partition::Bridge => a == hub || b == hub || (a < half) == (b < half),
+            Partition::Constrained => (a == hub || b == hub) && a != 0 && b != 0,
+            Partition::Chained => position(a).abs_diff(position(b)) <= (quorum - 1).div_ceil(2),
         };
         let mut cuts = BTreeSet::new();
         for a in 0..count {
@@ -100,10 +100,10 @@ impl Partition {
 }
 
 /// What a link does to a message.
-pub enum Fate {
+pub enum Delivery {
     Lost,
     /// Buffered until the stall ends.
-    Held,
+    Buffered,
     /// Delivered once for each delay, given in microseconds.
     Arrives(Vec<u64>),
 }
@@ -114,27 +114,27 @@ pub struct Network {
     /// The number of active faults that cut each link.
     cuts: BTreeMap<Link, u32>,
     /// The base latency of each link in microseconds. Healing does not reset it.
-    distances: BTreeMap<Link, u64>,
+    latencies: BTreeMap<Link, u64>,
     /// The extra latency that a fault adds to each link, in microseconds.
-    slow: BTreeMap<Link, u64>,
+    extra_delays: BTreeMap<Link, u64>,
     /// For each stalled link, the number of active faults and the buffered messages.
     stalled: BTreeMap<Link, (u32, Vec<PeerMessage>)>,
     /// The arrival time of each lane's last message, used to preserve order when reordering is off.
-    arrivals: BTreeMap<(Link, Lane), u64>,
+    last_arrivals: BTreeMap<(Link, Lane), u64>,
     /// The time at which each lane's send queue becomes empty.
-    sent: BTreeMap<(Link, Lane), u64>,
+    queue_ends: BTreeMap<(Link, Lane), u64>,
     /// The time at which each bulk lane finishes sending its last Paxos message.
-    sends_until: BTreeMap<Link, u64>,
-    /// Like `sends_until`, but for the padding messages with which nodes probe a link.
-    pads_until: BTreeMap<Link, u64>,
+    paxos_send_ends: BTreeMap<Link, u64>,
+    /// Like `paxos_send_ends`, but for the padding messages with which nodes probe a link.
+    padding_send_ends: BTreeMap<Link, u64>,
     /// The bandwidth of each throttled downlink, in bytes per second.
-    pub thin_lines: BTreeMap<NodeId, u64>,
+    pub downlink_limits: BTreeMap<NodeId, u64>,
     /// The total bytes queued on each throttled downlink.
-    pub thin_line_bytes: BTreeMap<NodeId, u64>,
+    pub downlink_bytes: BTreeMap<NodeId, u64>,
     /// The bandwidth of each throttled uplink, in bytes per second.
-    pub thin_uplinks: BTreeMap<NodeId, u64>,
+    pub uplink_limits: BTreeMap<NodeId, u64>,
     /// The total bytes queued on each throttled uplink.
-    pub thin_uplink_bytes: BTreeMap<NodeId, u64>,
+    pub uplink_bytes: BTreeMap<NodeId, u64>,
     /// The longest time that consensus messages wait behind bulk traffic, which models a router's
     /// queue.
     pub router_queue_micros: u64,
@@ -144,12 +144,12 @@ pub struct Network {
     /// A node that cannot observe partially received messages.
     pub hides_bytes_from: Option<NodeId>,
     pub lost: u64,
-    pub doubled: u64,
+    pub duplicated: u64,
     pub delivered: u64,
 }
 
 /// The conditions that apply to all links.
-pub struct Weather {
+pub struct LinkConditions {
     pub loss_per_mille: u64,
     pub duplicate_per_mille: u64,
     pub delay_max_micros: u64,
@@ -159,7 +159,7 @@ pub struct Weather {
 }
 
 /// A message with its encoded size and its lane.
-pub struct Parcel<'a> {
+pub struct Outgoing<'a> {
     /// `None` for health reports and probes, which `reports.rs` handles.
     pub message: Option<&'a PeerMessage>,
     pub bytes: usize,
@@ -171,68 +171,72 @@ impl Network {
     pub fn send(
         &mut self,
         link: Link,
-        parcel: &Parcel<'_>,
+        outgoing: &Outgoing<'_>,
         now: u64,
-        weather: &Weather,
+        conditions: &LinkConditions,
         random: &mut Random,
-    ) -> Fate {
-        let is_fetched =
-            matches!(parcel.message, Some(PeerMessage::Paxos(Message::Statement(Fetched { .. }))));
+    ) -> Delivery {
+        let is_fetched = matches!(
+            outgoing.message,
+            Some(PeerMessage::Paxos(Message::Statement(Fetched { .. })))
+        );
         let is_withheld = is_fetched && self.withholds_log_from == Some(link.1);
-        let is_large = parcel.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
+        let is_large = outgoing.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
         if self.cuts.contains_key(&link) || is_withheld || is_large {
             self.lost += 1;
-            return Fate::Lost;
+            return Delivery::Lost;
         }
-        if let Some((_, held)) = self.stalled.get_mut(&link) {
-            if held.len() >= HELD_MAX {
+        if let Some((_, buffered)) = self.stalled.get_mut(&link) {
+            if buffered.len() >= BUFFERED_MAX {
                 self.lost += 1;
-                return Fate::Lost;
+                return Delivery::Lost;
             }
-            held.extend(parcel.message.cloned());
-            return Fate::Held;
+            buffered.extend(outgoing.message.cloned());
+            return Delivery::Buffered;
         }
-        if random.per_mille(weather.loss_per_mille) {
+        if random.per_mille(conditions.loss_per_mille) {
             self.lost += 1;
-            return Fate::Lost;
+            return Delivery::Lost;
         }
-        let twice = random.per_mille(weather.duplicate_per_mille);
-        self.doubled += u64::from(twice);
-        let Some(sending) = self.queue(link, parcel, now, weather.bytes_per_second) else {
+        let is_duplicated = random.per_mille(conditions.duplicate_per_mille);
+        self.duplicated += u64::from(is_duplicated);
+        let Some(send_micros) = self.queue(link, outgoing, now, conditions.bytes_per_second) else {
             self.lost += 1;
-            return Fate::Lost;
+            return Delivery::Lost;
         };
-        match (parcel.lane, parcel.message) {
+        match (outgoing.lane, outgoing.message) {
             (Lane::Bulk, Some(PeerMessage::Paxos(_))) => {
-                _ = self.sends_until.insert(link, now + sending)
+                _ = self.paxos_send_ends.insert(link, now + send_micros)
             }
-            (Lane::Bulk, None) => _ = self.pads_until.insert(link, now + sending),
+            (Lane::Bulk, None) => _ = self.padding_send_ends.insert(link, now + send_micros),
             _ => {}
         }
-        let added = [&self.slow, &self.distances].into_iter().filter_map(|it| it.get(&link));
-        let extra = sending + added.sum::<u64>();
-        let delays = (0..1 + u64::from(twice)).map(|_| {
-            let micros = random.between(30, weather.delay_max_micros) + extra;
-            if weather.reorders {
+        let added = [&self.extra_delays, &self.latencies]
+            .into_iter()
+            .filter_map(|delays| delays.get(&link));
+        let extra = send_micros + added.sum::<u64>();
+        let delays = (0..1 + u64::from(is_duplicated)).map(|_| {
+            let micros = random.between(30, conditions.delay_max_micros) + extra;
+            if conditions.reorders {
                 return micros;
             }
-            let arrival = self.arrivals.entry((link, parcel.lane)).or_default();
+            let arrival = self.last_arrivals.entry((link, outgoing.lane)).or_default();
             *arrival = (*arrival).max(now + micros);
             *arrival - now
         });
-        Fate::Arrives(delays.collect())
+        Delivery::Arrives(delays.collect())
     }
 
     /// Returns the bottleneck of a link (a shared downlink, a shared uplink or the link itself) and
     /// its bandwidth, or `None` if bandwidth is unlimited.
-    fn line(&self, link: Link, bytes_per_second: Option<u64>) -> Option<(Link, u64)> {
-        let thin = self.thin_lines.get(&link.1).map(|rate| ((ANY_NODE, link.1), *rate));
-        let uplink = self.thin_uplinks.get(&link.0).map(|rate| ((link.0, ANY_NODE), *rate));
-        thin.or(uplink).or(bytes_per_second.map(|rate| (link, rate)))
+    fn bottleneck(&self, link: Link, bytes_per_second: Option<u64>) -> Option<(Link, u64)> {
+        let downlink = self.downlink_limits.get(&link.1).map(|rate| ((ANY_NODE, link.1), *rate));
+        let uplink = self.uplink_limits.get(&link.0).map(|rate| ((link.0, ANY_NODE), *rate));
+        downlink.or(uplink).or(bytes_per_second.map(|rate| (link, rate)))
     }
 
     /// Returns the progress that a node observes on its bulk lanes to and from a peer.
-    pub fn bulk_lane(&self, (at, peer): Link, is_peer_awake: bool, now: u64) -> BulkLane {
+    pub fn bulk_lane(&self, (node, peer): Link, is_peer_awake: bool, now: u64) -> BulkLane {
         let is_blocked = |link| {
             self.cuts.contains_key(&link)
                 || self.stalled.contains_key(&link)
@@ -242,17 +246,19 @@ impl Network {
         // Acknowledgements are small, so they get back even if the reverse link loses large
         // packets.
         let is_stalled =
-            !is_peer_awake || is_blocked((at, peer)) || self.cuts.contains_key(&(peer, at));
-        let end = |link| self.sends_until.get(&link).max(self.pads_until.get(&link)).copied();
-        lane.is_waiting = is_stalled || end((at, peer)) > Some(now);
+            !is_peer_awake || is_blocked((node, peer)) || self.cuts.contains_key(&(peer, node));
+        let end =
+            |link| self.paxos_send_ends.get(&link).max(self.padding_send_ends.get(&link)).copied();
+        lane.is_waiting = is_stalled || end((node, peer)) > Some(now);
         // Nodes only check whether these counters increase, so timestamps can stand in for the
         // counts.
         lane.receipts = if is_stalled { 0 } else { now };
-        if self.hides_bytes_from != Some(at) {
-            lane.received_bytes = self.sends_until.get(&(peer, at)).map_or(0, |end| now.min(*end));
+        if self.hides_bytes_from != Some(node) {
+            lane.received_bytes =
+                self.paxos_send_ends.get(&(peer, node)).map_or(0, |end| now.min(*end));
         }
-        if is_peer_awake && !is_blocked((peer, at)) {
-            lane.socket_bytes = end((peer, at)).map_or(0, |end| now.min(end));
+        if is_peer_awake && !is_blocked((peer, node)) {
+            lane.socket_bytes = end((peer, node)).map_or(0, |end| now.min(end));
         }
         lane
     }
@@ -262,81 +268,81 @@ impl Network {
     fn queue(
         &mut self,
         link: Link,
-        parcel: &Parcel<'_>,
+        outgoing: &Outgoing<'_>,
         now: u64,
         bytes_per_second: Option<u64>,
     ) -> Option<u64> {
-        let Some((link, rate)) = self.line(link, bytes_per_second) else { return Some(0) };
-        let took = parcel.bytes as u64 * 1_000_000 / rate;
-        let ends = |lane| self.sent.get(&(link, lane)).copied().unwrap_or(0).max(now);
-        let (urgent, bulk) = (ends(Lane::Consensus), ends(Lane::Bulk));
+        let Some((link, rate)) = self.bottleneck(link, bytes_per_second) else { return Some(0) };
+        let send_micros = outgoing.bytes as u64 * 1_000_000 / rate;
+        let end_of = |lane| self.queue_ends.get(&(link, lane)).copied().unwrap_or(0).max(now);
+        let (consensus_end, bulk_end) = (end_of(Lane::Consensus), end_of(Lane::Bulk));
         // Snapshots and other bulk messages share the remaining bandwidth in FIFO order.
-        let (lane, begins) = match parcel.lane {
-            Lane::Consensus => (Lane::Consensus, urgent),
-            Lane::Bulk | Lane::Snapshots => (Lane::Bulk, bulk.max(urgent)),
+        let (lane, start) = match outgoing.lane {
+            Lane::Consensus => (Lane::Consensus, consensus_end),
+            Lane::Bulk | Lane::Snapshots => (Lane::Bulk, bulk_end.max(consensus_end)),
         };
-        let waiting = (begins - now) * rate / 1_000_000;
-        if waiting > Settings::default().outbox_bytes_max as u64 {
+        let queued_bytes = (start - now) * rate / 1_000_000;
+        if queued_bytes > Settings::default().outbox_bytes_max as u64 {
             return None;
         }
-        self.sent.insert((link, lane), begins + took);
+        self.queue_ends.insert((link, lane), start + send_micros);
         if link.0 == ANY_NODE {
-            *self.thin_line_bytes.entry(link.1).or_default() += parcel.bytes as u64;
+            *self.downlink_bytes.entry(link.1).or_default() += outgoing.bytes as u64;
         } else if link.1 == ANY_NODE {
-            *self.thin_uplink_bytes.entry(link.0).or_default() += parcel.bytes as u64;
+            *self.uplink_bytes.entry(link.0).or_default() += outgoing.bytes as u64;
         }
-        if parcel.lane == Lane::Consensus && bulk > now {
-            self.sent.insert((link, Lane::Bulk), bulk + took);
-            return Some(begins + took - now + self.router_queue_micros.min(bulk - now));
+        if outgoing.lane == Lane::Consensus && bulk_end > now {
+            self.queue_ends.insert((link, Lane::Bulk), bulk_end + send_micros);
+            return Some(start + send_micros - now + self.router_queue_micros.min(bulk_end - now));
         }
-        Some(begins + took - now)
+        Some(start + send_micros - now)
     }
 
     /// Returns the time at which the sender's queue for a link becomes empty. One receive window of
     /// data counts as in flight instead of queued.
     pub fn queued_until(&self, link: Link, bytes_per_second: Option<u64>) -> u64 {
-        let Some((link, rate)) = self.line(link, bytes_per_second) else { return 0 };
-        let under_way = u64::from(WINDOW_BYTES) * 1_000_000 / rate;
-        let ends = [Lane::Consensus, Lane::Bulk].map(|lane| self.sent.get(&(link, lane)));
+        let Some((link, rate)) = self.bottleneck(link, bytes_per_second) else { return 0 };
+        let in_flight_micros = u64::from(WINDOW_BYTES) * 1_000_000 / rate;
+        let ends = [Lane::Consensus, Lane::Bulk].map(|lane| self.queue_ends.get(&(link, lane)));
         let last = ends.into_iter().flatten().max().copied().unwrap_or(0);
-        last.saturating_sub(under_way)
+        last.saturating_sub(in_flight_micros)
     }
 
     /// Removes the throttling of all uplinks and downlinks. Messages in flight still arrive late,
     /// so newer messages may overtake them.
-    pub fn widen_lines(&mut self) {
-        self.thin_lines.clear();
-        self.thin_uplinks.clear();
-        self.sent.clear();
-        self.arrivals.clear();
-        self.sends_until.clear();
+    pub fn remove_bandwidth_limits(&mut self) {
+        self.downlink_limits.clear();
+        self.uplink_limits.clear();
+        self.queue_ends.clear();
+        self.last_arrivals.clear();
+        self.paxos_send_ends.clear();
     }
 
-    /// Cuts a link. Each call must be undone by one call to `mend`.
+    /// Cuts a link. Each call must be undone by one call to `restore`.
     pub fn cut(&mut self, link: Link) {
         *self.cuts.entry(link).or_default() += 1;
     }
 
-    pub fn mend(&mut self, link: Link) {
-        if let Some(times) = self.cuts.get_mut(&link) {
-            *times -= 1;
-            if *times == 0 {
+    pub fn restore(&mut self, link: Link) {
+        if let Some(faults) = self.cuts.get_mut(&link) {
+            *faults -= 1;
+            if *faults == 0 {
                 self.cuts.remove(&link);
             }
         }
     }
 
     /// Sets the round trip between two nodes.
-    pub fn set_distance(&mut self, (one, other): Link, millis: u64) {
-        self.distances.extend([((one, other), millis * 500), ((other, one), millis * 500)]);
+    pub fn set_round_trip(&mut self, (one, other): Link, millis: u64) {
+        self.latencies.extend([((one, other), millis * 500), ((other, one), millis * 500)]);
     }
 
-    pub fn slow(&mut self, link: Link, micros: u64) {
-        self.slow.insert(link, micros);
+    pub fn set_extra_delay(&mut self, link: Link, micros: u64) {
+        self.extra_delays.insert(link, micros);
     }
 
-    pub fn quicken(&mut self, link: Link) {
-        self.slow.remove(&link);
+    pub fn remove_extra_delay(&mut self, link: Link) {
+        self.extra_delays.remove(&link);
     }
 
     pub fn stall(&mut self, link: Link) {
@@ -345,21 +351,21 @@ impl Network {
 
     /// Ends one stall of a link. If no other stall is active, returns the buffered messages.
     pub fn unstall(&mut self, link: Link) -> Vec<PeerMessage> {
-        let Some((times, _)) = self.stalled.get_mut(&link) else { return Vec::new() };
-        *times -= 1;
-        if *times > 0 {
+        let Some((faults, _)) = self.stalled.get_mut(&link) else { return Vec::new() };
+        *faults -= 1;
+        if *faults > 0 {
             return Vec::new();
         }
-        self.stalled.remove(&link).map_or(Vec::new(), |(_, held)| held)
+        self.stalled.remove(&link).map_or(Vec::new(), |(_, buffered)| buffered)
     }
 
     /// Ends all cuts, extra delays and stalls. Returns the messages that stalled links had
     /// buffered.
     pub fn heal(&mut self) -> Vec<(Link, Vec<PeerMessage>)> {
         self.cuts.clear();
-        self.slow.clear();
+        self.extra_delays.clear();
         let stalled = std::mem::take(&mut self.stalled);
-        stalled.into_iter().map(|(link, (_, held))| (link, held)).collect()
+        stalled.into_iter().map(|(link, (_, buffered))| (link, buffered)).collect()
     }
 }
 
@@ -367,27 +373,27 @@ impl Network {
 pub mod tests {
     use super::*;
 
-    fn reaches(partition: Partition, count: u64) -> Vec<usize> {
+    fn reachable_counts(partition: Partition, count: u64) -> Vec<usize> {
         let order: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let cuts = partition.cuts(&order);
         let linked = |a: NodeId, b: NodeId| !cuts.contains(&(a, b));
         order.iter().map(|a| order.iter().filter(|b| linked(*a, **b)).count()).collect()
     }
 
-    pub fn the_named_partitions_leave_a_node_that_reaches_a_quorum() {
+    pub fn each_partition_keeps_the_intended_links() {
         for count in [3, 5, 7] {
             let quorum = count as usize / 2 + 1;
-            let loss = reaches(Partition::QuorumLoss, count);
+            let loss = reachable_counts(Partition::QuorumLoss, count);
             assert_eq!(loss[count as usize - 1], count as usize);
             assert!(loss[0] == 2, "the leader reaches the one in the middle only");
-            let constrained = reaches(Partition::Constrained, count);
+            let constrained = reachable_counts(Partition::Constrained, count);
             assert_eq!((constrained[0], *constrained.last().unwrap()), (1, count as usize - 1));
-            let chained = reaches(Partition::Chained, count);
+            let chained = reachable_counts(Partition::Chained, count);
             assert!(chained[count as usize - 1] >= quorum, "{count}: {chained:?}");
             assert!(chained[0] <= quorum, "{count}: {chained:?}");
         }
-        assert_eq!(reaches(Partition::Split, 5), [2, 2, 3, 3, 3]);
-        assert_eq!(reaches(Partition::Ring, 5), [3; 5]);
-        assert_eq!(reaches(Partition::Bridge, 5), [3, 3, 3, 3, 5]);
+        assert_eq!(reachable_counts(Partition::Split, 5), [2, 2, 3, 3, 3]);
+        assert_eq!(reachable_counts(Partition::Ring, 5), [3; 5]);
+        assert_eq!(reachable_counts(Partition::Bridge, 5), [3, 3, 3, 3, 5]);
     }
 }

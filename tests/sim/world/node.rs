@@ -31,16 +31,16 @@ use std::time::Duration;
 
 use crate::scenarios::members::addresses::is_right;
 use crate::world::disk::SimDisk;
-use crate::world::shape::{Shape, Speed};
-use crate::world::tap::{Appended, Tap, Waited};
+use crate::world::params::{CpuSpeed, Params};
+use crate::world::recording_log::{AppendedRecords, BlockingReadFlag, RecordingLog};
 use support::random::Random;
 
-pub type SimDriver = Driver<Tap<DiskLog>, SimPeers, SimClock>;
+pub type SimDriver = Driver<RecordingLog<DiskLog>, SimPeers, SimRuntime>;
 pub type Outbox = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;
 
 /// Buffers the driver's outgoing messages for the simulator. The flag is set if the peers' protocol
 /// supports health reports.
-pub struct SimPeers(Outbox, Arc<Clocks>, bool);
+pub struct SimPeers(Outbox, Arc<MachineState>, bool);
 
 impl Peers for SimPeers {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
@@ -79,8 +79,8 @@ impl Peers for SimPeers {
     }
 
     fn backlogged(&self) -> BTreeSet<NodeId> {
-        let now = self.1.true_micros.load(Ordering::Relaxed);
-        let queues = self.1.queues.lock().unwrap();
+        let now = self.1.simulation_micros.load(Ordering::Relaxed);
+        let queues = self.1.queued_until.lock().unwrap();
         queues.iter().filter(|(_, until)| **until > now).map(|(peer, _)| *peer).collect()
     }
 }
@@ -88,13 +88,13 @@ impl Peers for SimPeers {
 /// The clocks and link state of a machine, which the simulator updates before it delivers events.
 /// The monotonic clock may drift, and the wall clock may jump.
 #[derive(Default)]
-pub struct Clocks {
+pub struct MachineState {
     pub monotonic_micros: AtomicU64,
     pub wall_micros: AtomicU64,
     /// The simulation time, without drift.
-    pub true_micros: AtomicU64,
+    pub simulation_micros: AtomicU64,
     /// The simulation time at which the send queue for each peer becomes empty.
-    queues: Mutex<BTreeMap<NodeId, u64>>,
+    queued_until: Mutex<BTreeMap<NodeId, u64>>,
     /// The progress of each peer's connection for large messages. It is updated before each tick if
     /// bandwidth is limited.
     pub lanes: Mutex<BTreeMap<NodeId, BulkLane>>,
@@ -102,10 +102,10 @@ pub struct Clocks {
     pub reports: Mutex<Vec<(NodeId, PeerMessage)>>,
 }
 
-impl Clocks {
-    pub fn queued_until(&self, peer: NodeId, micros: u64) {
+impl MachineState {
+    pub fn set_queued_until(&self, peer: NodeId, micros: u64) {
         if micros > 0 {
-            self.queues.lock().unwrap().insert(peer, micros);
+            self.queued_until.lock().unwrap().insert(peer, micros);
         }
     }
 }
@@ -117,21 +117,21 @@ pub enum Offloaded {
 }
 
 /// The machine's clock, counted from the node's start.
-pub struct SimClock {
-    clocks: Arc<Clocks>,
+pub struct SimRuntime {
+    state: Arc<MachineState>,
     started_micros: u64,
     random: Random,
     offloaded: Arc<Mutex<Vec<Offloaded>>>,
 }
 
-impl World for SimClock {
+impl World for SimRuntime {
     fn now(&self) -> Duration {
-        let now = self.clocks.monotonic_micros.load(Ordering::Relaxed);
+        let now = self.state.monotonic_micros.load(Ordering::Relaxed);
         Duration::from_micros(now - self.started_micros)
     }
 
     fn wall(&self) -> Duration {
-        Duration::from_micros(self.clocks.wall_micros.load(Ordering::Relaxed))
+        Duration::from_micros(self.state.wall_micros.load(Ordering::Relaxed))
     }
 
     fn random(&mut self) -> u64 {
@@ -148,13 +148,13 @@ impl World for SimClock {
 }
 
 /// The cluster's name.
-const CLUSTER: &str = "sim";
+const CLUSTER_NAME: &str = "sim";
 
 /// The log directory.
-pub const LOG: &str = "/log";
+pub const LOG_DIRECTORY: &str = "/log";
 
 /// The snapshot directory.
-pub const SNAPSHOTS: &str = "/store";
+pub const SNAPSHOT_DIRECTORY: &str = "/store";
 
 /// Why a process cannot start.
 #[derive(Debug)]
@@ -166,7 +166,7 @@ pub enum StartError {
 
 impl StartError {
     /// Returns whether the error may be transient, so that a retry could succeed.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             StartError::Log(error) => matches!(error, LogError::Io { .. }),
             StartError::Snapshots(error) => matches!(error, SnapshotError::Io { .. }),
@@ -189,51 +189,51 @@ pub struct SimNode {
     pub id: NodeId,
     pub disk: SimDisk,
     settings: LogSettings,
-    /// This field and the next two are copied from [`Shape`].
+    /// This field and the next two are copied from [`Params`].
     snapshot_after: u64,
-    part_bytes: usize,
+    snapshot_chunk_bytes: usize,
     large_stores: bool,
     /// Whether health reports are sent. The protocol of older releases has none.
     has_reports: bool,
-    speed: Speed,
+    speed: CpuSpeed,
     /// The node's voter identity in the initial configuration.
     pub generation: Option<VoterGeneration>,
     pub driver: Option<SimDriver>,
     /// The log writer, which the simulator runs one step at a time.
     pub writer: Option<Writer>,
     /// Whether the writer's next step is scheduled.
-    pub writing: bool,
+    pub is_writer_scheduled: bool,
     /// The log segments that the current process still has to delete.
     pub removals: Vec<Removal>,
     /// The reader that serves log entries to peers, which the simulator runs one step at a time.
     pub reader: Option<Reader>,
     /// Whether the reader's next step is scheduled.
-    pub reading: bool,
+    pub is_reader_scheduled: bool,
     /// The snapshot worker, which the simulator runs one step at a time.
     pub snapshots: Option<SnapshotWorker>,
     /// Whether the snapshot worker's next step is scheduled.
-    pub snapshotting: bool,
+    pub is_snapshot_scheduled: bool,
     /// How far the snapshot worker's clock has been moved ahead.
-    pub skipped: Duration,
+    pub snapshot_clock_offset: Duration,
     /// Whether the driver has made a blocking disk read.
-    pub waited: Waited,
+    pub made_blocking_read: BlockingReadFlag,
     /// Whether the end of the current batch of events is scheduled.
-    pub gathers: bool,
+    pub is_batch_open: bool,
     /// Whether the process is still busy with its last event loop iteration.
     pub is_busy: bool,
     /// The background tasks that the simulator has not started yet. `threads` counts the running
     /// tasks.
     pub offloaded: Arc<Mutex<Vec<Offloaded>>>,
-    pub threads: u64,
+    pub running_threads: u64,
     /// The simulation time of the writer's last step, in microseconds.
-    pub wrote_at: u64,
+    pub last_write_micros: u64,
     pub outbox: Outbox,
-    pub clocks: Arc<Clocks>,
+    pub state: Arc<MachineState>,
     /// The appended records that the checks have not seen yet.
-    pub appended: Appended,
+    pub appended: AppendedRecords,
     /// Incremented at every start and kill, so that events scheduled for an earlier process are
     /// ignored.
-    pub life: u64,
+    pub process_id: u64,
     pub paused: bool,
     /// The number of forwarded reads since the process started. It provides their tokens.
     pub lookups: u64,
@@ -254,37 +254,37 @@ impl SimNode {
         id: NodeId,
         generation: Option<VoterGeneration>,
         disk: SimDisk,
-        shape: &Shape,
+        params: &Params,
     ) -> SimNode {
         SimNode {
             id,
             disk,
-            settings: LogSettings { segment_bytes: shape.segment_bytes },
-            snapshot_after: shape.snapshot_after,
-            part_bytes: shape.part_bytes,
-            large_stores: shape.large_stores,
-            has_reports: !shape.has_old_protocol(),
-            speed: shape.speed,
+            settings: LogSettings { segment_bytes: params.segment_bytes },
+            snapshot_after: params.snapshot_after,
+            snapshot_chunk_bytes: params.snapshot_chunk_bytes,
+            large_stores: params.large_stores,
+            has_reports: !params.has_old_protocol(),
+            speed: params.speed,
             generation,
             driver: None,
             writer: None,
-            writing: false,
+            is_writer_scheduled: false,
             removals: Vec::new(),
             reader: None,
-            reading: false,
+            is_reader_scheduled: false,
             snapshots: None,
-            snapshotting: false,
-            skipped: Duration::ZERO,
-            waited: Waited::default(),
-            gathers: false,
+            is_snapshot_scheduled: false,
+            snapshot_clock_offset: Duration::ZERO,
+            made_blocking_read: BlockingReadFlag::default(),
+            is_batch_open: false,
             is_busy: false,
             offloaded: Arc::default(),
-            threads: 0,
-            wrote_at: 0,
+            running_threads: 0,
+            last_write_micros: 0,
             outbox: Outbox::default(),
-            clocks: Arc::default(),
-            appended: Appended::default(),
-            life: 0,
+            state: Arc::default(),
+            appended: AppendedRecords::default(),
+            process_id: 0,
             paused: false,
             lookups: 0,
             metrics: ConsensusMetrics::default(),
@@ -294,11 +294,11 @@ impl SimNode {
 
     /// Opens the log as a starting process does, including crash recovery.
     pub(super) fn open(&self) -> Result<OpenLog, LogError> {
-        let owner = LogOwner { cluster_name: CLUSTER.to_owned(), node: self.id };
-        let beat = Watchdog::default().watch(watched());
+        let owner = LogOwner { cluster_name: CLUSTER_NAME.to_owned(), node: self.id };
+        let heartbeat = Watchdog::default().watch(watched());
         let storage = Arc::new(self.disk.clone());
         let metrics = LogMetrics::default();
-        open_stepped(Path::new(LOG), owner, self.settings, storage, metrics, beat)
+        open_stepped(Path::new(LOG_DIRECTORY), owner, self.settings, storage, metrics, heartbeat)
     }
 
     /// Opens the snapshots that belong to the recovered log, as a starting process does.
@@ -308,7 +308,7 @@ impl SimNode {
         };
         let members = recovered.members();
         let keeps_store = members.is_some_and(|members| members.keeps_store(self.id));
-        let (directory, storage) = (Path::new(SNAPSHOTS), Arc::new(self.disk.clone()));
+        let (directory, storage) = (Path::new(SNAPSHOT_DIRECTORY), Arc::new(self.disk.clone()));
         let opened = thread::open_stepped(directory, genesis.cluster, keeps_store, storage);
         let (snapshots, worker) = opened.map_err(StartError::Snapshots)?;
         snapshots.remove_after(recovered.chosen).map_err(StartError::Snapshots)?;
@@ -317,11 +317,11 @@ impl SimNode {
             Err(_) if recovered.truncation_point <= Slot(1) => None,
             loaded => loaded.map_err(StartError::Snapshots)?,
         };
-        Ok((Box::new(snapshots), Some(worker.with_parts_of(self.part_bytes)), loaded))
+        Ok((Box::new(snapshots), Some(worker.with_parts_of(self.snapshot_chunk_bytes)), loaded))
     }
 
     /// Initializes an empty disk by durably writing the first log record.
-    pub fn found(&mut self, genesis: Record<Bytes>) {
+    pub fn initialize(&mut self, genesis: Record<Bytes>) {
         let (mut log, mut writer, _) = self.open().expect("a new disk is in order");
         log.append(vec![genesis]);
         while writer.step().expect("a new disk is in order") != Step::Idle {}
@@ -330,7 +330,7 @@ impl SimNode {
     /// Starts the process from the disk's current contents.
     pub fn start(&mut self, random: &mut Random) -> Result<Recovered<Bytes>, StartError> {
         assert!(self.driver.is_none(), "{} runs already", self.id);
-        self.life += 1;
+        self.process_id += 1;
         let (log, writer, recovered) = self.open().map_err(StartError::Log)?;
         let (snapshots, worker, mut loaded) = self.open_snapshots(&recovered)?;
         if std::mem::take(&mut self.damages_memory) {
@@ -338,25 +338,29 @@ impl SimNode {
         }
         self.paused = false;
         self.lookups = 0;
-        self.writing = false;
-        self.reading = false;
-        self.snapshotting = false;
-        self.gathers = false;
+        self.is_writer_scheduled = false;
+        self.is_reader_scheduled = false;
+        self.is_snapshot_scheduled = false;
+        self.is_batch_open = false;
         self.is_busy = false;
         self.offloaded = Arc::default();
         self.outbox = Outbox::default();
-        self.appended = Appended::default();
-        let found = recovered.clone();
+        self.appended = AppendedRecords::default();
+        let recovered_copy = recovered.clone();
         let reader = log.reader();
         let parts = Parts {
             id: self.id,
-            cluster: CLUSTER.to_owned(),
-            log: Tap::new(log, Arc::clone(&self.appended), Arc::clone(&self.waited)),
+            cluster: CLUSTER_NAME.to_owned(),
+            log: RecordingLog::new(
+                log,
+                Arc::clone(&self.appended),
+                Arc::clone(&self.made_blocking_read),
+            ),
             recovered,
-            peers: SimPeers(Arc::clone(&self.outbox), Arc::clone(&self.clocks), self.has_reports),
-            world: SimClock {
-                clocks: Arc::clone(&self.clocks),
-                started_micros: self.clocks.monotonic_micros.load(Ordering::Relaxed),
+            peers: SimPeers(Arc::clone(&self.outbox), Arc::clone(&self.state), self.has_reports),
+            world: SimRuntime {
+                state: Arc::clone(&self.state),
+                started_micros: self.state.monotonic_micros.load(Ordering::Relaxed),
                 random: Random::new(random.next()),
                 offloaded: Arc::clone(&self.offloaded),
             },
@@ -379,18 +383,18 @@ impl SimNode {
         self.reader = Some(reader);
         self.snapshots = worker;
         // Ignore the log reads made during startup, because they block no request.
-        self.waited.store(false, Ordering::Relaxed);
-        Ok(found)
+        self.made_blocking_read.store(false, Ordering::Relaxed);
+        Ok(recovered_copy)
     }
 
     /// Stops the process. The caller decides what happens to unsynced data on the disk.
     pub fn kill(&mut self) {
         self.driver = None;
-        self.threads = 0;
+        self.running_threads = 0;
         self.writer = None;
         self.removals.clear();
         self.reader = None;
         self.snapshots = None;
-        self.life += 1;
+        self.process_id += 1;
     }
 }

@@ -2,7 +2,7 @@
 //! that have lost their disks. Each request goes to a random running node.
 
 use crate::checks::Machine;
-use crate::world::shape::Changes;
+use crate::world::params::MemberChanges;
 use crate::world::{Action, World};
 use paxos_ssh::internal::node::{ChangeMembers, Event};
 use paxos_ssh::internal::store::Operation;
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The range of intervals between the operator's steps.
-const LOOK_MICROS: (u64, u64) = (20_000, 200_000);
+const STEP_MICROS: (u64, u64) = (20_000, 200_000);
 
 /// The first cluster version that supports membership changes.
 const MEMBERS_VERSION: u16 = 3;
@@ -21,15 +21,15 @@ const MEMBERS_VERSION: u16 = 3;
 /// The probability that a step requests a membership change.
 const CHANGE_PER_MILLE: u64 = 300;
 
-/// With `are_operators_hasty`, the probability of requesting a change right after an election, or
-/// right after the previous such request.
-const HASTE_PER_MILLE: u64 = 500;
+/// With `has_concurrent_changes`, the probability of requesting a change right after an election,
+/// or right after the previous such request.
+const CONCURRENT_CHANGE_PER_MILLE: u64 = 500;
 
 /// The probability that a step wipes a disk. This happens at most once per simulation.
-const LOSS_PER_MILLE: u64 = 60;
+const DISK_LOSS_PER_MILLE: u64 = 60;
 
 /// The range of downtimes for a machine whose disk is wiped.
-const AWAY_MICROS: (u64, u64) = (20_000, 1_000_000);
+const DOWNTIME_MICROS: (u64, u64) = (20_000, 1_000_000);
 
 /// A generous deadline for raising the version or changing the membership in a cluster without
 /// faults.
@@ -37,59 +37,60 @@ const DONE_WITHIN: Duration = Duration::from_secs(10);
 
 impl World {
     /// Runs one step of the operator, and schedules the next step if needed.
-    pub fn operate(&mut self) {
+    pub fn step_operator(&mut self) {
         let has_damaged_stores = self.tend_stores();
         let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
         let version = stores.map(Store::cluster_version).max();
-        let is_raised = version.is_some_and(|version| version >= self.shape.version);
-        if self.faulty || has_damaged_stores || !is_raised {
-            let wait = self.random.between(LOOK_MICROS.0, LOOK_MICROS.1);
-            self.after(wait, Action::Operate);
+        let is_raised = version.is_some_and(|version| version >= self.params.version);
+        if self.faults_enabled || has_damaged_stores || !is_raised {
+            let wait = self.random.between(STEP_MICROS.0, STEP_MICROS.1);
+            self.schedule(wait, Action::OperatorStep);
         }
         let Some(version) = version else { return };
         if !is_raised {
             return self.raise_version(version + 1);
         }
-        if !self.faulty {
+        if !self.faults_enabled {
             return;
         }
-        match self.shape.changes {
+        match self.params.member_changes {
             Some(_) if version < MEMBERS_VERSION => {}
-            Some(Changes::Any) if self.random.per_mille(CHANGE_PER_MILLE) => {
+            Some(MemberChanges::Any) if self.random.per_mille(CHANGE_PER_MILLE) => {
                 let change = self.draw_change();
-                self.change_members(change);
+                self.request_change_at_random_node(change);
             }
-            Some(Changes::Replacement) => self.replace_what_is_lost(),
-            Some(Changes::Learners) if self.random.per_mille(CHANGE_PER_MILLE) => {
-                self.change_learners()
+            Some(MemberChanges::Replacement) => self.step_voter_replacement(),
+            Some(MemberChanges::Learners) if self.random.per_mille(CHANGE_PER_MILLE) => {
+                self.toggle_random_learner()
             }
-            Some(Changes::Any | Changes::Learners) | None => {}
+            Some(MemberChanges::Any | MemberChanges::Learners) | None => {}
         }
     }
 
     fn raise_version(&mut self, to: u16) {
-        let machine = self.any_machine();
+        let machine = self.random_machine();
         // After the faults are healed, wait for the previous request's response, as `paxos-ctl`
         // does.
-        let waits = !self.faulty && self.raise.as_ref().is_some_and(|raise| !raise.is_over());
-        if self.is_up(machine) && !waits {
-            let (operation, timeout) = (Operation::RaiseVersion { to }, self.answers_within());
-            self.raise = Some(self.send_write(machine, operation, None, timeout));
+        let is_pending = !self.faults_enabled
+            && self.version_raise.as_ref().is_some_and(|raise| !raise.is_over());
+        if self.is_up(machine) && !is_pending {
+            let (operation, timeout) = (Operation::RaiseVersion { to }, self.request_timeout());
+            self.version_raise = Some(self.send_write(machine, operation, None, timeout));
         }
     }
 
     /// Toggles the learner role of a random member.
-    fn change_learners(&mut self) {
-        let machine = self.any_machine();
+    fn toggle_random_learner(&mut self) {
+        let machine = self.random_machine();
         let member = self.checks.members.newest().1.member(machine).expect("none is removed");
-        let (name, has) = (member.name.clone(), RoleSet::of(member.roles));
-        let to = RoleSet { learner: !has.learner, ..has };
-        let change = if has.learner {
+        let (name, roles) = (member.name.clone(), RoleSet::of(member.roles));
+        let to = RoleSet { learner: !roles.learner, ..roles };
+        let change = if roles.learner {
             MemberChange::Demote { name, to }
         } else {
             MemberChange::Promote { name, to }
         };
-        self.change_members(change);
+        self.request_change_at_random_node(change);
     }
 
     /// Generates a random membership change. Promotions and demotions leave the learner role
@@ -97,18 +98,18 @@ impl World {
     fn draw_change(&mut self) -> MemberChange {
         let (_, newest) = self.checks.members.newest();
         let (members, acceptors) = (newest.members().clone(), newest.quorums().acceptors() as u64);
-        let at = self.random.below(members.len() as u64) as usize;
-        let member = members.into_values().nth(at).expect("there are that many");
-        let (name, has) = (member.name, RoleSet::of(member.roles));
-        let mut coin = || self.random.per_mille(500);
-        let (proposer, acceptor) = (coin(), coin());
+        let index = self.random.below(members.len() as u64) as usize;
+        let member = members.into_values().nth(index).expect("there are that many");
+        let (name, roles) = (member.name, RoleSet::of(member.roles));
+        let mut coin_flip = || self.random.per_mille(500);
+        let (proposer, acceptor) = (coin_flip(), coin_flip());
         match self.random.below(100) {
             0..40 => {
                 MemberChange::Promote { name, to: RoleSet { proposer, acceptor, learner: false } }
             }
             40..65 => {
-                let (proposer, acceptor) = (has.proposer && proposer, has.acceptor && acceptor);
-                let to = RoleSet { proposer, acceptor, learner: has.learner };
+                let (proposer, acceptor) = (roles.proposer && proposer, roles.acceptor && acceptor);
+                let to = RoleSet { proposer, acceptor, learner: roles.learner };
                 MemberChange::Demote { name, to }
             }
             65..72 => MemberChange::Remove { name },
@@ -125,38 +126,38 @@ impl World {
 
     /// Randomly decides whether to request a change at this node, within about the time needed to
     /// choose one slot.
-    pub(super) fn hasten(&mut self, machine: Machine) {
-        if self.random.per_mille(HASTE_PER_MILLE) {
+    pub(super) fn maybe_schedule_change(&mut self, machine: Machine) {
+        if self.random.per_mille(CONCURRENT_CHANGE_PER_MILLE) {
             let micros =
-                self.random.below(2 * self.shape.delay_max_micros + self.shape.sync_max_micros);
-            self.after(micros, Action::Change(machine));
+                self.random.below(2 * self.params.delay_max_micros + self.params.sync_max_micros);
+            self.schedule(micros, Action::RequestChange(machine));
         }
     }
 
-    pub(super) fn ask_hastily(&mut self, machine: Machine) {
-        if !self.faulty || !self.is_up(machine) {
+    pub(super) fn request_concurrent_change(&mut self, machine: Machine) {
+        if !self.faults_enabled || !self.is_up(machine) {
             return;
         }
-        let name = format!("node{}", self.any_machine().0);
+        let name = format!("node{}", self.random_machine().0);
         let change =
             if self.random.per_mille(500) { self.draw_address(name) } else { self.draw_change() };
-        self.ask_for(machine, change);
-        self.hasten(machine);
+        self.request_change(machine, change);
+        self.maybe_schedule_change(machine);
     }
 
-    fn change_members(&mut self, change: MemberChange) {
-        let machine = self.any_machine();
+    fn request_change_at_random_node(&mut self, change: MemberChange) {
+        let machine = self.random_machine();
         if self.is_up(machine) {
-            self.ask_for(machine, change);
+            self.request_change(machine, change);
         }
     }
 
     /// Requests a membership change at this node, without waiting for the result.
-    pub fn ask_for(&mut self, machine: Machine, change: MemberChange) {
-        self.note(&format!("an operator asks {machine}: {change:?}"));
-        let deadline = self.deadline(machine);
-        let asked = ChangeMembers { change, deadline, reply: Box::new(|_| ()) };
-        self.event(machine, Event::ChangeMembers(asked));
+    pub fn request_change(&mut self, machine: Machine, change: MemberChange) {
+        self.trace(&format!("an operator asks {machine}: {change:?}"));
+        let deadline = self.default_deadline(machine);
+        let request = ChangeMembers { change, deadline, reply: Box::new(|_| ()) };
+        self.deliver_event(machine, Event::ChangeMembers(request));
     }
 
     /// Requests a membership change at this node and waits for it. Panics if it fails, so the
@@ -171,12 +172,12 @@ impl World {
         let answer = Arc::new(Mutex::new(None));
         let told = Arc::clone(&answer);
         let driver = self.nodes[&machine].driver.as_ref().expect("the node runs");
-        let asked = ChangeMembers {
+        let request = ChangeMembers {
             change,
             deadline: driver.now() + DONE_WITHIN,
             reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
         };
-        self.event(machine, Event::ChangeMembers(asked));
+        self.deliver_event(machine, Event::ChangeMembers(request));
         let until = self.now() + 2 * DONE_WITHIN;
         self.run(until, |_| answer.lock().unwrap().is_some());
         let outcome = answer.lock().unwrap().take();
@@ -186,12 +187,12 @@ impl World {
 
     /// Runs a cluster without faults until it has a leader and all stores are at the target cluster
     /// version. Returns the leader.
-    pub fn run_until_raised(&mut self) -> NodeId {
+    pub fn run_until_version_raised(&mut self) -> NodeId {
         self.run_until_stable_leader();
         let until = self.now() + DONE_WITHIN;
         let is_raised = self.run(until, |world| {
             let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
-            stores.all(|store| store.cluster_version() == world.shape.version)
+            stores.all(|store| store.cluster_version() == world.params.version)
         });
         assert!(is_raised, "[liveness] the version stays: {:?}", self.statuses());
         self.common_leader().expect("it is stable").0
@@ -200,32 +201,32 @@ impl World {
     /// Runs one step of the disk replacement scenario. First, a voter's disk is wiped, and its node
     /// restarts with a new voter identity. Later steps replace the old identity in the
     /// configuration.
-    fn replace_what_is_lost(&mut self) {
+    fn step_voter_replacement(&mut self) {
         let (_, newest) = self.checks.members.newest();
-        let lost = newest.voters().find(|(id, life)| {
-            self.atlas.has_lost_its_log(*id)
-                && self.checks.members.voter(*id).is_none_or(|voter| voter != (*id, *life))
+        let lost = newest.voters().find(|(id, generation)| {
+            self.damage.was_ever_wiped(*id)
+                && self.checks.members.voter(*id).is_none_or(|voter| voter != (*id, *generation))
         });
         if let Some((id, _)) = lost {
             let name = newest.member(id).expect("it votes").name.clone();
             if self.random.per_mille(CHANGE_PER_MILLE) {
-                self.change_members(MemberChange::Replace { name });
+                self.request_change_at_random_node(MemberChange::Replace { name });
             }
-        } else if self.atlas.lost() == 0 && self.random.per_mille(LOSS_PER_MILLE) {
-            self.lose_disk();
+        } else if self.damage.lost_machines() == 0 && self.random.per_mille(DISK_LOSS_PER_MILLE) {
+            self.wipe_random_voter();
         }
     }
 
     /// Wipes a random voter's data directory, if the other voters still form a quorum.
-    fn lose_disk(&mut self) {
+    fn wipe_random_voter(&mut self) {
         let quorums = self.checks.members.newest().1.quorums();
         let voters: Vec<NodeId> = self.checks.members.newest().1.acceptors().collect();
         if voters.len() <= quorums.phase1().max(quorums.phase2()) {
             return;
         }
-        let at = self.random.below(voters.len() as u64) as usize;
-        let length = self.random.between(AWAY_MICROS.0, AWAY_MICROS.1);
-        self.wipe(voters[at], length, true);
+        let index = self.random.below(voters.len() as u64) as usize;
+        let duration_micros = self.random.between(DOWNTIME_MICROS.0, DOWNTIME_MICROS.1);
+        self.wipe(voters[index], duration_micros, true);
     }
 
     /// Returns whether this machine's node is a member in the newest configuration.

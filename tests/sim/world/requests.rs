@@ -21,9 +21,9 @@ pub struct Pending<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
 impl<T: Send + 'static> Pending<T> {
     pub fn new() -> (Pending<T>, Reply<T>) {
-        let answer = Arc::new(Mutex::new(None));
-        let told = Arc::clone(&answer);
-        (Pending(answer), Box::new(move |result| *told.lock().unwrap() = Some(result)))
+        let response = Arc::new(Mutex::new(None));
+        let destination = Arc::clone(&response);
+        (Pending(response), Box::new(move |result| *destination.lock().unwrap() = Some(result)))
     }
 
     /// Takes the response, if it has arrived.
@@ -38,8 +38,8 @@ impl<T: Send + 'static> Pending<T> {
 
     /// Runs the simulation until the response arrives.
     pub fn wait(&self, world: &mut World) -> Result<T, RequestError> {
-        let bound = world.now() + 2 * TIMEOUT;
-        world.run(bound, |_| self.0.lock().unwrap().is_some());
+        let give_up_at = world.now() + 2 * TIMEOUT;
+        world.run(give_up_at, |_| self.0.lock().unwrap().is_some());
         self.take().unwrap_or_else(|| panic!("[liveness] no answer: {:?}", world.statuses()))
     }
 }
@@ -49,13 +49,13 @@ pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Operation {
 }
 
 impl World {
-    /// Runs the simulation for `length`.
-    pub fn rest(&mut self, length: Duration) {
-        let end = self.now() + length;
+    /// Runs the simulation for `duration`.
+    pub fn run_for(&mut self, duration: Duration) {
+        let end = self.now() + duration;
         self.run(end, |_| false);
     }
 
-    pub fn in_time(&self, machine: Machine, timeout: Duration) -> Duration {
+    pub fn deadline_in(&self, machine: Machine, timeout: Duration) -> Duration {
         self.nodes[&machine].driver.as_ref().expect("the node runs").now() + timeout
     }
 
@@ -69,8 +69,11 @@ impl World {
     ) -> Pending<Outcome> {
         self.checks.validity.asked(&operation);
         let (pending, reply) = Pending::new();
-        let (caller, deadline) = (caller("client"), self.in_time(to, timeout));
-        self.event(to, Event::Write(Write { caller, operation, request_id, deadline, reply }));
+        let (caller, deadline) = (caller("client"), self.deadline_in(to, timeout));
+        self.deliver_event(
+            to,
+            Event::Write(Write { caller, operation, request_id, deadline, reply }),
+        );
         pending
     }
 
@@ -82,20 +85,27 @@ impl World {
     /// Waits until a node may serve a linearizable read.
     pub fn read_at(&mut self, at: Machine) -> Result<(), RequestError> {
         let (pending, reply) = Pending::new();
-        self.event(at, Event::Read(Read { deadline: self.in_time(at, TIMEOUT), reply }));
+        self.deliver_event(
+            at,
+            Event::Read(Read { deadline: self.deadline_in(at, TIMEOUT), reply }),
+        );
         pending.wait(self)
     }
 
     /// Transfers leadership to this node. The cluster must have no active faults.
     pub fn make_leader(&mut self, machine: Machine) {
-        let bound = self.now() + 4 * TIMEOUT;
+        let give_up_at = self.now() + 4 * TIMEOUT;
         while self.newest_leader() != Some(machine) {
-            assert!(self.now() < bound, "[liveness] {machine} cannot lead: {:?}", self.statuses());
+            assert!(
+                self.now() < give_up_at,
+                "[liveness] {machine} cannot lead: {:?}",
+                self.statuses()
+            );
             let (pending, reply) = Pending::new();
-            let (to, deadline) = (Some(machine), self.in_time(machine, TIMEOUT));
-            self.event(machine, Event::Transfer(Transfer { to, deadline, reply }));
+            let (to, deadline) = (Some(machine), self.deadline_in(machine, TIMEOUT));
+            self.deliver_event(machine, Event::Transfer(Transfer { to, deadline, reply }));
             drop(pending.wait(self));
-            self.rest(Duration::from_millis(10));
+            self.run_for(Duration::from_millis(10));
         }
     }
 
@@ -109,11 +119,11 @@ impl World {
 
     /// Returns whether the node is reported as lagging, in its own status or in the leader's.
     pub fn is_reported_as_lagging(&self, machine: Machine) -> bool {
-        let says = |at: Machine, words: &str| {
-            self.status_at(at).is_some_and(|status| status.why.contains(words))
+        let reports = |at: Machine, text: &str| {
+            self.status_at(at).is_some_and(|status| status.why.contains(text))
         };
-        let of_peer = format!("node{} is lagging", machine.0);
-        self.newest_leader().is_some_and(|leader| says(leader, &of_peer))
-            || says(machine, "this node is lagging")
+        let about_peer = format!("node{} is lagging", machine.0);
+        self.newest_leader().is_some_and(|leader| reports(leader, &about_peer))
+            || reports(machine, "this node is lagging")
     }
 }

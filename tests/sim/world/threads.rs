@@ -30,11 +30,11 @@ impl World {
         let started = std::mem::take(&mut *node.offloaded.lock().unwrap());
         for offloaded in started {
             let node = self.nodes.get_mut(&machine).unwrap();
-            let life = node.life;
-            let (kind, work, end) = match offloaded {
+            let process_id = node.process_id;
+            let (kind, work, deliver_result) = match offloaded {
                 Offloaded::Slot(apply) => {
                     let AppliedSlot { work, deliver, .. } = apply();
-                    if work <= EMPTY_SLOT_WORK && !self.faulty {
+                    if work <= EMPTY_SLOT_WORK && !self.faults_enabled {
                         deliver();
                         continue;
                     }
@@ -47,56 +47,66 @@ impl World {
                     ("large reads", store.map_or(0, |store| store.view().count()), read)
                 }
             };
-            node.threads += 1;
+            node.running_threads += 1;
             self.checks.coordination.borrow_mut().count(kind, 1);
-            let mut micros = START_MICROS + work * self.shape.speed.offloaded_nanos / 1_000;
-            let has_faults = self.faulty && self.shape.fault_every_millis < u64::MAX;
+            let mut micros = START_MICROS + work * self.params.speed.background_nanos / 1_000;
+            let has_faults = self.faults_enabled && self.params.fault_every_millis < u64::MAX;
             if has_faults && self.random.per_mille(STARVED_PER_MILLE) {
                 micros += self.random.between(STARVED_MICROS.0, STARVED_MICROS.1);
             }
-            micros += self.starved.get(&machine).map_or(0, |end| end.saturating_sub(self.micros()));
-            self.after(micros, Action::ThreadEnds { machine, life, end });
+            micros += self
+                .starved_until
+                .get(&machine)
+                .map_or(0, |until| until.saturating_sub(self.now_micros()));
+            self.schedule(micros, Action::EndThread { machine, process_id, deliver_result });
         }
     }
 
-    pub(super) fn end_thread(&mut self, machine: Machine, life: u64, end: Box<dyn FnOnce()>) {
-        let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.life == life) else {
+    pub(super) fn end_thread(
+        &mut self,
+        machine: Machine,
+        process_id: u64,
+        deliver_result: Box<dyn FnOnce()>,
+    ) {
+        let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.process_id == process_id)
+        else {
             return;
         };
-        node.threads -= 1;
-        end();
-        self.event(machine, Event::Resume);
+        node.running_threads -= 1;
+        deliver_result();
+        self.deliver_event(machine, Event::Resume);
     }
 
     /// Marks the process as busy for the duration of its last turn, and schedules another turn if
     /// needed.
-    pub(super) fn spend_turn(&mut self, machine: Machine) {
+    pub(super) fn charge_cpu_time(&mut self, machine: Machine) {
         let Some(node) = self.nodes.get_mut(&machine) else { return };
         let Some(driver) = &mut node.driver else { return };
         let work = driver.turn_work();
         self.stats.turn_work_max = self.stats.turn_work_max.max(work);
-        let micros = work * self.shape.speed.turn_nanos / 1_000;
+        let micros = work * self.params.speed.event_loop_nanos / 1_000;
         if (micros >= BLOCKS_FROM_MICROS || driver.has_work()) && !node.is_busy {
             node.is_busy = true;
-            let life = node.life;
-            self.after(micros.max(START_MICROS), Action::TurnEnds { machine, life });
+            let process_id = node.process_id;
+            self.schedule(micros.max(START_MICROS), Action::EndIteration { machine, process_id });
         }
     }
 
     /// Ends the busy period, and delivers the events that arrived during it as one batch.
-    pub(super) fn end_turn(&mut self, machine: Machine, life: u64) {
-        let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.life == life) else {
+    pub(super) fn end_iteration(&mut self, machine: Machine, process_id: u64) {
+        let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.process_id == process_id)
+        else {
             return;
         };
         node.is_busy = false;
         if node.paused {
-            return self.event(machine, Event::Resume);
+            return self.deliver_event(machine, Event::Resume);
         }
-        node.gathers = true;
-        let events = self.asleep.remove(&machine).unwrap_or_default();
+        node.is_batch_open = true;
+        let events = self.queued_events.remove(&machine).unwrap_or_default();
         for event in events.into_iter().chain([Event::Resume]) {
-            self.event(machine, event);
+            self.deliver_event(machine, event);
         }
-        self.act(Action::Finish { machine, life });
+        self.dispatch(Action::EndBatch { machine, process_id });
     }
 }

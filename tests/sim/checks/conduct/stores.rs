@@ -2,7 +2,7 @@
 //! what it reports about its store.
 
 use super::{Input, Step};
-use crate::world::shape::COORDINATION;
+use crate::world::params::COORDINATION_VERSION;
 use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::Health;
@@ -68,7 +68,7 @@ impl Stores {
         if step.seen.turn_work_max.is_some_and(|most| slots > most) {
             step.breaks(&format!("applies {slots} slots in one turn"));
         }
-        if step.seen.driver.store().is_none_or(|it| it.cluster_version() < COORDINATION) {
+        if step.seen.driver.store().is_none_or(|it| it.cluster_version() < COORDINATION_VERSION) {
             self.installed = None;
             return;
         }

@@ -11,7 +11,7 @@ pub mod watches;
 
 use super::versions::BUDGETS;
 use super::violated;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use bytes::Bytes;
 use model::{Keys, Row};
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -97,8 +97,9 @@ pub struct Coordination {
 }
 
 impl Coordination {
-    pub fn new(shape: &Shape) -> Coordination {
-        let value_bytes_max = shape.large_every.map_or(SMALL_VALUE_BYTES, |_| VALUE_BYTES_MAX);
+    pub fn new(params: &Params) -> Coordination {
+        let value_bytes_max =
+            params.large_value_every.map_or(SMALL_VALUE_BYTES, |_| VALUE_BYTES_MAX);
         let truth = Truth { value_bytes_max: value_bytes_max as u64, ..Truth::default() };
         Coordination { truth, ..Coordination::default() }
     }

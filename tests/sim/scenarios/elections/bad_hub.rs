@@ -5,9 +5,9 @@
 //! transfer leadership would therefore cause a useless pause.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -23,19 +23,19 @@ const GOES_ON_PERCENT: u64 = 75;
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
 fn writes(world: &World) -> u64 {
-    (1..=3).map(|id| world.clients.done(id)).sum()
+    (1..=3).map(|id| world.clients.completed_writes(id)).sum()
 }
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape::calm(3), tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
     world.run_until_stable_leader();
     let (hub, _) = world.common_leader().expect("it is stable");
     let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != hub).collect();
     world.cut_for((others[0], others[1]), FOREVER_MICROS);
     world.cut_for((others[1], others[0]), FOREVER_MICROS);
     for id in 1..=3 {
-        world.add_client_of(id, NodeId(id));
+        world.add_client_at(id, NodeId(id));
     }
     let settled = world.now() + Duration::from_millis(500);
     world.run(settled, |_| false);
@@ -44,12 +44,12 @@ pub fn schedule(seed: u64, tape: &Tape) {
     world.run(until, |_| false);
     let well = writes(&world) - before;
     if world.random.per_mille(500) {
-        world.note(&format!("the disk of {hub} is full"));
+        world.trace(&format!("the disk of {hub} is full"));
         world.nodes[&hub].disk.set_full(true);
     } else {
-        world.note(&format!("the disk of {hub} hangs"));
-        let until = world.micros() + FOREVER_MICROS;
-        world.stalls.insert(hub, until);
+        world.trace(&format!("the disk of {hub} hangs"));
+        let until = world.now_micros() + FOREVER_MICROS;
+        world.disk_hangs_until.insert(hub, until);
     }
     let before = writes(&world);
     let until = world.now() + BAD;

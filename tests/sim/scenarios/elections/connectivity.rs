@@ -15,10 +15,10 @@
 
 use crate::runner::Runner;
 use crate::stats::{distribution, percentile};
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
 use crate::world::network::Partition;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -81,15 +81,15 @@ struct Recovery {
     campaigns: u64,
 }
 
-fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
+fn recover(seed: u64, cell: Cell, trace: &Trace) -> Recovery {
     let Cell { partition, count } = cell;
-    let mut world = World::new(seed, Shape::calm(count), tape);
-    world.clients.are_light = true;
+    let mut world = World::new(seed, Params::fault_free(count), trace);
+    world.clients.have_light_load = true;
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let order = order(&mut world, leader);
     for at in 1..=count {
-        world.add_client_of(at, NodeId(at));
+        world.add_client_at(at, NodeId(at));
     }
     let settled = world.now() + Duration::from_millis(50);
     world.run(settled, |_| false);
@@ -102,9 +102,9 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
         let behind = world.now() + BEHIND;
         world.run(behind, |_| false);
     }
-    let at = world.micros();
+    let at = world.now_micros();
     let campaigns = world.checks.elections.campaigns();
-    world.note(&format!("{partition:?} over {order:?}"));
+    world.trace(&format!("{partition:?} over {order:?}"));
     let cuts = partition.cuts(&order);
     for link in &cuts {
         world.cut_for(*link, FOREVER_MICROS);
@@ -112,12 +112,13 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     // Wait until the messages in flight are delivered or lost.
     let moment = world.now() + Duration::from_millis(5);
     world.run(moment, |_| false);
-    let before: Vec<u64> = (1..=count).map(|id| world.clients.done(id)).collect();
-    let done = |world: &World, id: u64| world.clients.done(id) >= before[id as usize - 1] + 2;
+    let before: Vec<u64> = (1..=count).map(|id| world.clients.completed_writes(id)).collect();
+    let done =
+        |world: &World, id: u64| world.clients.completed_writes(id) >= before[id as usize - 1] + 2;
     let bound = world.now() + Duration::from_secs(20);
     let recovered = world.run(bound, |world| (1..=count).any(|id| done(world, id)));
     assert!(recovered, "[liveness] {partition:?}: nothing is decided: {:?}", world.statuses());
-    let first = world.micros() - at;
+    let first = world.now_micros() - at;
     // A node is near if it reaches the leader directly or through one relay.
     let linked = |a: NodeId, b: NodeId| a == b || !cuts.contains(&(a, b));
     let near = |world: &World| {
@@ -131,7 +132,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
         near(world).is_some_and(|near| near.iter().all(|id| done(world, id.0)))
     });
     assert!(served, "[liveness] {partition:?}: a node is not served: {:?}", world.statuses());
-    let all = world.micros() - at;
+    let all = world.now_micros() - at;
     let campaigns = watch(&mut world, cell, leader) - campaigns;
     Recovery { first, all, campaigns }
 }
@@ -150,7 +151,7 @@ fn order(world: &mut World, leader: NodeId) -> Vec<NodeId> {
 /// clients are stopped first: leadership depends on heartbeats, and simulating the load would take
 /// a hundred times as long.
 fn watch(world: &mut World, cell: Cell, led: NodeId) -> u64 {
-    world.clients.leave();
+    world.clients.stop_all();
     let until = world.now() + WATCHED;
     if !cell.leaves_the_leader_a_quorum() {
         world.run(until, |_| false);
@@ -164,9 +165,9 @@ fn watch(world: &mut World, cell: Cell, led: NodeId) -> u64 {
 /// Runs every test case for one seed. Fails if a case exceeds twice the normal limit on time or
 /// ballots.
 #[cfg(feature = "planted")]
-pub fn recover_all(seed: u64, tape: &Tape) {
+pub fn recover_all(seed: u64, trace: &Trace) {
     for cell in Cell::all() {
-        let recovery = recover(seed, cell, tape);
+        let recovery = recover(seed, cell, trace);
         let took = in_timeouts(recovery.first);
         assert!(took <= 2 * TIMEOUTS_MAX * 100, "[liveness] {cell:?} took {took} hundredths");
         let most = if cell.leaves_the_leader_a_quorum() { 0 } else { 2 * CAMPAIGNS_MAX };
@@ -204,7 +205,7 @@ fn complaints(cell: Cell, results: &[Recovery]) -> Vec<String> {
 pub fn partial_connectivity_is_recovered_from(runner: &Runner) {
     let mut wrong = Vec::new();
     for cell in Cell::all() {
-        let results = runner.for_each_seed(SEEDS, |seed, tape: &Tape| recover(seed, cell, tape));
+        let results = runner.for_each_seed(SEEDS, |seed, trace: &Trace| recover(seed, cell, trace));
         let of = |value: fn(&Recovery) -> u64| {
             distribution(&results.iter().map(value).collect::<Vec<u64>>())
         };

@@ -4,9 +4,9 @@
 
 use crate::runner::Runner;
 use crate::stats::distribution;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -24,23 +24,23 @@ const WRITES: u64 = 3;
 const SERVED_MAX: Duration = Duration::from_secs(12);
 
 /// Returns the milliseconds until all nodes follow one leader.
-fn elect(seed: u64, delay_max_micros: u64, tape: &Tape) -> u64 {
-    let mut shape = Shape::calm(3);
-    shape.delay_max_micros = delay_max_micros;
-    let mut world = World::new(seed, shape, tape);
-    world.add_client_of(1, NodeId(1));
+fn elect(seed: u64, delay_max_micros: u64, trace: &Trace) -> u64 {
+    let mut params = Params::fault_free(3);
+    params.delay_max_micros = delay_max_micros;
+    let mut world = World::new(seed, params, trace);
+    world.add_client_at(1, NodeId(1));
     let elected = world.run(ELECTED_MAX, |world| world.common_leader().is_some());
     assert!(elected, "[liveness] nobody leads nodes far apart: {:?}", world.statuses());
     let took = world.now();
     let bound = took + SERVED_MAX;
-    let served = world.run(bound, |world| world.clients.done(1) >= WRITES);
+    let served = world.run(bound, |world| world.clients.completed_writes(1) >= WRITES);
     assert!(served, "[liveness] nodes far apart serve nobody: {:?}", world.statuses());
     took.as_millis() as u64
 }
 
 pub fn nodes_far_apart_elect_their_first_leader(runner: &Runner) {
     for distance in DISTANCES_MICROS {
-        let took = runner.for_each_seed(SEEDS, |seed, tape| elect(seed, distance, tape));
+        let took = runner.for_each_seed(SEEDS, |seed, trace| elect(seed, distance, trace));
         println!("{distance} µs each way at most, milliseconds: {}", distribution(&took));
     }
 }

@@ -6,9 +6,9 @@
 //! chosen again. A restart would not help, because it would reload the same votes.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -38,16 +38,16 @@ fn is_full(world: &World, machine: NodeId) -> bool {
 }
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut shape = Shape::calm(3);
-    shape.window = WINDOW;
-    let mut world = World::new(seed, shape, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut params = Params::fault_free(3);
+    params.window = WINDOW;
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
     let (laggard, witness) = (others[0], others[1]);
     for id in 1..=8 {
-        world.add_client_of(id, leader);
+        world.add_client_at(id, leader);
     }
     assert!(world.crash_for(laggard, FOREVER_MICROS), "it ran");
     let ahead = world.now() + AHEAD;
@@ -65,13 +65,14 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(world.crash_for(leader, FOREVER_MICROS), "it led");
     world.network.withholds_log_from = None;
     world.start(witness);
-    world.clients.leave();
+    world.clients.stop_all();
     for id in [laggard, witness] {
-        world.add_client_of(10 + id.0, id);
+        world.add_client_at(10 + id.0, id);
     }
     let bound = world.now() + SERVED_MAX;
-    let served = world
-        .run(bound, |world| [laggard, witness].iter().all(|id| world.clients.done(10 + id.0) >= 3));
+    let served = world.run(bound, |world| {
+        [laggard, witness].iter().all(|id| world.clients.completed_writes(10 + id.0) >= 3)
+    });
     assert!(served, "[liveness] a majority that can talk stands still: {:?}", world.statuses());
 }
 

@@ -3,9 +3,9 @@
 //! them as unresponsive.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::{Mix, Shape};
+use crate::world::params::{NodeRoles, Params};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::{Health, PeerState};
 use paxos_ssh::paxos::ballot::NodeId;
@@ -21,13 +21,13 @@ const WATCHED: Duration = Duration::from_secs(12);
 /// The interval between status checks. Any bad state that lasts longer is detected.
 const GLANCE_EVERY: Duration = Duration::from_millis(70);
 
-fn watch(seed: u64, tape: &Tape) {
-    let mut shape = Shape::calm(3);
-    shape.roles.extend([Mix::CLIENT; CLIENTS]);
-    let mut world = World::new(seed, shape, tape);
+fn watch(seed: u64, trace: &Trace) {
+    let mut params = Params::fault_free(3);
+    params.roles.extend([NodeRoles::CLIENT; CLIENTS]);
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     // One client node handles requests, and the others stay idle.
-    world.add_client_of(1, NodeId(4));
+    world.add_client_at(1, NodeId(4));
     let end = world.now() + WATCHED;
     while world.now() < end {
         let glance = world.now() + GLANCE_EVERY;
@@ -41,7 +41,10 @@ fn watch(seed: u64, tape: &Tape) {
             assert!(silent.is_none(), "{} sees {silent:?}", status.node);
         }
     }
-    assert!(world.clients.done(1) > 0, "nothing was written through a node without a role");
+    assert!(
+        world.clients.completed_writes(1) > 0,
+        "nothing was written through a node without a role"
+    );
 }
 
 pub fn a_quiet_leader_and_quiet_clients_are_not_lost(runner: &Runner) {

@@ -8,9 +8,9 @@
 use crate::runner::Runner;
 use crate::scenarios::elections::connectivity::ELECTION_TIMEOUT_MICROS;
 use crate::stats::{distribution, percentile};
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -40,17 +40,17 @@ enum Loss {
 }
 
 /// Makes the leader fail, and returns the microseconds until a remaining node completes a write.
-fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -> u64 {
-    let mut shape = Shape::calm(count);
-    shape.delay_max_micros = delay_max_micros;
-    let mut world = World::new(seed, shape, tape);
+fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, trace: &Trace) -> u64 {
+    let mut params = Params::fault_free(count);
+    params.delay_max_micros = delay_max_micros;
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let all: Vec<NodeId> = (1..=count).map(NodeId).collect();
     let others: Vec<NodeId> = all.iter().copied().filter(|id| *id != leader).collect();
     let (spare, left) = others.split_at(count as usize / 2 - 1);
     for id in left {
-        world.add_client_of(id.0, *id);
+        world.add_client_at(id.0, *id);
     }
     for id in spare {
         world.crash_for(*id, FOREVER_MICROS);
@@ -58,7 +58,7 @@ fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -
     // Give the nodes time to measure the latency of their links.
     let settled = world.now() + Duration::from_millis(800);
     world.run(settled, |_| false);
-    let at = world.micros();
+    let at = world.now_micros();
     match loss {
         Loss::Killed => assert!(world.crash_for(leader, FOREVER_MICROS), "it led"),
         Loss::Silent => world.isolate(leader, FOREVER_MICROS),
@@ -66,13 +66,15 @@ fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -
     // Wait until the messages in flight are delivered or lost.
     let moment = world.now() + Duration::from_micros(2 * delay_max_micros + 5_000);
     world.run(moment, |_| false);
-    let before: Vec<u64> = left.iter().map(|id| world.clients.done(id.0)).collect();
+    let before: Vec<u64> = left.iter().map(|id| world.clients.completed_writes(id.0)).collect();
     let bound = world.now() + Duration::from_secs(60);
     let served = world.run(bound, |world| {
-        left.iter().zip(&before).any(|(id, before)| world.clients.done(id.0) >= before + 2)
+        left.iter()
+            .zip(&before)
+            .any(|(id, before)| world.clients.completed_writes(id.0) >= before + 2)
     });
     assert!(served, "[liveness] nobody follows the lost leader: {:?}", world.statuses());
-    world.micros() - at
+    world.now_micros() - at
 }
 
 pub fn exactly_a_quorum_elects_soon(runner: &Runner) {
@@ -82,8 +84,8 @@ pub fn exactly_a_quorum_elects_soon(runner: &Runner) {
         (5, FAR_MICROS, FAR_HUNDREDTHS_MAX),
     ] {
         for loss in [Loss::Killed, Loss::Silent] {
-            let took = runner.for_each_seed(SEEDS, |seed, tape: &Tape| {
-                let micros = lose(seed, count, loss, delay_max_micros, tape);
+            let took = runner.for_each_seed(SEEDS, |seed, trace: &Trace| {
+                let micros = lose(seed, count, loss, delay_max_micros, trace);
                 micros * 100 / ELECTION_TIMEOUT_MICROS
             });
             println!(

@@ -5,9 +5,9 @@
 //! write must take no longer than the syncs that it needs.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -34,18 +34,18 @@ const FIRST_WRITE_SLOTS_MAX: u64 = 3;
 const LATECOMER: u64 = 10;
 
 /// Makes the leader fail, and returns the time until a new write is acknowledged.
-pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
-    let mut shape = Shape::calm(3);
+pub fn lose_the_leader(seed: u64, sync: Duration, trace: &Trace) -> Duration {
+    let mut params = Params::fault_free(3);
     // Use a realistic segment size. Otherwise the log would sync a new segment every few writes.
-    shape.segment_bytes = SEGMENT_BYTES;
-    let mut world = World::new(seed, shape, tape);
+    params.segment_bytes = SEGMENT_BYTES;
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
     let slow = others[world.random.below(2) as usize];
-    world.shape.slow_disks.insert(slow.0, sync.as_micros() as u64);
+    world.params.slow_disks.insert(slow.0, sync.as_micros() as u64);
     for id in &others {
-        world.add_client_of(id.0, *id);
+        world.add_client_at(id.0, *id);
     }
     let measured = world.now() + MEASURED;
     world.run(measured, |_| false);
@@ -56,9 +56,9 @@ pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
     }
     let at = world.now();
     let asked = others[world.random.below(2) as usize];
-    world.add_client_of(LATECOMER, asked);
+    world.add_client_at(LATECOMER, asked);
     let bound = at + Duration::from_secs(120);
-    let served = world.run(bound, |world| world.clients.done(LATECOMER) > 0);
+    let served = world.run(bound, |world| world.clients.completed_writes(LATECOMER) > 0);
     assert!(served, "[liveness] a slow disk prevents a leader: {:?}", world.statuses());
     world.now() - at
 }
@@ -66,29 +66,32 @@ pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
 /// Checks that retries of a request to open a session do not each use a slot while the followers'
 /// disks are very slow. Otherwise retries would arrive faster than slots are chosen, and no write
 /// would complete.
-pub fn a_session_is_opened_once(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape::calm(3), tape);
+pub fn a_session_is_opened_once(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
-    world.shape.slow_disks.extend(others.iter().map(|id| (id.0, 2_000_000)));
+    world.params.slow_disks.extend(others.iter().map(|id| (id.0, 2_000_000)));
     let before = world.applied(leader).expect("it runs");
-    world.add_client_of(LATECOMER, others[0]);
+    world.add_client_at(LATECOMER, others[0]);
     let bound = world.now() + Duration::from_secs(60);
-    assert!(world.run(bound, |world| world.clients.done(LATECOMER) > 0), "[liveness] no write");
+    assert!(
+        world.run(bound, |world| world.clients.completed_writes(LATECOMER) > 0),
+        "[liveness] no write"
+    );
     let slots = world.applied(leader).expect("it runs").0 - before.0;
     assert!(slots <= FIRST_WRITE_SLOTS_MAX, "[liveness] the first write took {slots} slots");
 }
 
 /// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
-pub fn schedule(seed: u64, tape: &Tape) {
-    check(seed, Duration::from_millis([250, 400, 1_000, 2_000][seed as usize % 4]), tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    check(seed, Duration::from_millis([250, 400, 1_000, 2_000][seed as usize % 4]), trace);
 }
 
 /// Checks the failover time for the given sync time, and returns it in milliseconds.
-fn check(seed: u64, sync: Duration, tape: &Tape) -> u64 {
-    let took = lose_the_leader(seed, sync, tape);
+fn check(seed: u64, sync: Duration, trace: &Trace) -> u64 {
+    let took = lose_the_leader(seed, sync, trace);
     let most = sync * SYNCS_MAX + ELECTED_MAX;
     assert!(took <= most, "[liveness] {took:?} until a write, with syncs of {sync:?}");
     took.as_millis() as u64
@@ -112,7 +115,7 @@ fn check_seeds(runner: &Runner, sync_millis: &[u64]) {
     const SEEDS: u64 = 12;
     for &millis in sync_millis {
         let sync = Duration::from_millis(millis);
-        let took = runner.for_each_seed(SEEDS, |seed, tape| check(seed, sync, tape));
+        let took = runner.for_each_seed(SEEDS, |seed, trace| check(seed, sync, trace));
         println!("syncs of {sync:?}, milliseconds until a write: {}", distribution(&took));
     }
 }

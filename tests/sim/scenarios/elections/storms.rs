@@ -8,7 +8,7 @@
 //! a leader is elected.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use paxos_ssh::paxos::ballot::{ClusterId, Incarnation, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::effects::{Effects, Note, Token};
@@ -263,12 +263,13 @@ pub fn elections_do_not_storm(runner: &Runner) {
     let is_whole = seeds.end - seeds.start >= WHOLE_FROM;
     let ticks = if is_whole { TICKS } else { SHORT_TICKS };
     // A replay needs `WHOLE_FROM` seeds, because fewer seeds would select the short simulation.
-    let runner = Runner { replayed: if is_whole { WHOLE_FROM } else { 1 }, ..runner.clone() };
+    let runner =
+        Runner { seeds_per_replay: if is_whole { WHOLE_FROM } else { 1 }, ..runner.clone() };
     let mut wrong = Vec::new();
     for links in [Links::Flap, Links::Long] {
         for count in [3, 5, 7] {
             let sum = |policy| {
-                let run = |seed, _: &Tape| Storm::new(seed, count, links, policy).run(ticks);
+                let run = |seed, _: &Trace| Storm::new(seed, count, links, policy).run(ticks);
                 let outcomes = runner.for_each_seed(FEW_SEEDS, run);
                 outcomes.iter().fold(Outcome::default(), |sum, one| Outcome {
                     missing: sum.missing + one.missing,

@@ -1,9 +1,9 @@
 //! Tests leadership transfers whose messages are lost, as can happen just after a node restarts.
 
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::Params;
 use crate::world::requests::Pending;
-use crate::world::shape::Shape;
 use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
@@ -12,34 +12,34 @@ pub fn a_transfer_succeeds_when_a_link_comes_up_after_the_request() {
     let [leader, next, other] = [1, 2, 3].map(NodeId);
     let cases = [(other, (other, leader)), (other, (leader, next)), (leader, (next, leader))];
     for (asked, link) in cases {
-        let mut world = World::new(1, Shape::calm(3), &Tape::off());
+        let mut world = World::new(1, Params::fault_free(3), &Trace::off());
         world.make_leader(leader);
         world.network.cut(link);
         if link == (next, leader) {
             // Wait until the leader no longer counts `next` as a follower.
-            world.rest(Duration::from_secs(2));
+            world.run_for(Duration::from_secs(2));
         }
         let (pending, reply) = Pending::new();
-        let deadline = world.in_time(asked, Duration::from_secs(5));
-        world.event(asked, Event::Transfer(Transfer { to: Some(next), deadline, reply }));
-        world.rest(Duration::from_millis(50));
-        world.network.mend(link);
+        let deadline = world.deadline_in(asked, Duration::from_secs(5));
+        world.deliver_event(asked, Event::Transfer(Transfer { to: Some(next), deadline, reply }));
+        world.run_for(Duration::from_millis(50));
+        world.network.restore(link);
         assert_eq!(pending.wait(&mut world).ok(), Some(next), "asked at {asked}, cut {link:?}");
     }
 }
 
 pub fn an_old_request_does_not_undo_a_newer_transfer() {
     let [leader, away, next] = [1, 2, 3].map(NodeId);
-    let mut world = World::new(1, Shape::calm(3), &Tape::off());
+    let mut world = World::new(1, Params::fault_free(3), &Trace::off());
     world.make_leader(leader);
     let links = [(leader, away), (next, away), (away, leader), (away, next)];
     links.into_iter().for_each(|link| world.network.cut(link));
-    world.rest(Duration::from_secs(2));
-    let deadline = world.in_time(leader, Duration::from_secs(60));
+    world.run_for(Duration::from_secs(2));
+    let deadline = world.deadline_in(leader, Duration::from_secs(60));
     let old = Transfer { to: Some(away), deadline, reply: Box::new(|_| ()) };
-    world.event(leader, Event::Transfer(old));
+    world.deliver_event(leader, Event::Transfer(old));
     world.make_leader(next);
-    links.into_iter().for_each(|link| world.network.mend(link));
-    world.rest(Duration::from_secs(30));
+    links.into_iter().for_each(|link| world.network.restore(link));
+    world.run_for(Duration::from_secs(30));
     assert_eq!(world.newest_leader(), Some(next));
 }

@@ -51,7 +51,7 @@ impl Fault {
     }
 
     pub fn begin(self, world: &mut World, at: NodeId, length: Duration) {
-        world.note(&format!("{self:?} at {at}"));
+        world.trace(&format!("{self:?} at {at}"));
         let peers: Vec<NodeId> = world.nodes.keys().copied().filter(|id| *id != at).collect();
         let lossy = &mut world.network.loses_large_packets;
         match self {
@@ -60,12 +60,14 @@ impl Fault {
             }
             Fault::LaneCut => lossy.extend(peers.iter().map(|peer| (at, *peer))),
             Fault::ThinLine => {
-                world.network.thin_lines.insert(at, THIN_BYTES_PER_SECOND);
-                world.network.thin_uplinks.insert(at, THIN_BYTES_PER_SECOND);
+                world.network.downlink_limits.insert(at, THIN_BYTES_PER_SECOND);
+                world.network.uplink_limits.insert(at, THIN_BYTES_PER_SECOND);
             }
-            Fault::SlowDisk => _ = world.shape.slow_disks.insert(at.0, SLOW_SYNC_MICROS),
+            Fault::SlowDisk => _ = world.params.slow_disks.insert(at.0, SLOW_SYNC_MICROS),
             Fault::HungDisk => {
-                _ = world.stalls.insert(at, world.micros() + length.as_micros() as u64)
+                _ = world
+                    .disk_hangs_until
+                    .insert(at, world.now_micros() + length.as_micros() as u64)
             }
             Fault::FullDisk => world.nodes[&at].disk.set_full(true),
             Fault::TenthOfProcessor => {}
@@ -74,19 +76,19 @@ impl Fault {
 
     /// Runs the simulation for one `PERIOD` with the fault active.
     pub fn rest(self, world: &mut World, at: NodeId) {
-        world.rest(PERIOD / 10);
+        world.run_for(PERIOD / 10);
         if self == Fault::TenthOfProcessor {
-            world.freeze(at);
+            world.pause(at);
         }
-        world.rest(PERIOD * 9 / 10);
+        world.run_for(PERIOD * 9 / 10);
         world.resume(at);
     }
 }
 
 pub fn end_faults(world: &mut World) {
-    world.note("the fault ends");
+    world.trace("the fault ends");
     world.network.loses_large_packets.clear();
-    world.network.widen_lines();
-    world.shape.slow_disks.clear();
+    world.network.remove_bandwidth_limits();
+    world.params.slow_disks.clear();
     world.heal_disks();
 }

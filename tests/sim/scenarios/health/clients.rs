@@ -46,8 +46,8 @@ impl Clients {
         }
         if self.reading.as_ref().is_none_or(Pending::is_over) {
             let (pending, reply) = Pending::new();
-            let deadline = world.in_time(at, TIMEOUT);
-            world.event(at, Event::Read(Read { deadline, reply }));
+            let deadline = world.deadline_in(at, TIMEOUT);
+            world.deliver_event(at, Event::Read(Read { deadline, reply }));
             if let Some(Ok(())) = self.reading.replace(pending).and_then(|last| last.take()) {
                 self.read = now;
             }
@@ -72,8 +72,8 @@ impl Clients {
         }
         if self.renewing.is_none() && now >= self.renewed + TTL / 3 {
             let (request, deadline) =
-                (Request::RenewLease(self.lease), world.in_time(self.at, TTL));
-            let pending = world.send_request_of(
+                (Request::RenewLease(self.lease), world.deadline_in(self.at, TTL));
+            let pending = world.send_request_as(
                 Caller::new("client", None),
                 self.at,
                 request,

@@ -9,10 +9,10 @@ use super::clients::{Clients, TTL};
 use crate::checks::violated;
 use crate::runner::Runner;
 use crate::stats::Stats;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, NodeRoles, Params};
 use crate::world::requests::{Pending, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Mix, Shape};
 use bytes::Bytes;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -52,14 +52,15 @@ const CRASH_MICROS: u64 = 2_000_000;
 
 /// Starts a cluster, and returns it with its leader. It has three nodes or, with `has_sites`, four
 /// nodes (two per site) plus a witness.
-pub(super) fn cluster(seed: u64, has_sites: bool, tape: &Tape) -> (World, NodeId) {
-    let mut shape = Shape::calm(if has_sites { 5 } else { 3 });
-    (shape.bytes_per_second, shape.segment_bytes) = (Some(BYTES_PER_SECOND), BULKY_SEGMENT_BYTES);
+pub(super) fn cluster(seed: u64, has_sites: bool, trace: &Trace) -> (World, NodeId) {
+    let mut params = Params::fault_free(if has_sites { 5 } else { 3 });
+    (params.bytes_per_second, params.segment_bytes) =
+        (Some(BYTES_PER_SECOND), LARGE_VALUE_SEGMENT_BYTES);
     if has_sites {
-        shape.roles[4] = Mix::ACCEPTOR;
+        params.roles[4] = NodeRoles::ACCEPTOR;
     }
-    let mut world = World::new(seed, shape, tape);
-    let leader = world.run_until_raised();
+    let mut world = World::new(seed, params, trace);
+    let leader = world.run_until_version_raised();
     (world, leader)
 }
 
@@ -168,7 +169,7 @@ impl Trial {
             }
         }
         self.judge_report();
-        let given = self.world.network.thin_line_bytes.get(&self.victim).copied().unwrap_or(0);
+        let given = self.world.network.downlink_bytes.get(&self.victim).copied().unwrap_or(0);
         let percent = given * 100 / (self.large_bytes - written);
         if percent > RECEIVED_MAX && !has_led {
             self.fail("liveness", &format!("the line was given {percent} % of what was written"));
@@ -183,7 +184,7 @@ impl Trial {
         };
         loop {
             self.work();
-            self.world.rest(Duration::from_millis(100));
+            self.world.run_for(Duration::from_millis(100));
             if self.world.nodes.keys().all(|at| is_well(self, at)) {
                 return;
             }
@@ -222,26 +223,26 @@ fn judged(seed: u64, fault: Fault, (mut world, leader): (World, NodeId), at_lead
 }
 
 /// Runs one simulation with a random fault, cluster and faulty node.
-pub fn history(seed: u64, tape: &Tape) -> Stats {
+pub fn history(seed: u64, trace: &Trace) -> Stats {
     let random = &mut Random::new(seed ^ 0x4EA1);
     let fault = Fault::ALL[random.below(Fault::ALL.len() as u64) as usize];
-    judged(seed, fault, cluster(seed, random.per_mille(500), tape), random.per_mille(500))
+    judged(seed, fault, cluster(seed, random.per_mille(500), trace), random.per_mille(500))
 }
 
 /// Tests each fault at the leader and at a follower, in both kinds of cluster.
 pub fn each_fault_is_survived_and_reported(runner: &Runner) {
     let faults = Fault::ALL.len() as u64;
-    runner.for_each_seed(4 * faults, |seed, tape| {
+    runner.for_each_seed(4 * faults, |seed, trace| {
         let (fault, round) = (Fault::ALL[(seed % faults) as usize], seed / faults);
-        judged(seed, fault, cluster(seed, round % 4 >= 2, tape), round % 2 == 0);
+        judged(seed, fault, cluster(seed, round % 4 >= 2, trace), round % 2 == 0);
     });
 }
 
 /// The leader must step down even though its election timeout has grown to seconds, because
 /// heartbeats queue behind large values.
 pub fn a_leader_behind_a_full_router_queue_gives_way(runner: &Runner) {
-    runner.for_each_seed(10, |seed, tape| {
-        let (mut world, leader) = cluster(seed, false, tape);
+    runner.for_each_seed(10, |seed, trace| {
+        let (mut world, leader) = cluster(seed, false, trace);
         world.network.router_queue_micros = 400_000;
         judged(seed, Fault::ThinLine, (world, leader), true);
     });
@@ -250,8 +251,8 @@ pub fn a_leader_behind_a_full_router_queue_gives_way(runner: &Runner) {
 /// The followers' messages are lost when the leader first tells one of them to take over, so
 /// that attempt fails. The leader must ask again, and its successor must report why it left.
 pub fn a_slow_leader_repeats_its_transfer_and_is_reported(runner: &Runner) {
-    runner.for_each_seed(5, |seed, tape| {
-        let (mut world, leader) = cluster(seed, false, tape);
+    runner.for_each_seed(5, |seed, trace| {
+        let (mut world, leader) = cluster(seed, false, trace);
         let [first, second] = [0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1));
         world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
         Fault::ThinLine.begin(&mut world, leader, FAULT_LASTS);
@@ -264,14 +265,14 @@ pub fn a_slow_leader_repeats_its_transfer_and_is_reported(runner: &Runner) {
         assert!(is_transferring, "[liveness] the leader stays: {:?}", world.statuses());
         let links = [(first, second), (second, first), (first, leader), (second, leader)];
         links.into_iter().for_each(|link| world.network.cut(link));
-        world.rest(Duration::from_millis(700));
+        world.run_for(Duration::from_millis(700));
         assert_eq!(world.newest_leader(), Some(leader), "the first attempt must fail");
-        links.into_iter().for_each(|link| world.network.mend(link));
+        links.into_iter().for_each(|link| world.network.restore(link));
         let bound = world.now() + Duration::from_secs(2);
         let report = format!("node{} stepped down as leader", leader.0);
         while !world.status_at(first).expect("it runs").why.contains(&report) {
             assert!(world.now() < bound, "[liveness] no step-down: {:?}", world.statuses());
-            world.rest(Duration::from_millis(100));
+            world.run_for(Duration::from_millis(100));
         }
         assert_ne!(world.newest_leader(), Some(leader));
     });

@@ -4,7 +4,7 @@
 use super::clients::Clients;
 use super::judge::cluster;
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use bytes::Bytes;
@@ -36,17 +36,17 @@ fn longest_renewal(world: &mut World, writers: usize, bytes: usize, length: Dura
                     Some(world.send_write(*at, put("large", value.clone()), None, TIMEOUT * 2));
             }
         }
-        world.rest(LOOK_EVERY);
+        world.run_for(LOOK_EVERY);
         longest = holders.iter_mut().filter_map(|it| it.renew(world)).fold(longest, Duration::max);
     }
     longest
 }
 
 /// On slow disks, a lease renewal may wait only for the sync in progress and for its own sync.
-pub fn on_slow_disks(seed: u64, tape: &Tape) {
+pub fn on_slow_disks(seed: u64, trace: &Trace) {
     const SYNC: Duration = Duration::from_millis(200);
-    let (mut world, _) = cluster(seed, false, tape);
-    world.shape.slow_disks.extend((1..=3).map(|id| (id, SYNC.as_micros() as u64)));
+    let (mut world, _) = cluster(seed, false, trace);
+    world.params.slow_disks.extend((1..=3).map(|id| (id, SYNC.as_micros() as u64)));
     let longest = longest_renewal(&mut world, 30, 60_000, Duration::from_secs(20));
     assert!(longest < 3 * SYNC, "[leases] a renewal took {longest:?}");
 }
@@ -57,10 +57,10 @@ pub fn a_renewal_takes_a_few_syncs_under_overload(runner: &Runner) {
 
 /// On saturated links, a lease renewal may wait only for two large values: the value being sent,
 /// and the previous value if a slower follower is still receiving it.
-pub fn on_full_lines(seed: u64, tape: &Tape) {
+pub fn on_full_lines(seed: u64, trace: &Trace) {
     const VALUE_TO_BOTH: Duration = Duration::from_millis(1_600);
-    let (mut world, leader) = cluster(seed, false, tape);
-    world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 500_000)));
+    let (mut world, leader) = cluster(seed, false, trace);
+    world.network.uplink_limits.extend(nodes(&world).into_iter().map(|id| (id, 500_000)));
     world.network.router_queue_micros = seed % 2 * 400_000;
     let longest = longest_renewal(&mut world, 3, 400_000, Duration::from_secs(30));
     // Four messages each wait in a router queue: the forwarded renewal, the proposal, the vote and
@@ -77,10 +77,10 @@ pub fn a_renewal_waits_for_few_values_on_a_full_line(runner: &Runner) {
 /// The leader must stay even though heartbeats wait in router queues for longer than an election
 /// timeout.
 pub fn the_largest_values_on_thin_lines_cost_no_leader(runner: &Runner) {
-    runner.for_each_seed(4, |seed, tape| {
-        let (mut world, _) = cluster(seed, false, tape);
+    runner.for_each_seed(4, |seed, trace| {
+        let (mut world, _) = cluster(seed, false, trace);
         let leadership = world.common_leader();
-        world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
+        world.network.uplink_limits.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
         world.network.router_queue_micros = 400_000;
         for at in nodes(&world) {
             let write = world.send_write(at, put("large", vec![7; 1 << 20]), None, LONG_TIMEOUT);
@@ -96,29 +96,29 @@ pub fn the_largest_values_on_thin_lines_cost_no_leader(runner: &Runner) {
 /// duplicate would saturate the follower's link.
 pub fn a_large_write_on_thin_lines_is_forwarded_once(runner: &Runner) {
     const BYTES: usize = 1 << 20;
-    runner.for_each_seed(4, |seed, tape| {
-        let (mut world, leader) = cluster(seed, false, tape);
+    runner.for_each_seed(4, |seed, trace| {
+        let (mut world, leader) = cluster(seed, false, trace);
         let at = NodeId((leader.0 + seed % 2) % 3 + 1);
         world.write_at(at, put("small", "v")).expect("nothing is wrong yet");
-        world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
+        world.network.uplink_limits.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
         world.network.router_queue_micros = seed / 2 % 2 * 400_000;
         let write = world.send_write(at, put("large", vec![7; BYTES]), None, LONG_TIMEOUT);
         world.run(world.now() + LONG_TIMEOUT, |_| write.is_over());
         assert!(matches!(write.take(), Some(Ok(_))), "[liveness] the write at {at} failed");
-        let sent = world.network.thin_uplink_bytes[&at];
+        let sent = world.network.uplink_bytes[&at];
         assert!(sent < 2 * BYTES as u64, "[liveness] {at} sent {sent} bytes");
     });
 }
 
 /// All disks become slow in turn, starting with the leader's. The leader must not change.
 pub fn disks_that_all_become_slow_cost_no_leader(runner: &Runner) {
-    runner.for_each_seed(10, |seed, tape| {
-        let (mut world, leader) = cluster(seed, false, tape);
+    runner.for_each_seed(10, |seed, trace| {
+        let (mut world, leader) = cluster(seed, false, trace);
         let leadership = world.common_leader();
         for step in 0..3 {
-            world.shape.slow_disks.insert((leader.0 - 1 + step) % 3 + 1, 500_000);
+            world.params.slow_disks.insert((leader.0 - 1 + step) % 3 + 1, 500_000);
             world.write_at(leader, put("small", "v")).expect("[liveness] it takes a sync");
-            world.rest(Duration::from_millis(300));
+            world.run_for(Duration::from_millis(300));
         }
         longest_renewal(&mut world, 1, 100, Duration::from_secs(20));
         assert_eq!(world.common_leader(), leadership, "[elections] the leader changed");
@@ -129,14 +129,14 @@ pub fn disks_that_all_become_slow_cost_no_leader(runner: &Runner) {
 /// There are no writes in the meantime, so the leader does not step down.
 pub fn a_slow_source_of_entries_is_replaced(runner: &Runner) {
     const VALUES: u32 = 30;
-    runner.for_each_seed(4, |seed, tape| {
-        let (mut world, leader) = cluster(seed, false, tape);
+    runner.for_each_seed(4, |seed, trace| {
+        let (mut world, leader) = cluster(seed, false, trace);
         let behind = NodeId(leader.0 % 3 + 1);
         assert!(world.crash_for(behind, 5_000_000), "it ran");
         for _ in 0..VALUES {
             world.write_at(leader, put("large", vec![7; 1_000_000])).expect("two are a quorum");
         }
-        world.network.thin_uplinks.insert(leader, 250_000);
+        world.network.uplink_limits.insert(leader, 250_000);
         // At the leader's rate, each value takes 4 s.
         let (bound, goal) = (world.now() + Duration::from_secs(2) * VALUES, world.applied(leader));
         let is_level = world.run(bound, |world| world.applied(behind) >= goal);
@@ -145,14 +145,14 @@ pub fn a_slow_source_of_entries_is_replaced(runner: &Runner) {
 }
 
 pub fn the_leader_reports_a_store_that_is_behind_its_log(runner: &Runner) {
-    runner.for_each_seed(4, |seed, tape| {
-        let (mut world, leader) = cluster(seed, false, tape);
+    runner.for_each_seed(4, |seed, trace| {
+        let (mut world, leader) = cluster(seed, false, trace);
         let follower = NodeId(leader.0 % 3 + 1);
         let driver = world.nodes.get_mut(&follower).and_then(|node| node.driver.as_mut());
         driver.expect("it runs").set_pacing(1_000, Some(1));
-        world.starved.insert(follower, world.micros() + 60_000_000);
+        world.starved_until.insert(follower, world.now_micros() + 60_000_000);
         world.write_at(leader, put("key", "value")).expect("two are a quorum");
-        world.rest(Duration::from_secs(10));
+        world.run_for(Duration::from_secs(10));
         let status = world.status_at(leader).expect("it runs");
         let lag = format!("node{} is lagging by more than", follower.0);
         assert!(status.why.contains(&lag) && status.why.contains("behind its log"), "{status:?}");

@@ -2,9 +2,9 @@
 //! only if the other half is used for the entries that it missed.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
+use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -31,28 +31,28 @@ const LEVEL_BY_PACE_MAX: Duration = Duration::from_secs(40);
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    catch_up(seed, tape, true);
+pub fn schedule(seed: u64, trace: &Trace) {
+    catch_up(seed, trace, true);
 }
 
 /// Runs the scenario with partially received messages hidden from the node. Normally, a node does
 /// not repeat a fetch while bytes are arriving. Without that signal, for example while the peer
 /// reads from a slow disk, the node must rely on the duration of earlier fetches.
-pub fn by_pace_alone(seed: u64, tape: &Tape) {
-    catch_up(seed, tape, false);
+pub fn by_pace_alone(seed: u64, trace: &Trace) {
+    catch_up(seed, trace, false);
 }
 
-fn catch_up(seed: u64, tape: &Tape, sees_bytes: bool) {
-    let mut shape = Shape::calm(3);
-    shape.bytes_per_second = Some(BYTES_PER_SECOND);
-    shape.large_every = Some(LARGE_EVERY);
-    shape.segment_bytes = BULKY_SEGMENT_BYTES;
-    shape.window = WINDOW;
-    let mut world = World::new(seed, shape, tape);
+fn catch_up(seed: u64, trace: &Trace, sees_bytes: bool) {
+    let mut params = Params::fault_free(3);
+    params.bytes_per_second = Some(BYTES_PER_SECOND);
+    params.large_value_every = Some(LARGE_EVERY);
+    params.segment_bytes = LARGE_VALUE_SEGMENT_BYTES;
+    params.window = WINDOW;
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let laggard = (1..=3).map(NodeId).find(|id| *id != leader).expect("two others");
-    world.add_client_of(1, leader);
+    world.add_client_at(1, leader);
     assert!(world.crash_for(laggard, FOREVER_MICROS), "it ran");
     let back = world.now() + AWAY;
     world.run(back, |_| false);

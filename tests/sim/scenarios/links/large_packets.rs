@@ -2,10 +2,10 @@
 //! the *bulk lane*, which is the separate connection for large messages, delivers nothing.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
 use crate::world::requests::{TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
 use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -30,20 +30,20 @@ const LARGE_BYTES: usize = 100_000;
 const SEEDS: u64 = 20;
 
 /// Starts three nodes with limited bandwidth. The first node returned is the leader.
-pub fn cluster(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
-    let (bytes_per_second, segment_bytes) = (Some(BYTES_PER_SECOND), BULKY_SEGMENT_BYTES);
-    let shape = Shape { bytes_per_second, segment_bytes, ..Shape::calm(3) };
-    let mut world = World::new(seed, shape, tape);
+pub fn cluster(seed: u64, trace: &Trace) -> (World, [NodeId; 3]) {
+    let (bytes_per_second, segment_bytes) = (Some(BYTES_PER_SECOND), LARGE_VALUE_SEGMENT_BYTES);
+    let params = Params { bytes_per_second, segment_bytes, ..Params::fault_free(3) };
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     (world, [0, 1, 2].map(|step| NodeId((leader.0 - 1 + step) % 3 + 1)))
 }
 
 pub fn a_lane_that_delivers_nothing_is_reported(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, [leader, sound, faulty]) = cluster(seed, tape);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, [leader, sound, faulty]) = cluster(seed, trace);
         world.network.loses_large_packets.extend([(leader, faulty), (sound, faulty)]);
-        world.rest(REPORTED_WITHIN);
+        world.run_for(REPORTED_WITHIN);
         for at in [leader, sound] {
             let status = world.status_at(at).expect("it runs");
             let lane = format!("the bulk lane from node{} to node{}", at.0, faulty.0);
@@ -51,7 +51,7 @@ pub fn a_lane_that_delivers_nothing_is_reported(runner: &Runner) {
             assert_eq!((status.health, status.reachable), (Health::Degraded, 2));
         }
         world.network.loses_large_packets.clear();
-        world.rest(Duration::from_secs(1));
+        world.run_for(Duration::from_secs(1));
         for at in [leader, sound, faulty] {
             assert_eq!(world.status_at(at).expect("it runs").health, Health::Healthy);
         }
@@ -70,22 +70,22 @@ fn refuses_polls(world: &mut World, at: NodeId) -> bool {
         {
             return true;
         }
-        world.rest(Duration::from_millis(10));
+        world.run_for(Duration::from_millis(10));
     }
     false
 }
 
 pub fn a_stalled_node_refuses_polls_only_while_another_serves(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, [leader, sound, faulty]) = cluster(seed, tape);
-        world.rest(Duration::from_secs(2));
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, [leader, sound, faulty]) = cluster(seed, trace);
+        world.run_for(Duration::from_secs(2));
         world.network.loses_large_packets.extend([(leader, faulty), (sound, faulty)]);
         world.write_at(leader, put("large", vec![0; LARGE_BYTES])).expect("a quorum works");
         assert_eq!([faulty, sound].map(|at| refuses_polls(&mut world, at)), [true, false]);
         assert_eq!(world.status_at(faulty).expect("it runs").health, Health::NoQuorum);
-        world.freeze(sound);
+        world.pause(sound);
         world.send_write(leader, put("large", vec![1; LARGE_BYTES]), None, TIMEOUT);
-        world.rest(REPORTED_WITHIN);
+        world.run_for(REPORTED_WITHIN);
         assert!(!refuses_polls(&mut world, faulty), "no node is better: {:?}", world.statuses());
     });
 }
@@ -99,18 +99,18 @@ fn expect_service(world: &mut World, at: NodeId) {
 }
 
 /// Starts a cluster whose leader cannot send large packets, and sends a large write to that leader.
-fn stuck_leader(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
-    let (mut world, nodes @ [leader, first, second]) = cluster(seed, tape);
+fn stuck_leader(seed: u64, trace: &Trace) -> (World, [NodeId; 3]) {
+    let (mut world, nodes @ [leader, first, second]) = cluster(seed, trace);
     world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
     world.network.loses_large_packets.extend([(leader, first), (leader, second)]);
     world.send_write(leader, put("large", vec![0; LARGE_BYTES]), None, TIMEOUT);
-    world.rest(Duration::from_millis(10));
+    world.run_for(Duration::from_millis(10));
     (world, nodes)
 }
 
 /// The leader must step down, and must not be re-elected while its bulk lanes deliver nothing.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let (mut world, [faulty, first, second]) = stuck_leader(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let (mut world, [faulty, first, second]) = stuck_leader(seed, trace);
     expect_service(&mut world, first);
     world.read_at(second).expect("[liveness] another node leads");
     for _ in 0..3 {
@@ -118,9 +118,9 @@ pub fn schedule(seed: u64, tape: &Tape) {
         assert_ne!(leader, faulty, "[elections] a node that gets nothing chosen leads");
         // Force an election between the two remaining nodes. The faulty node may campaign first.
         assert!(world.crash_for(leader, 5_000_000), "it ran");
-        world.rest(Duration::from_secs(3));
+        world.run_for(Duration::from_secs(3));
         assert_ne!(world.newest_leader(), Some(faulty), "[elections] it leads again");
-        world.rest(Duration::from_secs(4));
+        world.run_for(Duration::from_secs(4));
         expect_service(&mut world, first);
     }
 }
@@ -130,8 +130,8 @@ pub fn a_leader_that_gets_nothing_chosen_gives_way(runner: &Runner) {
 }
 
 pub fn large_writes_go_around_a_lane_that_delivers_nothing(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, [leader, follower, _]) = cluster(seed, tape);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, [leader, follower, _]) = cluster(seed, trace);
         world.network.loses_large_packets.insert((follower, leader));
         let written = world.write_at(follower, put("large", vec![0; LARGE_BYTES]));
         assert!(written.is_ok(), "[liveness] {written:?}: {:?}", world.statuses());
@@ -142,13 +142,13 @@ pub fn large_writes_go_around_a_lane_that_delivers_nothing(runner: &Runner) {
 /// Replacing the leader helps even if all bulk lanes fail: the new leader has never seen the large
 /// value, so it can serve small writes.
 pub fn a_stuck_leader_is_replaced_although_all_lanes_are_stalled(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, nodes @ [leader, follower, _]) = cluster(seed, tape);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, nodes @ [leader, follower, _]) = cluster(seed, trace);
         world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
         let links = nodes.into_iter().flat_map(|from| nodes.map(|to| (from, to)));
         world.network.loses_large_packets.extend(links);
         world.send_write(leader, put("large", vec![0; LARGE_BYTES]), None, TIMEOUT / 5);
-        world.rest(Duration::from_millis(10));
+        world.run_for(Duration::from_millis(10));
         expect_service(&mut world, follower);
     });
 }

@@ -3,9 +3,9 @@
 //! every loss.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
@@ -20,23 +20,23 @@ const WRITES_MIN: u64 = 100;
 
 /// Returns the number of acknowledged writes. Each write needs the votes of all acceptors, so every
 /// lost message matters.
-fn write(seed: u64, tape: &Tape) -> u64 {
-    let mut shape = Shape::calm(3);
-    (shape.phase1, shape.phase2) = (1, 3);
-    let mut world = World::new(seed, shape, tape);
+fn write(seed: u64, trace: &Trace) -> u64 {
+    let mut params = Params::fault_free(3);
+    (params.phase1, params.phase2) = (1, 3);
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
-    world.shape.loss_per_mille = LOSS_PER_MILLE;
+    world.params.loss_per_mille = LOSS_PER_MILLE;
     for id in 1..=3 {
-        world.add_client_of(id, NodeId(id));
+        world.add_client_at(id, NodeId(id));
     }
     let until = world.now() + WRITING;
     world.run(until, |_| false);
-    (1..=3).map(|id| world.clients.done(id)).sum()
+    (1..=3).map(|id| world.clients.completed_writes(id)).sum()
 }
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let writes = write(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let writes = write(seed, trace);
     assert!(writes >= WRITES_MIN, "[liveness] {writes} writes in {WRITING:?} over lossy links");
 }
 

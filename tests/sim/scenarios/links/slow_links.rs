@@ -2,9 +2,9 @@
 //! for a failed leader, and must not resend values that are still in transit.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
+use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::VALUE_BYTES_MAX;
 use std::time::Duration;
@@ -23,20 +23,20 @@ const WRITING: Duration = Duration::from_secs(60);
 const CARRIED_PERCENT: u64 = 80;
 
 /// Returns the throughput of acknowledged values, as a percentage of the link's bandwidth.
-pub fn write(seed: u64, tape: &Tape) -> u64 {
-    let mut shape = Shape::calm(3);
-    shape.bytes_per_second = Some(BYTES_PER_SECOND);
-    shape.large_every = Some(1);
-    shape.segment_bytes = BULKY_SEGMENT_BYTES;
-    let mut world = World::new(seed, shape, tape);
+pub fn write(seed: u64, trace: &Trace) -> u64 {
+    let mut params = Params::fault_free(3);
+    params.bytes_per_second = Some(BYTES_PER_SECOND);
+    params.large_value_every = Some(1);
+    params.segment_bytes = LARGE_VALUE_SEGMENT_BYTES;
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let led = world.common_leader();
     for id in 1..=3 {
-        world.add_client_of(id, NodeId(id));
+        world.add_client_at(id, NodeId(id));
     }
     let filled = world.now() + FILLED;
     world.run(filled, |_| false);
-    let writes = |world: &World| (1..=3).map(|id| world.clients.done(id)).sum::<u64>();
+    let writes = |world: &World| (1..=3).map(|id| world.clients.completed_writes(id)).sum::<u64>();
     let before = writes(&world);
     let until = world.now() + WRITING;
     let lost = world.run(until, |world| {
@@ -53,16 +53,16 @@ const CAMPAIGNS_MAX: u64 = 4;
 
 /// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
-pub fn schedule(seed: u64, tape: &Tape) {
-    let percent = write(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let percent = write(seed, trace);
     assert!(percent >= CARRIED_PERCENT, "[liveness] values take {percent} % of a full line");
 }
 
 pub fn large_values_fill_a_narrow_line_and_cost_no_leader(runner: &Runner) {
     use crate::stats::distribution;
     const SEEDS: u64 = 4;
-    let percent = runner.for_each_seed(SEEDS, |seed, tape| {
-        let percent = write(seed, tape);
+    let percent = runner.for_each_seed(SEEDS, |seed, trace| {
+        let percent = write(seed, trace);
         assert!(percent >= CARRIED_PERCENT, "[liveness] values take {percent} % of a full line");
         percent
     });

@@ -3,7 +3,7 @@
 
 use super::large_packets::cluster;
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::requests::{TIMEOUT, put};
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ const BURSTS: [u64; 2] = [30, 100];
 /// The limit on the bytes sent to the follower, as a percentage of the bytes written.
 const RECEIVED_MAX: u64 = 120;
 
-pub fn schedule(seed: u64, tape: &Tape) {
-    let (mut world, [leader, follower, _]) = cluster(seed, tape);
-    world.network.thin_lines.insert(follower, BYTES_PER_SECOND);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let (mut world, [leader, follower, _]) = cluster(seed, trace);
+    world.network.downlink_limits.insert(follower, BYTES_PER_SECOND);
     let burst = BURSTS[seed as usize % BURSTS.len()];
     let large = || put("large", vec![0; VALUE_BYTES as usize]);
     for _ in 0..burst {
@@ -41,10 +41,10 @@ pub fn schedule(seed: u64, tape: &Tape) {
             world.statuses()
         );
         world.write_at(leader, large()).expect("the other two are a quorum");
-        world.rest(Duration::from_secs(1));
+        world.run_for(Duration::from_secs(1));
         written += 1;
     }
-    let percent = world.network.thin_line_bytes[&follower] * 100 / (written * VALUE_BYTES);
+    let percent = world.network.downlink_bytes[&follower] * 100 / (written * VALUE_BYTES);
     assert!(percent <= RECEIVED_MAX, "[liveness] {follower} got {percent} % of what was written");
     assert_eq!(world.newest_leader(), Some(leader));
 }
@@ -55,22 +55,22 @@ pub fn each_value_crosses_a_thin_line_about_once(runner: &Runner) {
 
 /// The leader crashes after both followers have accepted a large value, and their links then become
 /// very slow. The value may be sent only twice: in a promise, and in the new leader's proposal.
-pub fn large_promise(seed: u64, tape: &Tape) {
+pub fn large_promise(seed: u64, trace: &Trace) {
     const BYTES_PER_SECOND: u64 = 100_000;
     const VALUE_BYTES: u64 = 1_000_000;
-    let (mut world, [leader, first, second]) = cluster(seed, tape);
+    let (mut world, [leader, first, second]) = cluster(seed, trace);
     world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
     [first, second].into_iter().for_each(|follower| world.network.cut((follower, leader)));
     world.send_write(leader, put("large", vec![0; VALUE_BYTES as usize]), None, TIMEOUT);
-    world.rest(Duration::from_millis(50));
+    world.run_for(Duration::from_millis(50));
     let chosen = world.applied(first);
-    world.network.thin_lines.extend([(first, BYTES_PER_SECOND), (second, BYTES_PER_SECOND)]);
+    world.network.downlink_limits.extend([(first, BYTES_PER_SECOND), (second, BYTES_PER_SECOND)]);
     assert!(world.crash_for(leader, 3_600_000_000), "it ran");
     let bytes_max = 2 * VALUE_BYTES * RECEIVED_MAX / 100;
     let bound = world.now() + Duration::from_secs(bytes_max / BYTES_PER_SECOND);
     let is_chosen = world.run(bound, |world| world.applied(first) > chosen);
     assert!(is_chosen, "[liveness] the value is not chosen: {:?}", world.statuses());
-    let bytes: u64 = world.network.thin_line_bytes.values().sum();
+    let bytes: u64 = world.network.downlink_bytes.values().sum();
     assert!(bytes <= bytes_max, "[liveness] {bytes} bytes were sent");
 }
 

@@ -6,8 +6,8 @@
 //! in their settings. The cluster must not come to depend on that fallback.
 
 use crate::runner::Runner;
-use crate::scenarios::members::voters::{name, shape};
-use crate::tape::Tape;
+use crate::scenarios::members::voters::{name, params};
+use crate::trace::Trace;
 use crate::world::World;
 use paxos_ssh::paxos::members::change::MemberChange;
 use std::time::Duration;
@@ -42,13 +42,13 @@ impl World {
 
 /// Requests random address changes, and checks that a quorum of running acceptors always has
 /// correct addresses.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut shape = shape(&[]);
-    shape.clients = 1;
-    let mut world = World::new(seed, shape, tape);
-    world.run_until_raised();
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut params = params(&[]);
+    params.clients = 1;
+    let mut world = World::new(seed, params, trace);
+    world.run_until_version_raised();
     if world.random.per_mille(500) {
-        let lost = world.any_machine();
+        let lost = world.random_machine();
         world.kill(lost);
         world.settle_change();
     }
@@ -56,7 +56,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
         let name = format!("node{}", world.random.between(1, 3));
         let change = world.draw_address(name);
         let leader = world.newest_leader().expect("[liveness] a quorum runs, and has no leader");
-        world.ask_for(leader, change);
+        world.request_change(leader, change);
         world.settle_change();
         let newest = world.checks.members.newest().1;
         let members = newest.members().iter();

@@ -12,8 +12,8 @@
 
 use crate::runner::Runner;
 use crate::stats::distribution;
-use crate::tape::Tape;
-use crate::world::shape::Shape;
+use crate::trace::Trace;
+use crate::world::params::Params;
 use crate::world::{Action, World};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
@@ -51,19 +51,19 @@ struct Old {
 
 impl Old {
     /// Stops a follower, and restores a backup that was taken 300 ms earlier.
-    fn put_back(seed: u64, count: u64, tape: &Tape) -> Old {
-        Old::put_back_at(seed, count, tape, false)
+    fn put_back(seed: u64, count: u64, trace: &Trace) -> Old {
+        Old::put_back_at(seed, count, trace, false)
     }
 
     /// Like `put_back`, but restores the leader if `at_leader` is set. The leader's backup is older
     /// than the interval at which it reports its own votes.
-    fn put_back_at(seed: u64, count: u64, tape: &Tape, at_leader: bool) -> Old {
-        let mut world = World::new(seed, Shape::calm(count), tape);
-        world.clients.are_light = true;
+    fn put_back_at(seed: u64, count: u64, trace: &Trace, at_leader: bool) -> Old {
+        let mut world = World::new(seed, Params::fault_free(count), trace);
+        world.clients.have_light_load = true;
         world.run_until_stable_leader();
         let (leader, _) = world.common_leader().expect("it is stable");
         for id in 1..=count {
-            world.add_client_of(id, NodeId(id));
+            world.add_client_at(id, NodeId(id));
         }
         let machine = (1..=count).map(NodeId).find(|id| (*id == leader) == at_leader);
         let machine = machine.expect("there is a leader, and there are others");
@@ -71,10 +71,10 @@ impl Old {
         old.run(FORGOTTEN);
         let copy = old.world.nodes[&machine].disk.backup();
         old.run(if at_leader { FORGOTTEN_BY_LEADER } else { FORGOTTEN });
-        old.world.note(&format!("{machine} is given an old copy of its directory"));
+        old.world.trace(&format!("{machine} is given an old copy of its directory"));
         assert!(old.world.kill(machine), "it ran");
         old.run(ON_ITS_WAY);
-        old.world.atlas.forget_beyond(machine);
+        old.world.damage.force_silent_loss(machine);
         old.world.nodes[&machine].disk.swap(&copy);
         old
     }
@@ -100,10 +100,10 @@ impl Old {
     /// Runs until the acceptor is fenced, and returns the elapsed microseconds.
     fn run_until_fenced(&mut self) -> u64 {
         let (at, bound, machine) =
-            (self.world.micros(), self.world.now() + NOTICED_MAX, self.machine);
+            (self.world.now_micros(), self.world.now() + NOTICED_MAX, self.machine);
         let noticed = self.world.run(bound, |world| is_fenced(world, machine));
         assert!(noticed, "[fence] {machine} votes from an old log: {:?}", self.world.statuses());
-        self.world.micros() - at
+        self.world.now_micros() - at
     }
 }
 
@@ -114,8 +114,8 @@ fn is_fenced(world: &World, machine: NodeId) -> bool {
 
 /// Runs the scenario, and returns the microseconds from the restored node's start until it is
 /// fenced.
-pub fn forget(seed: u64, count: u64, tape: &Tape) -> u64 {
-    let mut old = Old::put_back(seed, count, tape);
+pub fn forget(seed: u64, count: u64, trace: &Trace) -> u64 {
+    let mut old = Old::put_back(seed, count, trace);
     old.start();
     let took = old.run_until_fenced();
     assert!(!old.has_pledged(), "[fence] {} pledged before it was fenced", old.machine);
@@ -124,7 +124,7 @@ pub fn forget(seed: u64, count: u64, tape: &Tape) -> u64 {
     old.run(FORGOTTEN);
     let Old { world, leader, machine } = &mut old;
     world.kill(*machine);
-    world.nodes[machine].disk.cut();
+    world.nodes[machine].disk.cut_power();
     assert!(world.start(*machine), "a fenced log is a good log");
     assert!(is_fenced(world, *machine), "[fence] {machine} forgot that it is fenced");
 
@@ -143,8 +143,8 @@ pub fn forget(seed: u64, count: u64, tape: &Tape) -> u64 {
 /// Partitions away the only node that saw the forgotten votes. The other nodes, which hold all
 /// chosen entries, elect a new leader with the restored acceptor's help. Then the partition ends,
 /// and the acceptor must be fenced.
-fn forget_and_vote(seed: u64, tape: &Tape) {
-    let mut old = Old::put_back(seed, 5, tape);
+fn forget_and_vote(seed: u64, trace: &Trace) {
+    let mut old = Old::put_back(seed, 5, trace);
     let witness = old.leader;
     old.world.isolate(witness, CUT_OFF.as_micros() as u64);
     old.start();
@@ -153,20 +153,20 @@ fn forget_and_vote(seed: u64, tape: &Tape) {
     assert!(!old.is_fenced(), "nobody knows better");
     old.run(2 * ON_ITS_WAY);
     let link = (witness, old.machine);
-    old.world.after(0, Action::LinkUp(link));
+    old.world.schedule(0, Action::LinkUp(link));
     old.run_until_fenced();
 }
 
 pub fn an_old_log_is_fenced(runner: &Runner) {
     for count in [3, 5] {
-        let took = runner.for_each_seed(SEEDS, |seed, tape| forget(seed, count, tape));
+        let took = runner.for_each_seed(SEEDS, |seed, trace| forget(seed, count, trace));
         println!("{count} nodes, micros until an old log is fenced: {}", distribution(&took));
     }
 }
 
 pub fn an_old_log_of_the_leader_is_fenced(runner: &Runner) {
-    runner.for_each_seed(SEEDS / 5, |seed, tape| {
-        let mut old = Old::put_back_at(seed, 3, tape, true);
+    runner.for_each_seed(SEEDS / 5, |seed, trace| {
+        let mut old = Old::put_back_at(seed, 3, trace, true);
         old.start();
         old.run_until_fenced();
     });

@@ -2,13 +2,13 @@
 //! only a few round trips, so random faults rarely hit it.
 
 use crate::runner::Runner;
-use crate::scenarios::members::voters::{name, shape};
+use crate::scenarios::members::voters::{name, params};
 use crate::scenarios::requests::lost_proposal::{
     FOREVER_MICROS, MOMENT, Reader, read, rest, write,
 };
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::{Mix, NEWEST, Shape};
+use crate::world::params::{NEWEST_VERSION, NodeRoles, Params};
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
@@ -43,15 +43,15 @@ fn successor(world: &mut World, of: NodeId) -> NodeId {
 
 /// Requests a change, and runs until the leader learns that the change is chosen.
 fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
-    world.ask_for(leader, change);
+    world.request_change(leader, change);
     wait(world, "no change", |world| replica(world, leader).configurations().newest().number.0 > 1);
 }
 
 /// Two successive leaders each propose a change to the same configuration, and then fail. The third
 /// leader recovers both changes. Only the change in the lower slot may take effect.
-fn an_overtaken_change_has_no_effect(seed: u64, version: u16, tape: &Tape) {
-    let mut world = World::new(seed, Shape { version, ..shape(&[]) }, tape);
-    let first = world.run_until_raised();
+fn an_overtaken_change_has_no_effect(seed: u64, version: u16, trace: &Trace) {
+    let mut world = World::new(seed, Params { version, ..params(&[]) }, trace);
+    let first = world.run_until_version_raised();
     write(&mut world, first, 0);
     rest(&mut world, MOMENT);
     world.isolate(first, FOREVER_MICROS);
@@ -59,12 +59,12 @@ fn an_overtaken_change_has_no_effect(seed: u64, version: u16, tape: &Tape) {
     // change.
     (1..=2).for_each(|number| write(&mut world, first, number));
     rest(&mut world, MOMENT);
-    world.ask_for(first, MemberChange::Quorums { phase1: 3, phase2: 1 });
+    world.request_change(first, MemberChange::Quorums { phase1: 3, phase2: 1 });
 
     let second = successor(&mut world, first);
     rest(&mut world, MOMENT);
     others(&world, second).into_iter().for_each(|other| world.network.cut((other, second)));
-    world.ask_for(second, proposes_no_more(first));
+    world.request_change(second, proposes_no_more(first));
     rest(&mut world, MOMENT);
     world.crash_for(second, FOREVER_MICROS);
     world.network.heal();
@@ -81,24 +81,24 @@ fn an_overtaken_change_has_no_effect(seed: u64, version: u16, tape: &Tape) {
     }
 }
 
-fn a_second_change_waits_for_the_first(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, shape(&[]), tape);
-    let leader = world.run_until_raised();
+fn a_second_change_waits_for_the_first(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, params(&[]), trace);
+    let leader = world.run_until_version_raised();
     let followers = others(&world, leader);
     begin_change(&mut world, leader, proposes_no_more(followers[0]));
-    world.ask_for(leader, proposes_no_more(followers[1]));
+    world.request_change(leader, proposes_no_more(followers[1]));
     rest(&mut world, SETTLED);
     assert_eq!(world.checks.members.newest().1.number.0, 2, "[members] the second one is refused");
 }
 
 /// A new leader must not propose a change until its first no-op is chosen, because it cannot know
 /// whether another change is in progress.
-fn a_change_waits_for_the_first_noop(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, shape(&[]), tape);
-    let lost = world.run_until_raised();
+fn a_change_waits_for_the_first_noop(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, params(&[]), trace);
+    let lost = world.run_until_version_raised();
     world.crash_for(lost, FOREVER_MICROS);
     let leader = successor(&mut world, lost);
-    world.ask_for(leader, proposes_no_more(lost));
+    world.request_change(leader, proposes_no_more(lost));
     assert!(!replica(&world, leader).is_changing(), "[members] a change before the first no-op");
     wait(&mut world, "no change", |world| world.checks.members.newest().1.number.0 == 2);
 }
@@ -107,12 +107,13 @@ fn a_change_waits_for_the_first_noop(seed: u64, tape: &Tape) {
 /// quorums, the leader can confirm a read alone. Under the new quorums, the other nodes can elect a
 /// leader without it. An extra learner counts the votes that complete the change, and informs those
 /// nodes.
-fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
-    let shape = Shape { phase1: 3, phase2: 1, batch_max_micros: 0, ..shape(&[Mix::LEARNER]) };
-    let mut world = World::new(seed, shape, tape);
-    let leader = world.run_until_raised();
+fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
+    let params =
+        Params { phase1: 3, phase2: 1, batch_max_micros: 0, ..params(&[NodeRoles::LEARNER]) };
+    let mut world = World::new(seed, params, trace);
+    let leader = world.run_until_version_raised();
     rest(&mut world, MOMENT);
-    world.stalls.insert(leader, (world.now() + SETTLED).as_micros() as u64);
+    world.disk_hangs_until.insert(leader, (world.now() + SETTLED).as_micros() as u64);
     begin_change(&mut world, leader, MemberChange::Quorums { phase1: 2, phase2: 2 });
     world.isolate(leader, FOREVER_MICROS);
     let next = successor(&mut world, leader);
@@ -123,7 +124,8 @@ fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
 
     // Read just before the old leader's disk recovers, at which point the leader applies everything
     // that it proposed.
-    let left = Duration::from_micros(world.stalls[&leader]).saturating_sub(world.now() + MOMENT);
+    let left =
+        Duration::from_micros(world.disk_hangs_until[&leader]).saturating_sub(world.now() + MOMENT);
     rest(&mut world, left);
     let answer = read(&mut world, leader, Reader::Own);
     rest(&mut world, SETTLED);
@@ -132,15 +134,15 @@ fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
 }
 
 /// Runs every case for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
+pub fn schedule(seed: u64, trace: &Trace) {
     // Also test version 3. Later versions ignore an old leader's late entry anyway, so they do not
     // exercise the check of the configuration number.
-    for version in [3, NEWEST] {
-        an_overtaken_change_has_no_effect(seed, version, tape);
+    for version in [3, NEWEST_VERSION] {
+        an_overtaken_change_has_no_effect(seed, version, trace);
     }
-    a_second_change_waits_for_the_first(seed, tape);
-    a_change_waits_for_the_first_noop(seed, tape);
-    a_read_waits_for_the_next_ballot(seed, tape);
+    a_second_change_waits_for_the_first(seed, trace);
+    a_change_waits_for_the_first_noop(seed, trace);
+    a_read_waits_for_the_next_ballot(seed, trace);
 }
 
 pub fn changes_of_members_meet_other_changes_leaders_and_reads(runner: &Runner) {

@@ -13,11 +13,11 @@
 
 use crate::checks::violated;
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
 use crate::world::disk::SimDisk;
 use crate::world::node::SimNode;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use bytes::Bytes;
 use paxos_ssh::controller::host::remains::Remains;
 use paxos_ssh::disk::log::writer::{Step, Writer};
@@ -171,7 +171,7 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
         }
     }
     let (life, disk) = (base.holds.generation, base.disk.clone());
-    let mut node = SimNode::new(base.id, life, disk, &world.shape);
+    let mut node = SimNode::new(base.id, life, disk, &world.params);
     node.start(&mut Random::new(world.seed)).expect("it goes on from this log");
     let view = node.driver.as_ref().and_then(|driver| driver.views().load_full());
     let view = view.expect("it keeps a store");
@@ -185,9 +185,10 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
 }
 
 /// Starts a cluster, and returns it with its node ids, leader first.
-fn at_work(seed: u64, count: u64, tape: &Tape) -> (World, Vec<NodeId>) {
-    let shape = Shape { window: WINDOW, segment_bytes: SEGMENT_BYTES, ..Shape::calm(count) };
-    let mut world = World::new(seed, shape, tape);
+fn at_work(seed: u64, count: u64, trace: &Trace) -> (World, Vec<NodeId>) {
+    let params =
+        Params { window: WINDOW, segment_bytes: SEGMENT_BYTES, ..Params::fault_free(count) };
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let mut ids: Vec<NodeId> = (1..=count).map(NodeId).collect();
@@ -203,11 +204,11 @@ fn work(world: &mut World, time: Duration) {
 /// Three of five nodes choose entries while the other two are down. The three are then lost while a
 /// fourth node is catching up. Returns how many slots only the fourth node's log knows to be
 /// chosen.
-fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
-    let (mut world, ids) = at_work(seed, 5, tape);
+fn lose_while_catching_up(seed: u64, trace: &Trace) -> usize {
+    let (mut world, ids) = at_work(seed, 5, trace);
     let [laggard, ahead] = [ids[3], ids[4]];
     for id in &ids[..3] {
-        world.add_client_of(id.0, *id);
+        world.add_client_at(id.0, *id);
     }
     work(&mut world, WORK);
     world.crash_for(laggard, FOREVER_MICROS);
@@ -215,7 +216,7 @@ fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
     world.crash_for(ahead, FOREVER_MICROS);
     let chosen = Survivor::of(&world, ahead).knows();
     work(&mut world, 2 * WORK);
-    world.clients.leave();
+    world.clients.stop_all();
     assert!(world.start(laggard), "its disk is sound");
     let bound = world.now() + Duration::from_secs(20);
     let has_fetched = world.run(bound, |world| {
@@ -237,10 +238,10 @@ fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
 
 /// Loses two of four nodes, which is too few to have chosen anything without a survivor. One
 /// survivor may have been down for a while.
-fn lose_too_few_to_choose(seed: u64, tape: &Tape) {
-    let (mut world, mut ids) = at_work(seed, 4, tape);
+fn lose_too_few_to_choose(seed: u64, trace: &Trace) {
+    let (mut world, mut ids) = at_work(seed, 4, trace);
     for id in &ids {
-        world.add_client_of(id.0, *id);
+        world.add_client_at(id.0, *id);
     }
     work(&mut world, WORK);
     let away = Duration::from_micros(world.random.below(WORK.as_micros() as u64));
@@ -256,9 +257,9 @@ fn lose_too_few_to_choose(seed: u64, tape: &Tape) {
 
 /// Runs both cases for one seed, and panics on failure.
 #[cfg(feature = "planted")]
-pub fn schedule(seed: u64, tape: &Tape) {
-    lose_while_catching_up(seed, tape);
-    lose_too_few_to_choose(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    lose_while_catching_up(seed, trace);
+    lose_too_few_to_choose(seed, trace);
 }
 
 pub fn entries_that_a_survivor_knows_as_chosen_stay_chosen(runner: &Runner) {

@@ -5,10 +5,10 @@
 //! vote. A node that counted the invalid vote would then treat a slot as chosen too early.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::node::LOG;
-use crate::world::shape::{Mix, Shape};
+use crate::world::node::LOG_DIRECTORY;
+use crate::world::params::{NodeRoles, Params};
 use paxos_ssh::internal::node::Event;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
@@ -48,11 +48,11 @@ const DOWN_MICROS: u64 = 100_000;
 const NONE: RoleSet = RoleSet { proposer: false, acceptor: false, learner: false };
 const ACCEPTOR: RoleSet = RoleSet { acceptor: true, ..NONE };
 
-pub fn shape(others: &[Mix]) -> Shape {
-    let mut shape = Shape::calm(3);
-    shape.roles.extend(others);
-    (shape.window, shape.snapshot_after) = (WINDOW, SELDOM);
-    shape
+pub fn params(others: &[NodeRoles]) -> Params {
+    let mut params = Params::fault_free(3);
+    params.roles.extend(others);
+    (params.window, params.snapshot_after) = (WINDOW, SELDOM);
+    params
 }
 
 pub fn name(id: NodeId) -> String {
@@ -66,42 +66,50 @@ fn work(world: &mut World, time: Duration) {
 
 /// Starts three nodes with all roles. Returns the leader, a follower with a slow disk, and the
 /// other follower.
-fn with_slow_disk(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
-    let mut world = World::new(seed, shape(&[]), tape);
-    let leader = world.run_until_raised();
+fn with_slow_disk(seed: u64, trace: &Trace) -> (World, [NodeId; 3]) {
+    let mut world = World::new(seed, params(&[]), trace);
+    let leader = world.run_until_version_raised();
     let mut others = (1..=3).map(NodeId).filter(|id| *id != leader);
     let [slow, third] = [others.next(), others.next()].map(|id| id.expect("there are three"));
-    world.shape.slow_disks.insert(slow.0, SLOW_SYNC_MICROS);
+    world.params.slow_disks.insert(slow.0, SLOW_SYNC_MICROS);
     (world, [leader, slow, third])
 }
 
 /// A node loses its acceptor role. It still receives proposals and has a voter's log, but its votes
 /// must not count.
-fn a_former_acceptor_has_no_vote(seed: u64, tape: &Tape) {
-    let (mut world, [leader, _, third]) = with_slow_disk(seed, tape);
+fn a_former_acceptor_has_no_vote(seed: u64, trace: &Trace) {
+    let (mut world, [leader, _, third]) = with_slow_disk(seed, trace);
     let to = RoleSet { acceptor: false, ..RoleSet::ALL };
     world.change_and_wait(leader, MemberChange::Demote { name: name(third), to });
-    world.add_client_of(1, leader);
+    world.add_client_at(1, leader);
     work(&mut world, WORK);
-    assert!(world.clients.done(1) > 0, "[liveness] nothing is chosen: {:?}", world.statuses());
+    assert!(
+        world.clients.completed_writes(1) > 0,
+        "[liveness] nothing is chosen: {:?}",
+        world.statuses()
+    );
 }
 
 /// After a change of quorum sizes, each write must need all three votes from the first slot of the
 /// new configuration onwards.
-fn larger_quorums_count_at_once(seed: u64, tape: &Tape) {
-    let (mut world, [leader, ..]) = with_slow_disk(seed, tape);
-    world.add_client_of(1, leader);
+fn larger_quorums_count_at_once(seed: u64, trace: &Trace) {
+    let (mut world, [leader, ..]) = with_slow_disk(seed, trace);
+    world.add_client_at(1, leader);
     world.change_and_wait(leader, MemberChange::Quorums { phase1: 1, phase2: 3 });
     work(&mut world, WORK);
-    assert!(world.clients.done(1) > 0, "[liveness] nothing is chosen: {:?}", world.statuses());
+    assert!(
+        world.clients.completed_writes(1) > 0,
+        "[liveness] nothing is chosen: {:?}",
+        world.statuses()
+    );
 }
 
 /// An acceptor loses its disk and returns with a new voter identity. Its votes must count only once
 /// the configuration with that identity takes effect.
-fn a_new_life_votes_from_its_own_configuration_on(seed: u64, tape: &Tape) {
-    let (mut world, [leader, _, lost]) = with_slow_disk(seed, tape);
+fn a_new_life_votes_from_its_own_configuration_on(seed: u64, trace: &Trace) {
+    let (mut world, [leader, _, lost]) = with_slow_disk(seed, trace);
     world.wipe(lost, DOWN_MICROS, true);
-    world.add_client_of(1, leader);
+    world.add_client_at(1, leader);
     work(&mut world, WORK);
     let bound = world.now() + LEVEL_WITHIN;
     let is_level = world.run(bound, |world| {
@@ -113,16 +121,20 @@ fn a_new_life_votes_from_its_own_configuration_on(seed: u64, tape: &Tape) {
     work(&mut world, WORK);
     world.change_and_wait(leader, MemberChange::Replace { name: name(lost) });
     work(&mut world, WORK);
-    assert!(world.clients.done(1) > 0, "[liveness] nothing is chosen: {:?}", world.statuses());
+    assert!(
+        world.clients.completed_writes(1) > 0,
+        "[liveness] nothing is chosen: {:?}",
+        world.statuses()
+    );
 }
 
 /// A configuration must not list a new voter until the voter's identity is durable.
-fn a_new_voter_is_named_once_it_is_durable(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, shape(&[Mix::LEARNER]), tape);
-    let leader = world.run_until_raised();
+fn a_new_voter_is_named_once_it_is_durable(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, params(&[NodeRoles::LEARNER]), trace);
+    let leader = world.run_until_version_raised();
     let learner = NodeId(4);
     let hangs_until = world.now() + HANGS;
-    world.stalls.insert(learner, hangs_until.as_micros() as u64);
+    world.disk_hangs_until.insert(learner, hangs_until.as_micros() as u64);
     world.change_and_wait(leader, MemberChange::Promote { name: name(learner), to: ACCEPTOR });
     assert!(world.now() >= hangs_until, "[members] {learner} is a voter, and not durably");
 }
@@ -130,18 +142,18 @@ fn a_new_voter_is_named_once_it_is_durable(seed: u64, tape: &Tape) {
 /// A promise must survive the deletion of its log segment. A node that is being promoted to voter
 /// promises to accept nothing below the ballots that it knows, but the promotion is then abandoned.
 /// The node keeps learning without voting, and eventually deletes the segment with the promise.
-fn a_promise_outlives_its_segment(seed: u64, tape: &Tape) {
-    let mut shape = shape(&[Mix { proposes: true, accepts: false, learns: true }]);
-    (shape.snapshot_after, shape.segment_bytes) = (SNAPSHOT_AFTER, SEGMENT_BYTES);
-    let mut world = World::new(seed, shape, tape);
-    let leader = world.run_until_raised();
+fn a_promise_outlives_its_segment(seed: u64, trace: &Trace) {
+    let mut params = params(&[NodeRoles { proposes: true, accepts: false, learns: true }]);
+    (params.snapshot_after, params.segment_bytes) = (SNAPSHOT_AFTER, SEGMENT_BYTES);
+    let mut world = World::new(seed, params, trace);
+    let leader = world.run_until_version_raised();
     let (voter, member) = (NodeId(4), NodeId(1));
-    world.event(voter, Event::Members(member, MemberMessage::BecomeVoter));
-    world.add_client_of(1, leader);
+    world.deliver_event(voter, Event::Members(member, MemberMessage::BecomeVoter));
+    world.add_client_at(1, leader);
     // The promise is in an existing segment or in the next segment.
     work(&mut world, WORK);
     let segments = |world: &World| -> Vec<PathBuf> {
-        let files = world.nodes[&voter].disk.durable_files(Path::new(LOG)).into_iter();
+        let files = world.nodes[&voter].disk.durable_files(Path::new(LOG_DIRECTORY)).into_iter();
         files.filter(|file| file.extension().is_some_and(|extension| extension == "log")).collect()
     };
     let last = segments(&world).into_iter().max().expect("the log has a segment");
@@ -158,12 +170,12 @@ fn a_promise_outlives_its_segment(seed: u64, tape: &Tape) {
 }
 
 /// Runs every case for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    a_former_acceptor_has_no_vote(seed, tape);
-    larger_quorums_count_at_once(seed, tape);
-    a_new_life_votes_from_its_own_configuration_on(seed, tape);
-    a_new_voter_is_named_once_it_is_durable(seed, tape);
-    a_promise_outlives_its_segment(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    a_former_acceptor_has_no_vote(seed, trace);
+    larger_quorums_count_at_once(seed, trace);
+    a_new_life_votes_from_its_own_configuration_on(seed, trace);
+    a_new_voter_is_named_once_it_is_durable(seed, trace);
+    a_promise_outlives_its_segment(seed, trace);
 }
 
 pub fn votes_count_while_voters_come_and_go(runner: &Runner) {

@@ -1,8 +1,8 @@
 //! Tests the limits of queues that the randomized simulations never fill.
 
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::internal::node::{Event, RequestError, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use std::time::Duration;
 const WISHES: usize = 100;
 
 pub fn leadership_transfer_requests_do_not_pile_up() {
-    let mut world = World::new(1, Shape::calm(3), &Tape::off());
+    let mut world = World::new(1, Params::fault_free(3), &Trace::off());
     let node = NodeId(1);
     // Isolate the node. It then has no leader, so every request has to wait.
     for peer in [NodeId(2), NodeId(3)] {
@@ -23,8 +23,8 @@ pub fn leadership_transfer_requests_do_not_pile_up() {
     for _ in 0..WISHES {
         let slot = Arc::clone(&told);
         let reply = Box::new(move |told| slot.lock().unwrap().push(told));
-        let deadline = world.deadline(node);
-        world.event(node, Event::Transfer(Transfer { to: None, deadline, reply }));
+        let deadline = world.default_deadline(node);
+        world.deliver_event(node, Event::Transfer(Transfer { to: None, deadline, reply }));
     }
     let busy = told.lock().unwrap().len();
     assert!((1..WISHES).contains(&busy), "{busy} of {WISHES} were turned away");

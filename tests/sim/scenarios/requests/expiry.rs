@@ -5,8 +5,8 @@
 //! once. Clock drift also makes nodes misjudge the age of their sessions.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
-use crate::world::shape::Shape;
+use crate::trace::Trace;
+use crate::world::params::Params;
 use crate::world::{Action, World};
 use paxos_ssh::store::sessions::SESSION_TTL;
 use std::time::Duration;
@@ -27,18 +27,18 @@ const OPENED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Runs the scenario, and returns how many sessions were opened between the clients' return and the
 /// next faults.
-fn come_back(seed: u64, tape: &Tape) -> u64 {
-    let mut shape = Shape::draw(&mut Random::new(seed));
-    shape.large_every = None;
-    let mut world = World::new(seed, shape, tape);
+fn come_back(seed: u64, trace: &Trace) -> u64 {
+    let mut params = Params::draw(&mut Random::new(seed));
+    params.large_value_every = None;
+    let mut world = World::new(seed, params, trace);
     world.run_faults();
     world.heal();
-    world.clients.leave();
-    world.dismiss_actors();
+    world.clients.stop_all();
+    world.stop_actors();
     let home = world.now() + AWAY;
     world.run(home, |_| false);
     let before = world.checks.validity.sessions();
-    for client in 0..world.shape.clients {
+    for client in 0..world.params.clients {
         world.add_client(client);
     }
     let back = world.now() + BACK;
@@ -48,8 +48,8 @@ fn come_back(seed: u64, tape: &Tape) -> u64 {
         world.run(back + OPENED_WITHIN, has_opened);
     }
     let opened = world.checks.validity.sessions() - before;
-    world.faulty = true;
-    world.after(0, Action::Fault);
+    world.faults_enabled = true;
+    world.schedule(0, Action::Fault);
     world.run_faults();
     world.heal_and_check();
     opened

@@ -9,9 +9,9 @@
 //! not be proposed too late, because the store deduplicates ids only for a limited time.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::{Mix, Shape};
+use crate::world::params::{NodeRoles, Params};
 use bytes::Bytes;
 use paxos_ssh::internal::node::{Event, Lookup, Read, RequestError, Write, caller};
 use paxos_ssh::internal::store::Operation;
@@ -59,20 +59,20 @@ pub fn write(world: &mut World, at: NodeId, number: u64) {
     let value = Bytes::from_static(b"value");
     let operation = Operation::put(key, value, Condition::Always);
     world.checks.validity.asked(&operation);
-    let deadline = world.deadline(at);
+    let deadline = world.default_deadline(at);
     let (caller, reply) = (caller("client"), Box::new(|_| ()));
     let write = Write { caller, operation, request_id: None, deadline, reply };
-    world.event(at, Event::Write(write));
+    world.deliver_event(at, Event::Write(write));
 }
 
 pub fn read(world: &mut World, at: NodeId, reader: Reader) -> Answer {
     let answer = Answer::default();
     let slot = Arc::clone(&answer);
-    let deadline = world.deadline(at) + ANSWERED_WITHIN;
+    let deadline = world.default_deadline(at) + ANSWERED_WITHIN;
     let query = match reader {
         Reader::Own => {
             let reply = Box::new(move |told| *slot.lock().unwrap() = Some(told));
-            world.event(at, Event::Read(Read { deadline, reply }));
+            world.deliver_event(at, Event::Read(Read { deadline, reply }));
             return answer;
         }
         Reader::Get => Query::Get { key: Bytes::from_static(b"lost1") },
@@ -85,30 +85,33 @@ pub fn read(world: &mut World, at: NodeId, reader: Reader) -> Answer {
         *slot.lock().unwrap() = Some(told.map(|_found| ()));
     });
     let (token, page, linearizable) = (1, 0, true);
-    world.event(at, Event::Lookup(Lookup { token, page, linearizable, query, deadline, reply }));
+    world.deliver_event(
+        at,
+        Event::Lookup(Lookup { token, page, linearizable, query, deadline, reply }),
+    );
     answer
 }
 
-fn lose(seed: u64, reader: Reader, tape: &Tape) {
-    let mut shape = Shape::calm(3);
-    shape.roles.push(Mix::CLIENT);
-    let mut world = World::new(seed, shape, tape);
+fn lose(seed: u64, reader: Reader, trace: &Trace) {
+    let mut params = Params::fault_free(3);
+    params.roles.push(NodeRoles::CLIENT);
+    let mut world = World::new(seed, params, trace);
     let client = NodeId(4);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     // Run some writes, so that sessions are open and the node without a store has chosen a learner
     // to query.
     for machine in [leader, client] {
-        world.add_client_of(machine.0, machine);
+        world.add_client_at(machine.0, machine);
     }
     rest(&mut world, Duration::from_millis(300));
-    world.clients.leave();
+    world.clients.stop_all();
     rest(&mut world, Duration::from_millis(300));
     let others = || (1..=4).map(NodeId).filter(move |id| *id != leader);
     others().for_each(|other| world.network.cut((leader, other)));
     (1..=LOST).for_each(|number| write(&mut world, leader, number));
     rest(&mut world, MOMENT);
-    others().for_each(|other| world.network.mend((leader, other)));
+    others().for_each(|other| world.network.restore((leader, other)));
     let at = match reader {
         Reader::Own => others().next().expect("there are three"),
         Reader::Get | Reader::List => client,
@@ -123,9 +126,9 @@ fn lose(seed: u64, reader: Reader, tape: &Tape) {
 }
 
 /// Runs the read scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
+pub fn schedule(seed: u64, trace: &Trace) {
     for reader in [Reader::Own, Reader::Get, Reader::List] {
-        lose(seed, reader, tape);
+        lose(seed, reader, trace);
     }
 }
 
@@ -145,15 +148,15 @@ type Written = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 /// Blocks a follower's outgoing messages for longer than `TOO_OLD`, and its incoming messages too
 /// unless `hears` is set. In the meantime, the follower gets one write with a request id and one
 /// without.
-fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
-    let mut world = World::new(seed, Shape::calm(3), tape);
+fn wait_too_long(seed: u64, hears: bool, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let alone = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are three");
     // Run some writes, so that the follower opens its session.
-    world.add_client_of(alone.0, alone);
+    world.add_client_at(alone.0, alone);
     rest(&mut world, Duration::from_millis(300));
-    world.clients.leave();
+    world.clients.stop_all();
     let others = || (1..=3).map(NodeId).filter(move |id| *id != alone);
     others().for_each(|other| world.network.cut((alone, other)));
     if !hears {
@@ -170,7 +173,7 @@ fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
         let reply = Box::new(move |told| *slot.lock().unwrap() = Some(told));
         let caller = caller("client");
         let write = Write { caller, operation, request_id, deadline, reply };
-        world.event(alone, Event::Write(write));
+        world.deliver_event(alone, Event::Write(write));
         answer
     };
     let named = write(&mut world, "named", Some("id".to_owned()));
@@ -196,8 +199,8 @@ fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
 }
 
 pub fn a_write_with_a_request_id_is_not_proposed_late(runner: &Runner) {
-    runner.for_each_seed(3, |seed, tape| {
-        wait_too_long(seed, true, tape);
-        wait_too_long(seed, false, tape);
+    runner.for_each_seed(3, |seed, trace| {
+        wait_too_long(seed, true, trace);
+        wait_too_long(seed, false, trace);
     });
 }

@@ -6,10 +6,10 @@
 
 use crate::checks::violated;
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::Params;
 use crate::world::requests::put;
-use crate::world::shape::Shape;
 use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
@@ -23,9 +23,10 @@ const CUT_OFF: Duration = Duration::from_secs(1);
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape { batch_max_micros: 5_000, ..Shape::calm(3) }, tape);
-    let old = world.run_until_raised();
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut world =
+        World::new(seed, Params { batch_max_micros: 5_000, ..Params::fault_free(3) }, trace);
+    let old = world.run_until_version_raised();
     let other = (1..=3).map(NodeId).find(|id| *id != old).expect("two others");
     world.write_at(old, put("k", "first")).expect("the cluster is calm");
     world.isolate(old, CUT_OFF.as_micros() as u64);
@@ -38,7 +39,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     world.crash_for(old, FOREVER_MICROS);
     world.write_at(other, put("k", "acknowledged")).expect("two of three run");
     world.start(old);
-    world.rest(CUT_OFF);
+    world.run_for(CUT_OFF);
     world.make_leader(old);
     world.read_at(other).expect("the cluster is calm");
     let store = world.nodes[&other].driver.as_ref().and_then(|driver| driver.store());

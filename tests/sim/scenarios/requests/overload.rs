@@ -6,10 +6,10 @@
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::{CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, Params};
 use crate::world::requests::{Pending, TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape, Speed};
 use bytes::Bytes;
 use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -63,7 +63,7 @@ impl Writers {
                 let operation = put("big", self.value.clone());
                 *pending = Some(world.send_write(*machine, operation, None, self.timeout));
             }
-            world.rest(LOOK_EVERY);
+            world.run_for(LOOK_EVERY);
         }
         told
     }
@@ -71,16 +71,16 @@ impl Writers {
 
 /// Starts a cluster that is sized for large values. Returns the cluster, its leader and its
 /// followers.
-fn cluster(seed: u64, shape: Shape, tape: &Tape) -> (World, Machine, Vec<Machine>) {
-    let shape = Shape { segment_bytes: 4 * BULKY_SEGMENT_BYTES, ..shape };
-    let mut world = World::new(seed, shape, tape);
-    let leader = world.run_until_raised();
+fn cluster(seed: u64, params: Params, trace: &Trace) -> (World, Machine, Vec<Machine>) {
+    let params = Params { segment_bytes: 4 * LARGE_VALUE_SEGMENT_BYTES, ..params };
+    let mut world = World::new(seed, params, trace);
+    let leader = world.run_until_version_raised();
     let others = world.nodes.keys().copied().filter(|id| *id != leader).collect();
     (world, leader, others)
 }
 
 fn slow_down(world: &mut World, machines: &[Machine], sync: Duration) {
-    world.shape.slow_disks.extend(machines.iter().map(|id| (id.0, sync.as_micros() as u64)));
+    world.params.slow_disks.extend(machines.iter().map(|id| (id.0, sync.as_micros() as u64)));
 }
 
 fn revision(world: &World, machine: Machine) -> u64 {
@@ -100,8 +100,8 @@ fn overload(world: &mut World, leader: Machine, writers: &mut Writers) -> Told {
 }
 
 /// All writers use one node, which must reject the writes that it cannot submit in time.
-pub fn at_one_node(seed: u64, tape: &Tape) {
-    let (mut world, leader, others) = cluster(seed, Shape::calm(3), tape);
+pub fn at_one_node(seed: u64, trace: &Trace) {
+    let (mut world, leader, others) = cluster(seed, Params::fault_free(3), trace);
     slow_down(&mut world, &others, Duration::from_millis(400));
     let at = if seed.is_multiple_of(2) { leader } else { others[0] };
     let told = overload(&mut world, leader, &mut Writers::new(200, &[at], TIMEOUT));
@@ -111,8 +111,8 @@ pub fn at_one_node(seed: u64, tape: &Tape) {
 }
 
 /// Each node forwards only a few writes, but together they overload the leader.
-pub fn at_all_nodes(seed: u64, tape: &Tape) {
-    let (mut world, leader, others) = cluster(seed, Shape::calm(7), tape);
+pub fn at_all_nodes(seed: u64, trace: &Trace) {
+    let (mut world, leader, others) = cluster(seed, Params::fault_free(7), trace);
     slow_down(&mut world, &others, Duration::from_millis(400));
     let all: Vec<Machine> = world.nodes.keys().copied().collect();
     overload(&mut world, leader, &mut Writers::new(140, &all, TIMEOUT / 2));
@@ -120,9 +120,9 @@ pub fn at_all_nodes(seed: u64, tape: &Tape) {
 
 /// Overloads the leader while clocks drift, so that the leader may overestimate a client's
 /// remaining time.
-fn with_drifting_clocks(seed: u64, tape: &Tape) {
-    let shape = Shape { drift_per_mille: 400, window: 4, ..Shape::calm(7) };
-    let (mut world, leader, others) = cluster(seed, shape, tape);
+fn with_drifting_clocks(seed: u64, trace: &Trace) {
+    let params = Params { drift_per_mille: 400, window: 4, ..Params::fault_free(7) };
+    let (mut world, leader, others) = cluster(seed, params, trace);
     slow_down(&mut world, &others, Duration::from_millis(400));
     let mut writers = Writers { value: Bytes::new(), ..Writers::new(24, &others, TIMEOUT / 2) };
     overload(&mut world, leader, &mut writers);
@@ -130,14 +130,14 @@ fn with_drifting_clocks(seed: u64, tape: &Tape) {
 
 /// Adds a node during a steady load of large writes, with the production size of the proposal
 /// window.
-pub fn during_a_change(seed: u64, tape: &Tape) {
-    let (mut world, leader, others) = cluster(seed, Shape::calm(3), tape);
+pub fn during_a_change(seed: u64, trace: &Trace) {
+    let (mut world, leader, others) = cluster(seed, Params::fault_free(3), trace);
     let sync = Duration::from_millis(50);
     slow_down(&mut world, &others, sync);
     let mut writers = Writers::new(96, &[leader], TIMEOUT);
     writers.run(&mut world, 10 * sync);
     let (name, address) = ("node9".to_owned(), "node9:1".to_owned());
-    world.ask_for(leader, MemberChange::Add { name, id: NodeId(9), address });
+    world.request_change(leader, MemberChange::Add { name, id: NodeId(9), address });
     // Allow twice the expected time for the writes in flight, four batches of no-ops, phase 1 and
     // the new ballot's first no-op.
     writers.run(&mut world, 20 * sync);
@@ -150,12 +150,12 @@ pub fn during_a_change(seed: u64, tape: &Tape) {
 
 /// One follower's disk is too slow for the load. The follower must be reported as lagging, and must
 /// catch up once the load stops.
-pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
+pub fn with_a_slow_follower(seed: u64, trace: &Trace) {
     // Limit the revision history, which is part of each snapshot. With the default limit, the slow
     // disk would miss the deadline below.
-    let mut shape = Shape::calm(3);
-    shape.coordination.history_limit = Some(1 << 20);
-    let (mut world, leader, others) = cluster(seed, shape, tape);
+    let mut params = Params::fault_free(3);
+    params.coordination.history_limit = Some(1 << 20);
+    let (mut world, leader, others) = cluster(seed, params, trace);
     slow_down(&mut world, &others[..1], Duration::from_secs(2));
     let mut writers = Writers::new(24, &[leader], TIMEOUT);
     let bound = world.now() + 6 * MEASURED;
@@ -172,29 +172,30 @@ pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
     let bound = world.now() + 30 * MEASURED;
     let is_level = world.run(bound, |world| world.applied(others[0]) == world.applied(leader));
     assert!(is_level, "[liveness] it never catches up: {:?}", world.statuses());
-    world.rest(Duration::from_secs(1));
+    world.run_for(Duration::from_secs(1));
     assert!(!says_so(&world), "[overload] a node that has caught up is said to lag");
 }
 
 /// A node must be reported as lagging if it has all entries in its log but takes seconds to apply
 /// them.
-fn with_slow_stores(seed: u64, tape: &Tape) {
-    let speed = Speed { turn_work_max: Some(1), large_slot_every: Some(1), ..Speed::REAL };
-    let (mut world, leader, others) = cluster(seed, Shape { speed, ..Shape::calm(3) }, tape);
+fn with_slow_stores(seed: u64, trace: &Trace) {
+    let speed = CpuSpeed { turn_work_max: Some(1), large_slot_every: Some(1), ..CpuSpeed::REAL };
+    let (mut world, leader, others) =
+        cluster(seed, Params { speed, ..Params::fault_free(3) }, trace);
     let mut writers = Writers { value: Bytes::new(), ..Writers::new(24, &[leader], TIMEOUT) };
     // Run at normal speed until the node's session is open.
     writers.run(&mut world, 5 * LOOK_EVERY);
-    world.shape.speed.offloaded_nanos = 2_000_000_000;
+    world.params.speed.background_nanos = 2_000_000_000;
     writers.run(&mut world, 5 * LOOK_EVERY);
     let chosen = world.status_at(others[0]).expect("it runs").chosen;
     // A node counts as lagging after 5 s, and checks for lag twice a second.
-    world.rest(Duration::from_secs(6));
+    world.run_for(Duration::from_secs(6));
     let status = world.status_at(others[0]).expect("it runs");
     assert!(status.applied < chosen, "its store is not behind: {status:?}");
     if !world.is_reported_as_lagging(others[0]) {
         violated("overload", &format!("it is not said to lag: {status:?}"));
     }
-    world.shape.speed.offloaded_nanos = 0;
+    world.params.speed.background_nanos = 0;
     let bound = world.now() + 30 * MEASURED;
     let is_level = world.run(bound, |world| !world.is_reported_as_lagging(others[0]));
     assert!(is_level, "[overload] it is said to lag for good: {:?}", world.statuses());

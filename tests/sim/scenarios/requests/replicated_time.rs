@@ -7,10 +7,10 @@
 
 use crate::checks::Machine;
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::{TIMEOUT, put};
-use crate::world::shape::{Mix, Shape};
 use std::time::Duration;
 
 /// Each seed simulates more than two minutes, including ten seconds under load.
@@ -75,24 +75,24 @@ impl Reading {
 fn load(world: &mut World, length: Duration) {
     let machines: Vec<_> = world.nodes.keys().copied().filter(|id| world.is_up(*id)).collect();
     for machine in machines {
-        world.add_client_of(machine.0, machine);
+        world.add_client_at(machine.0, machine);
     }
-    world.rest(length);
-    world.clients.leave();
+    world.run_for(length);
+    world.clients.stop_all();
 }
 
 /// Runs the main scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape::calm(3), tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
     world.run_until_stable_leader();
     load(&mut world, STAMPED);
     let begun = Reading::take(&world);
     load(&mut world, LOADED);
     let loaded = begun.compare(&world, "under load");
-    world.rest(IDLE);
+    world.run_for(IDLE);
     load(&mut world, STAMPED);
     let idle = loaded.compare(&world, "in silence");
-    world.rest(IDLE);
+    world.run_for(IDLE);
     let leader = world.newest_leader().expect("it had no reason to go");
     world.crash_for(leader, FOREVER_MICROS);
     let bound = world.now() + ELECTED_MAX;
@@ -105,14 +105,14 @@ pub fn schedule(seed: u64, tape: &Tape) {
 /// After an idle period, a restarted proposer becomes leader and writes. It then transfers
 /// leadership to a node that was not restarted, and `checks/time.rs` would detect a jump. Finally,
 /// all proposers restart. With odd seeds, no proposer has a store.
-pub fn restarts(seed: u64, tape: &Tape) {
-    let mut shape = Shape::calm(3);
+pub fn restarts(seed: u64, trace: &Trace) {
+    let mut params = Params::fault_free(3);
     if seed % 2 == 1 {
-        shape.roles = vec![Mix { learns: false, ..Mix::ALL }; 3];
-        shape.roles.push(Mix::LEARNER);
+        params.roles = vec![NodeRoles { learns: false, ..NodeRoles::ALL }; 3];
+        params.roles.push(NodeRoles::LEARNER);
     }
-    let mut world = World::new(seed, shape, tape);
-    world.run_until_raised();
+    let mut world = World::new(seed, params, trace);
+    world.run_until_version_raised();
     let proposers: Vec<Machine> = world.nodes.keys().copied().take(3).collect();
     let stamp = |world: &mut World, leader: Machine| {
         world.make_leader(leader);
@@ -122,14 +122,14 @@ pub fn restarts(seed: u64, tape: &Tape) {
     let restart = |world: &mut World, machine: Machine| {
         world.crash(machine);
         world.start(machine);
-        world.rest(STAMPED);
+        world.run_for(STAMPED);
     };
     stamp(&mut world, proposers[1]);
-    world.rest(IDLE / 2);
+    world.run_for(IDLE / 2);
     restart(&mut world, proposers[0]);
     stamp(&mut world, proposers[0]);
     let before = stamp(&mut world, proposers[1]);
-    world.rest(IDLE / 2);
+    world.run_for(IDLE / 2);
     proposers.iter().for_each(|machine| restart(&mut world, *machine));
     let after = stamp(&mut world, proposers[2]);
     let lost = (after.real - before.real).saturating_sub(after.replicated - before.replicated);
@@ -139,16 +139,16 @@ pub fn restarts(seed: u64, tape: &Tape) {
 /// A leader whose replicated time fell behind in a restart crashes while its first tick is in
 /// flight. The next leader recovers that tick in phase 1. It must timestamp its waiting writes from
 /// that tick, even though its own clock is further ahead.
-pub fn found_stamp(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape::calm(3), tape);
-    let leader = world.run_until_raised();
+pub fn found_stamp(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
+    let leader = world.run_until_version_raised();
     let restarted = world.nodes.keys().copied().find(|id| *id != leader).expect("two others");
     world.write_at(leader, put("k", "v")).expect("[liveness] the cluster is calm");
-    world.rest(BEFORE_THE_TICK);
+    world.run_for(BEFORE_THE_TICK);
     world.crash(restarted);
     world.start(restarted);
-    world.rest(STAMPED);
-    world.shape.slow_disks.extend((1..=3).map(|id| (id, SYNC.as_micros() as u64)));
+    world.run_for(STAMPED);
+    world.params.slow_disks.extend((1..=3).map(|id| (id, SYNC.as_micros() as u64)));
     world.make_leader(restarted);
     let has_stamped = world.run(world.now() + ELECTED_MAX, |world| {
         let replica = world.nodes[&restarted].driver.as_ref().and_then(|driver| driver.replica());
@@ -156,7 +156,7 @@ pub fn found_stamp(seed: u64, tape: &Tape) {
             .is_some_and(|replica| replica.leads_in().is_some() && replica.status().in_flight > 0)
     });
     assert!(has_stamped, "[time] a new leader proposes no tick");
-    world.rest(SYNC / 4);
+    world.run_for(SYNC / 4);
     world.crash_for(restarted, FOREVER_MICROS);
     let others: Vec<Machine> = world.nodes.keys().copied().filter(|id| *id != restarted).collect();
     let send = |at: &Machine| world.send_write(*at, put("k", "w"), None, TIMEOUT);

@@ -10,9 +10,9 @@
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
 use crate::stats::distribution;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use bytes::Bytes;
 use paxos_ssh::internal::node::{Event, RequestError, Write, caller};
 use paxos_ssh::internal::store::Operation;
@@ -58,7 +58,7 @@ fn send(world: &mut World, to: Machine, id: Option<String>, operation: Operation
         deadline: driver.now() + PATIENCE,
         reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
     };
-    world.event(to, Event::Write(write));
+    world.deliver_event(to, Event::Write(write));
     answer
 }
 
@@ -86,8 +86,8 @@ fn found(world: &World, at: Machine) -> Option<KeyValue> {
 }
 
 /// Runs the scenario, and returns the simulated time between the write and its retry.
-fn repeat_late(seed: u64, tape: &Tape) -> Duration {
-    let mut world = World::new(seed, Shape { version: 1, ..Shape::calm(3) }, tape);
+fn repeat_late(seed: u64, trace: &Trace) -> Duration {
+    let mut world = World::new(seed, Params { version: 1, ..Params::fault_free(3) }, trace);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let mut followers = world.nodes.keys().copied().filter(|id| *id != leader);
@@ -131,8 +131,8 @@ fn repeat_late(seed: u64, tape: &Tape) -> Duration {
 
 /// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
-pub fn schedule(seed: u64, tape: &Tape) {
-    repeat_late(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    repeat_late(seed, trace);
 }
 
 pub fn a_retry_after_many_other_ids_is_not_executed_again(runner: &Runner) {

@@ -9,13 +9,16 @@ use crate::checks::versions::BUDGETS;
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
 use crate::stats::Stats;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::coordination::worst::{
-    COMPARED_KEYS, DELETED_KEYS, WORST, compare, fill, keep_values, preparations, user,
+use crate::world::coordination::worst_client::{
+    COMPARED_KEYS, DELETED_KEYS, WORST_USER, compare_up_to_budget, put_keys, restricted_user,
+    rewrite_values, setup_requests,
+};
+use crate::world::params::{
+    ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, NEWEST_VERSION, NodeRoles, Params,
 };
 use crate::world::requests::Pending;
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Load, Mix, NEWEST, Shape, Speed};
 use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op};
 use paxos_ssh::internal::node::CallResult;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -58,35 +61,35 @@ const HISTORY_BOUND: u64 = 2 * (HISTORY_LIMIT + SLOT_HISTORY);
 /// by this much.
 const HISTORY_EXCESS_AT_4: u64 = 16 << 20;
 
-const WITNESS: Mix = Mix { learns: false, ..Mix::ALL };
+const WITNESS: NodeRoles = NodeRoles { learns: false, ..NodeRoles::ALL };
 
 /// Three voters with stores, and a node that only serves clients.
-fn shape(version: u16, offloaded_nanos: u64) -> Shape {
-    Shape {
-        roles: vec![Mix::ALL, Mix::ALL, Mix::ALL, Mix::CLIENT],
+fn params(version: u16, background_nanos: u64) -> Params {
+    Params {
+        roles: vec![NodeRoles::ALL, NodeRoles::ALL, NodeRoles::ALL, NodeRoles::CLIENT],
         version,
-        speed: Speed { offloaded_nanos, turn_work_max: Some(TURN_WORK), ..Speed::REAL },
-        coordination: Load { history_limit: Some(HISTORY_LIMIT), ..Load::default() },
-        segment_bytes: BULKY_SEGMENT_BYTES,
-        ..Shape::calm(3)
+        speed: CpuSpeed { background_nanos, turn_work_max: Some(TURN_WORK), ..CpuSpeed::REAL },
+        coordination: ActorLoad { history_limit: Some(HISTORY_LIMIT), ..ActorLoad::default() },
+        segment_bytes: LARGE_VALUE_SEGMENT_BYTES,
+        ..Params::fault_free(3)
     }
 }
 
 /// Starts a cluster with node 1 as the leader, and creates the keys that the expensive requests
 /// use.
-fn prepared(seed: u64, shape: Shape, tape: &Tape) -> World {
-    let mut world = World::new(seed, shape, tape);
-    world.run_until_raised();
+fn prepared(seed: u64, params: Params, trace: &Trace) -> World {
+    let mut world = World::new(seed, params, trace);
+    world.run_until_version_raised();
     world.make_leader(NodeId(1));
-    for request in preparations() {
-        ask(&mut world, WORST, request);
+    for request in setup_requests() {
+        ask(&mut world, WORST_USER, request);
     }
     world
 }
 
 fn send(world: &mut World, to: Machine, name: &str, request: Request) -> Pending<CallResult> {
-    let deadline = world.in_time(to, PATIENCE);
-    world.send_request_of(user(name), to, request, None, deadline)
+    let deadline = world.deadline_in(to, PATIENCE);
+    world.send_request_as(restricted_user(name), to, request, None, deadline)
 }
 
 fn wait(world: &mut World, pending: &Pending<CallResult>) -> Response {
@@ -116,9 +119,9 @@ fn grant(world: &mut World, name: &str) -> LeaseId {
 /// Grants a lease, attaches `keys` keys to it, and starts a client that renews it.
 fn hold(world: &mut World, name: &str, keys: usize) -> LeaseId {
     let id = grant(world, name);
-    world.add_holder(name, id);
+    world.add_lease_holder(name, id);
     if keys > 0 {
-        ask(world, name, fill(&format!("{name}/"), keys, Attach::Lease(id)));
+        ask(world, name, put_keys(&format!("{name}/"), keys, Attach::Lease(id)));
     }
     id
 }
@@ -128,22 +131,22 @@ fn check_bounds(world: &World) {
     if work > TURN_WORK_BOUND {
         violated("cost", &format!("a turn did {work} units of work"));
     }
-    let excess = if world.shape.version < BUDGETS { HISTORY_EXCESS_AT_4 } else { 0 };
+    let excess = if world.params.version < BUDGETS { HISTORY_EXCESS_AT_4 } else { 0 };
     let bytes = world.stats.history_bytes_max;
     if bytes > HISTORY_BOUND + excess {
         violated("cost", &format!("a history took {bytes} bytes"));
     }
 }
 
-fn history(seed: u64, tape: &Tape) -> Stats {
+fn history(seed: u64, trace: &Trace) -> Stats {
     let random = &mut Random::new(seed);
-    let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST };
-    let mut shape = shape(version, [30_000, 100_000, 200_000][random.below(3) as usize]);
+    let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST_VERSION };
+    let mut params = params(version, [30_000, 100_000, 200_000][random.below(3) as usize]);
     if seed % 4 >= 2 {
         // Turn either the leader or a follower into a witness.
-        shape.roles[2 * random.below(2) as usize] = WITNESS;
+        params.roles[2 * random.below(2) as usize] = WITNESS;
     }
-    let mut world = prepared(seed, shape, tape);
+    let mut world = prepared(seed, params, trace);
     let campaigns = world.checks.elections.campaigns();
     let mut holders = vec![("small", 1), ("large", LARGE_WORK as usize + 1)];
     // Test a lease without keys only from version 5, because earlier versions let any client use
@@ -168,24 +171,25 @@ fn history(seed: u64, tape: &Tape) -> Stats {
 }
 
 #[cfg(feature = "planted")]
-pub fn schedule(seed: u64, tape: &Tape) {
-    history(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    history(seed, trace);
 }
 
 pub fn the_worst_client_costs_no_lease_and_no_leader(runner: &Runner) {
-    let total = runner.add_up(SEEDS, history);
+    let total = runner.sum_stats(SEEDS, history);
     let Stats { coordination, turn_work_max, history_bytes_max, .. } = total;
     println!("{coordination:?}");
     println!("at most {turn_work_max} units in a turn, {history_bytes_max} bytes of history");
 }
 
 /// A lease must survive a slot that takes twice the lease's TTL to apply.
-pub fn long_slot(seed: u64, tape: &Tape) {
+pub fn long_slot(seed: u64, trace: &Trace) {
     let nanos = 2 * TTL_SECONDS * 1_000_000_000 / COMPARED_KEYS as u64;
-    let mut world = prepared(seed, shape(NEWEST, nanos), tape);
+    let mut world = prepared(seed, params(NEWEST_VERSION, nanos), trace);
     let id = grant(&mut world, "small");
-    let slow = send(&mut world, NodeId(2), WORST, compare(0, Op::put("worst/done", "")));
-    world.rest(Duration::from_secs(2 * TTL_SECONDS - 1));
+    let slow =
+        send(&mut world, NodeId(2), WORST_USER, compare_up_to_budget(0, Op::put("worst/done", "")));
+    world.run_for(Duration::from_secs(2 * TTL_SECONDS - 1));
     assert!(!slow.is_over(), "the slot is too short");
     ask(&mut world, "small", Request::RenewLease(id));
 }
@@ -197,23 +201,23 @@ pub fn a_long_slot_counts_as_an_outage_for_leases(runner: &Runner) {
 /// Two consecutive slots are slow to apply, and each uses up two seconds of a lease's TTL. A
 /// renewal that arrives during the first slot must be proposed before the second, however many
 /// other renewals are queued at its node.
-fn two_long_slots(seed: u64, tape: &Tape) {
-    let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST };
+fn two_long_slots(seed: u64, trace: &Trace) {
+    let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST_VERSION };
     let at = NodeId(if seed % 4 < 2 { 2 } else { 4 });
-    let mut world = prepared(seed, shape(version, 3_000_000_000 / COMPARED_KEYS as u64), tape);
+    let mut world = prepared(seed, params(version, 3_000_000_000 / COMPARED_KEYS as u64), trace);
     // Send a first request, so that the node learns the cluster version.
-    ask_at(&mut world, at, "small", fill("small/", 1, Attach::None));
+    ask_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));
     let id = grant(&mut world, "small");
-    world.rest(Duration::from_millis(1_500));
+    world.run_for(Duration::from_millis(1_500));
     // Use a deletion. Below version 5 it needs no prior check, so it does not wait for the first
     // slot.
     let slow = Request::DeleteRange(KeyRange::prefix("worst/compared/"));
-    send(&mut world, NodeId(1), WORST, compare(0, Op::put("worst/done", "")));
+    send(&mut world, NodeId(1), WORST_USER, compare_up_to_budget(0, Op::put("worst/done", "")));
     for _ in 0..8 {
-        world.rest(Duration::from_millis(20));
-        send(&mut world, at, WORST, Request::RenewLease(LeaseId(i64::MAX)));
+        world.run_for(Duration::from_millis(20));
+        send(&mut world, at, WORST_USER, Request::RenewLease(LeaseId(i64::MAX)));
     }
-    send(&mut world, NodeId(2), WORST, slow);
+    send(&mut world, NodeId(2), WORST_USER, slow);
     ask_at(&mut world, at, "small", Request::RenewLease(id));
 }
 
@@ -224,19 +228,19 @@ pub fn a_renewal_is_proposed_between_two_long_slots(runner: &Runner) {
 /// A client sends expensive writes five times as fast as the stores can apply them, and abandons
 /// each almost immediately. No backlog may build up, even if the leader has no store and so cannot
 /// see the cost.
-fn impatience(seed: u64, tape: &Tape) {
+fn impatience(seed: u64, trace: &Trace) {
     const SLOT: Duration = Duration::from_millis(500);
-    let mut shape = shape(NEWEST, SLOT.as_nanos() as u64 / COMPARED_KEYS as u64);
+    let mut params = params(NEWEST_VERSION, SLOT.as_nanos() as u64 / COMPARED_KEYS as u64);
     if seed.is_multiple_of(2) {
-        shape.roles[0] = WITNESS;
+        params.roles[0] = WITNESS;
     }
-    let mut world = prepared(seed, shape, tape);
+    let mut world = prepared(seed, params, trace);
     let at = NodeId(if seed % 4 < 2 { 2 } else { 4 });
-    let request = compare(0, Op::put("worst/done", ""));
+    let request = compare_up_to_budget(0, Op::put("worst/done", ""));
     for _ in 0..50 {
-        let deadline = world.in_time(at, SLOT / 10);
-        world.send_request_of(user(WORST), at, request.clone(), None, deadline);
-        world.rest(SLOT / 5);
+        let deadline = world.deadline_in(at, SLOT / 10);
+        world.send_request_as(restricted_user(WORST_USER), at, request.clone(), None, deadline);
+        world.run_for(SLOT / 5);
     }
     let sent = world.now();
     grant(&mut world, "small");
@@ -252,21 +256,21 @@ pub fn abandoned_writes_do_not_pile_up(runner: &Runner) {
 
 /// One user sends many expensive writes at once. Another user's small write must not wait for all
 /// of them.
-pub fn burst(seed: u64, tape: &Tape) {
-    let mut world = prepared(seed, shape(NEWEST, 100_000), tape);
+pub fn burst(seed: u64, trace: &Trace) {
+    let mut world = prepared(seed, params(NEWEST_VERSION, 100_000), trace);
     let at = NodeId(1 + seed % 3);
     // Send a first request, so that the node opens its session.
-    ask_at(&mut world, at, "small", fill("small/", 1, Attach::None));
+    ask_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));
     let send_many = |world: &mut World, request: Request| -> Vec<_> {
-        (0..16).map(|_| send(world, at, WORST, request.clone())).collect()
+        (0..16).map(|_| send(world, at, WORST_USER, request.clone())).collect()
     };
-    let costly = send_many(&mut world, compare(0, Op::put("worst/done", "")));
-    ask_at(&mut world, at, "small", fill("small/", 1, Attach::None));
+    let costly = send_many(&mut world, compare_up_to_budget(0, Op::put("worst/done", "")));
+    ask_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));
     let ahead = costly.iter().filter(|pending| pending.is_over()).count();
     if ahead > 2 {
         violated("cost", &format!("a small write waited for {ahead} large ones of one client"));
     }
-    for pending in costly.iter().chain(&send_many(&mut world, keep_values())) {
+    for pending in costly.iter().chain(&send_many(&mut world, rewrite_values())) {
         wait(&mut world, pending);
     }
     check_bounds(&world);

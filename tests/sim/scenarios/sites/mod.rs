@@ -4,9 +4,9 @@ pub mod placement;
 pub mod round_trips;
 
 use crate::checks::Machine;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use std::time::Duration;
 
 /// The time after a latency change by which nodes have discarded their old measurements.
@@ -17,12 +17,12 @@ const MEASURED_AFTER: Duration = Duration::from_secs(13);
 /// between the nodes at indexes `i < j` of that list.
 fn spread(
     seed: u64,
-    shape: Shape,
-    tape: &Tape,
+    params: Params,
+    trace: &Trace,
     round_trip: impl Fn(usize, usize) -> u64,
 ) -> (World, Vec<Machine>) {
-    let mut world = World::new(seed, shape, tape);
-    let leader = world.run_until_raised();
+    let mut world = World::new(seed, params, trace);
+    let leader = world.run_until_version_raised();
     let mut nodes: Vec<Machine> = world.nodes.keys().copied().collect();
     nodes.sort_by_key(|id| *id != leader);
     set_distances(&mut world, &nodes, round_trip);
@@ -32,7 +32,7 @@ fn spread(
 fn set_distances(world: &mut World, nodes: &[Machine], round_trip: impl Fn(usize, usize) -> u64) {
     for (high, one) in nodes.iter().enumerate() {
         for (low, other) in nodes[..high].iter().enumerate() {
-            world.network.set_distance((*one, *other), round_trip(low, high));
+            world.network.set_round_trip((*one, *other), round_trip(low, high));
         }
     }
 }

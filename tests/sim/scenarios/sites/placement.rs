@@ -5,8 +5,8 @@ use super::{MEASURED_AFTER, set_distances, spread};
 use crate::checks::Machine;
 use crate::runner::Runner;
 use crate::world::World;
+use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, NodeRoles, Params};
 use crate::world::requests::{Pending, TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Mix, Shape};
 use paxos_ssh::config::autopilot::AutopilotSettings;
 use paxos_ssh::config::leader::LeaderSettings;
 use paxos_ssh::internal::node::{Event, Transfer};
@@ -28,7 +28,7 @@ fn serve(world: &mut World, nodes: &[Machine], seconds: u64) -> Machine {
             world.write_at(*at, put("k", "")).expect("[liveness] no node has failed");
             world.read_at(*at).expect("[liveness] no node has failed");
         }
-        world.rest(Duration::from_millis(100));
+        world.run_for(Duration::from_millis(100));
     }
     world.newest_leader().expect("[liveness] no node has failed")
 }
@@ -41,8 +41,8 @@ fn assert_all_say(world: &World, words: &str) {
 }
 
 fn transfer(world: &mut World, at: Machine, to: Option<Machine>) -> Machine {
-    let ((pending, reply), deadline) = (Pending::new(), world.in_time(at, TIMEOUT));
-    world.event(at, Event::Transfer(Transfer { to, deadline, reply }));
+    let ((pending, reply), deadline) = (Pending::new(), world.deadline_in(at, TIMEOUT));
+    world.deliver_event(at, Event::Transfer(Transfer { to, deadline, reply }));
     pending.wait(world).expect("[liveness] no node has failed")
 }
 
@@ -52,18 +52,21 @@ fn configure(world: &mut World, nodes: &[Machine], moves: bool, zone: Option<Mac
     (leader.moves, leader.zone) = (moves, zone.map(|id| id.to_string()).unwrap_or_default());
     for at in nodes {
         let zones = nodes.iter().map(|id| (format!("node{}", id.0), id.to_string())).collect();
-        world.event(*at, Event::Autopilot(AutopilotSettings { zones, ..Default::default() }));
-        world.event(*at, Event::Leader(leader.clone()));
+        world.deliver_event(
+            *at,
+            Event::Autopilot(AutopilotSettings { zones, ..Default::default() }),
+        );
+        world.deliver_event(*at, Event::Leader(leader.clone()));
     }
 }
 
 pub fn the_leader_leaves_the_worst_site_after_a_minute(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
+    runner.for_each_seed(SEEDS, |seed, trace| {
         // Each case: the cluster size, the number of nodes that get requests, and the maximum
         // jitter.
         for (count, busy, delay_max_micros) in [(3, 3, 500), (3, 0, 500), (5, 2, 10_000)] {
-            let shape = Shape { delay_max_micros, ..Shape::calm(count) };
-            let (mut world, nodes) = spread(seed, shape, tape, remote(0));
+            let params = Params { delay_max_micros, ..Params::fault_free(count) };
+            let (mut world, nodes) = spread(seed, params, trace, remote(0));
             let busy = &nodes[nodes.len() - busy..];
             assert_eq!(serve(&mut world, busy, 59), nodes[0]);
             assert_ne!(serve(&mut world, busy, 60), nodes[0]);
@@ -73,8 +76,8 @@ pub fn the_leader_leaves_the_worst_site_after_a_minute(runner: &Runner) {
 }
 
 pub fn the_leader_follows_the_requests_once_in_ten_minutes(runner: &Runner) {
-    runner.for_each_seed(1, |seed, tape| {
-        let (mut world, nodes) = spread(seed, Shape::calm(5), tape, |_, _| 50);
+    runner.for_each_seed(1, |seed, trace| {
+        let (mut world, nodes) = spread(seed, Params::fault_free(5), trace, |_, _| 50);
         assert_eq!(serve(&mut world, &nodes[1..2], 120), nodes[1]);
         assert_eq!(serve(&mut world, &nodes[2..3], 530), nodes[1]);
         assert_eq!(serve(&mut world, &nodes[2..3], 70), nodes[2]);
@@ -82,15 +85,15 @@ pub fn the_leader_follows_the_requests_once_in_ten_minutes(runner: &Runner) {
 }
 
 pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner) {
-    runner.for_each_seed(1, |seed, tape| {
+    runner.for_each_seed(1, |seed, trace| {
         // The cases: heavy jitter, equidistant sites, and a single site in which the leader is
         // slightly further away than the other nodes.
         for (count, delay_max_micros, far, near) in
             [(3, 40_000, 10, 10), (5, 500, 100, 100), (3, 500, 4, 0)]
         {
-            let shape = Shape { delay_max_micros, ..Shape::calm(count) };
+            let params = Params { delay_max_micros, ..Params::fault_free(count) };
             let round_trip = |low, _| if low == 0 { far } else { near };
-            let (mut world, nodes) = spread(seed, shape, tape, round_trip);
+            let (mut world, nodes) = spread(seed, params, trace, round_trip);
             let before = world.common_leader();
             for _ in 0..3 {
                 serve(&mut world, &nodes, 570);
@@ -107,9 +110,9 @@ pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner)
 }
 
 pub fn a_leader_that_an_operator_named_stays_until_the_next_election(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, remote(1));
-        world.rest(MEASURED_AFTER);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, remote(1));
+        world.run_for(MEASURED_AFTER);
         transfer(&mut world, nodes[seed as usize % 3], Some(nodes[1]));
         assert_eq!(serve(&mut world, &nodes, 150), nodes[1]);
         assert_all_say(&world, "an operator chose it");
@@ -120,8 +123,8 @@ pub fn a_leader_that_an_operator_named_stays_until_the_next_election(runner: &Ru
 }
 
 pub fn settings_keep_the_leader_or_bring_it_to_a_zone(runner: &Runner) {
-    runner.for_each_seed(1, |seed, tape| {
-        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, remote(0));
+    runner.for_each_seed(1, |seed, trace| {
+        let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, remote(0));
         configure(&mut world, &nodes, false, Some(nodes[1]));
         assert_eq!(serve(&mut world, &nodes, 120), nodes[0]);
         configure(&mut world, &nodes, true, Some(nodes[0]));
@@ -134,36 +137,36 @@ pub fn settings_keep_the_leader_or_bring_it_to_a_zone(runner: &Runner) {
 }
 
 pub fn a_leader_that_resigns_picks_the_best_placed_node(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
+    runner.for_each_seed(SEEDS, |seed, trace| {
         for (far, near) in [(1, 2), (2, 1)] {
-            let (mut world, nodes) = spread(seed, Shape::calm(3), tape, remote(far));
-            world.rest(2 * MEASURED_AFTER);
+            let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, remote(far));
+            world.run_for(2 * MEASURED_AFTER);
             assert_eq!(transfer(&mut world, nodes[0], None), nodes[near]);
         }
     });
 }
 
 pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
+    runner.for_each_seed(SEEDS, |seed, trace| {
         for is_thin in [false, true] {
-            let shape = Shape {
+            let params = Params {
                 bytes_per_second: Some(100_000_000),
-                segment_bytes: BULKY_SEGMENT_BYTES,
-                ..Shape::calm(3)
+                segment_bytes: LARGE_VALUE_SEGMENT_BYTES,
+                ..Params::fault_free(3)
             };
-            let (mut world, nodes) = spread(seed, shape, tape, |_, _| 10);
+            let (mut world, nodes) = spread(seed, params, trace, |_, _| 10);
             configure(&mut world, &nodes, true, Some(nodes[0]));
             if is_thin {
-                world.network.thin_uplinks.insert(nodes[0], 100_000);
+                world.network.uplink_limits.insert(nodes[0], 100_000);
             } else {
                 world.network.loses_large_packets.extend(nodes.iter().map(|to| (nodes[0], *to)));
             }
             world.send_write(nodes[1], put("big", vec![7; 1 << 19]), None, 4 * TIMEOUT);
-            world.rest(4 * TIMEOUT);
+            world.run_for(4 * TIMEOUT);
             for _ in 0..20 {
                 assert_ne!(serve(&mut world, &nodes[1..], 10), nodes[0], "thin: {is_thin}");
             }
-            world.network.widen_lines();
+            world.network.remove_bandwidth_limits();
             world.network.loses_large_packets.clear();
             assert_eq!(serve(&mut world, &nodes, 200), nodes[0], "thin: {is_thin}");
         }
@@ -173,11 +176,13 @@ pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(run
 /// Moving the leader to the voter next to the learner would gain nothing. The learner needs the
 /// votes of both that voter and the current leader, whichever of the two leads.
 pub fn writes_at_a_learner_beside_a_voter_move_no_leader(runner: &Runner) {
-    runner.for_each_seed(1, |seed, tape| {
-        let shape =
-            Shape { roles: vec![Mix::ALL, Mix::ALL, Mix::ALL, Mix::LEARNER], ..Shape::calm(3) };
+    runner.for_each_seed(1, |seed, trace| {
+        let params = Params {
+            roles: vec![NodeRoles::ALL, NodeRoles::ALL, NodeRoles::ALL, NodeRoles::LEARNER],
+            ..Params::fault_free(3)
+        };
         let round_trip = |low, high| if (low, high) == (1, 3) { 0 } else { 100 };
-        let (mut world, nodes) = spread(seed, shape, tape, round_trip);
+        let (mut world, nodes) = spread(seed, params, trace, round_trip);
         while world.now() < Duration::from_secs(120) {
             world.write_at(nodes[3], put("k", "")).expect("[liveness] no node has failed");
         }
@@ -195,8 +200,8 @@ fn two_sites(low: usize, high: usize) -> u64 {
 }
 
 pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, nodes) = spread(seed, Shape::calm(5), tape, two_sites);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, nodes) = spread(seed, Params::fault_free(5), trace, two_sites);
         let (before, seconds) = (world.common_leader(), 45 - seed * 17 % 42);
         for second in 0..100 {
             let is_burst = (10..10 + seconds).contains(&second);
@@ -204,7 +209,7 @@ pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
                 world.send_write(nodes[2], put("job", ""), None, TIMEOUT);
             }
             world.send_write(nodes[0], put("steady", ""), None, TIMEOUT);
-            world.rest(Duration::from_secs(1));
+            world.run_for(Duration::from_secs(1));
         }
         assert_eq!(world.common_leader(), before, "a burst of {seconds} s");
     });
@@ -212,10 +217,10 @@ pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
 
 /// Delays a quarter of the round trips on some links, as retransmissions or queues do.
 pub fn slow_tails_can_prevent_a_move_but_cannot_cause_one(runner: &Runner) {
-    runner.for_each_seed(1, |seed, tape| {
+    runner.for_each_seed(1, |seed, trace| {
         for (to_leader, delayed) in [(150, vec![(1, 2)]), (20, vec![(0, 1), (0, 2)])] {
             let round_trip = |low, _| if low == 0 { to_leader } else { 20 };
-            let (mut world, nodes) = spread(seed, Shape::calm(3), tape, round_trip);
+            let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, round_trip);
             for _ in 0..25 {
                 for (extra, seconds) in [(0, 3), (120, 1)] {
                     set_distances(&mut world, &nodes, |low, high| {
@@ -230,9 +235,9 @@ pub fn slow_tails_can_prevent_a_move_but_cannot_cause_one(runner: &Runner) {
 }
 
 pub fn a_move_that_slows_requests_is_reverted_and_not_repeated(runner: &Runner) {
-    runner.for_each_seed(1, |seed, tape| {
+    runner.for_each_seed(1, |seed, trace| {
         let (mut world, nodes) =
-            spread(seed, Shape::calm(3), tape, |low, _| if low == 0 { 30 } else { 0 });
+            spread(seed, Params::fault_free(3), trace, |low, _| if low == 0 { 30 } else { 0 });
         let busy = &nodes[1..2];
         assert!((0..90).any(|_| serve(&mut world, busy, 1) != nodes[0]));
         serve(&mut world, busy, 6);
@@ -248,13 +253,13 @@ pub fn a_move_that_slows_requests_is_reverted_and_not_repeated(runner: &Runner) 
 }
 
 pub fn the_leader_moves_towards_clients_that_it_has_no_link_to(runner: &Runner) {
-    runner.for_each_seed(SEEDS, |seed, tape| {
-        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, |_, _| 40);
-        world.rest(MEASURED_AFTER);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, |_, _| 40);
+        world.run_for(MEASURED_AFTER);
         let links = [(nodes[0], nodes[2]), (nodes[2], nodes[0])];
         let cut = [&links[..], &links[..1]][seed as usize % 2];
         cut.iter().for_each(|link| world.network.cut(*link));
-        world.rest(TIMEOUT);
+        world.run_for(TIMEOUT);
         assert_eq!(serve(&mut world, &nodes[2..], 75), nodes[1], "{cut:?}");
         assert_eq!(serve(&mut world, &nodes[2..], 65), nodes[1]);
         assert_all_say(&world, "the measured request latency is");

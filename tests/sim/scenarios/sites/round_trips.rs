@@ -4,10 +4,10 @@
 use super::{MEASURED_AFTER, set_distances, spread};
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::{NEWEST_VERSION, Params};
 use crate::world::requests::{TIMEOUT, put};
-use crate::world::shape::{NEWEST, Shape};
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::Slot;
 use std::time::Duration;
@@ -34,15 +34,18 @@ fn slowest_write(world: &mut World, nodes: &[Machine], pause: Duration) -> f64 {
 }
 
 pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner) {
-    runner.for_each_seed(3, |seed, tape| {
+    runner.for_each_seed(3, |seed, trace| {
         // Each case: the cluster size, the cluster version, the milliseconds between writes, and
         // the expected round trips.
-        for (count, version, pause, expected) in
-            [(3, NEWEST, 70, 1.0), (3, 5, 70, 2.0), (5, NEWEST, 70, 2.0), (3, NEWEST, 7, 1.0)]
-        {
-            let shape = Shape { version, ..Shape::calm(count) };
-            let (mut world, nodes) = spread(seed, shape, tape, |_, _| ROUND_TRIP_MILLIS);
-            world.rest(MEASURED_AFTER);
+        for (count, version, pause, expected) in [
+            (3, NEWEST_VERSION, 70, 1.0),
+            (3, 5, 70, 2.0),
+            (5, NEWEST_VERSION, 70, 2.0),
+            (3, NEWEST_VERSION, 7, 1.0),
+        ] {
+            let params = Params { version, ..Params::fault_free(count) };
+            let (mut world, nodes) = spread(seed, params, trace, |_, _| ROUND_TRIP_MILLIS);
+            world.run_for(MEASURED_AFTER);
             let took = slowest_write(&mut world, &nodes, Duration::from_millis(pause));
             let case = format!("{count} nodes at version {version}, a write each {pause} ms");
             assert!((expected..expected + 0.15).contains(&took), "{case}: {took} round trips");
@@ -51,23 +54,24 @@ pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner
 }
 
 pub fn a_relay_costs_one_hop_each_way(runner: &Runner) {
-    runner.for_each_seed(3, |seed, tape| {
+    runner.for_each_seed(3, |seed, trace| {
         for (count, direct) in [(3, 1.0), (5, 2.0)] {
             for directions in [0..1, 1..2, 0..2] {
                 // Only links with a bandwidth have receipts.
-                let shape = Shape { bytes_per_second: Some(100_000_000), ..Shape::calm(count) };
-                let (mut world, nodes) = spread(seed, shape, tape, |_, _| ROUND_TRIP_MILLIS);
+                let params =
+                    Params { bytes_per_second: Some(100_000_000), ..Params::fault_free(count) };
+                let (mut world, nodes) = spread(seed, params, trace, |_, _| ROUND_TRIP_MILLIS);
                 let (leader, follower) = (nodes[0], nodes[1]);
                 let cuts = &[(leader, follower), (follower, leader)][directions];
-                world.rest(MEASURED_AFTER);
+                world.run_for(MEASURED_AFTER);
                 cuts.iter().for_each(|link| world.network.cut(*link));
-                world.rest(MEASURED_AFTER);
+                world.run_for(MEASURED_AFTER);
                 let took = slowest_write(&mut world, &[follower], Duration::from_millis(70));
                 assert!(took < direct + 1.15, "{count} nodes without {cuts:?}: {took} round trips");
                 let status = world.status_at(follower).expect("it runs");
                 assert!(status.health == Health::Degraded && status.relay.is_some(), "{status:?}");
-                cuts.iter().for_each(|link| world.network.mend(*link));
-                world.rest(TIMEOUT);
+                cuts.iter().for_each(|link| world.network.restore(*link));
+                world.run_for(TIMEOUT);
                 let status = world.status_at(follower).expect("it runs");
                 assert_eq!((status.health, status.relay), (Health::Healthy, None));
             }
@@ -77,15 +81,16 @@ pub fn a_relay_costs_one_hop_each_way(runner: &Runner) {
 
 /// A follower acknowledges a write before any follower's vote has reached the leader. A later read
 /// at another node must still see the write.
-pub fn read_after_an_early_answer(seed: u64, tape: &Tape) {
+pub fn read_after_an_early_answer(seed: u64, trace: &Trace) {
     for reader in [0, 2] {
-        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, |_, _| ROUND_TRIP_MILLIS);
+        let (mut world, nodes) =
+            spread(seed, Params::fault_free(3), trace, |_, _| ROUND_TRIP_MILLIS);
         let (leader, writer, reader) = (nodes[0], nodes[1], nodes[reader]);
         world.write_at(writer, put("k", "old")).expect("[liveness] the cluster is calm");
-        world.rest(MEASURED_AFTER);
-        world.shape.slow_disks.insert(nodes[2].0, 400_000);
+        world.run_for(MEASURED_AFTER);
+        world.params.slow_disks.insert(nodes[2].0, 400_000);
         let write = world.send_write(writer, put("k", "new"), None, TIMEOUT);
-        world.rest(Duration::from_millis(ROUND_TRIP_MILLIS / 2));
+        world.run_for(Duration::from_millis(ROUND_TRIP_MILLIS / 2));
         world.network.cut((writer, leader));
         write.wait(&mut world).expect("[liveness] two votes are a quorum");
         let written = world.applied(writer);
@@ -114,16 +119,16 @@ fn is_a_follower_ahead(world: &World) -> bool {
 /// Runs a simulation with random faults on high-latency links. Even seeds also change the
 /// membership or replace voters. Returns whether a follower learned a slot before the leader, and
 /// whether the membership changed afterwards.
-pub fn history(seed: u64, tape: &Tape) -> (bool, bool) {
+pub fn history(seed: u64, trace: &Trace) -> (bool, bool) {
     let random = &mut Random::new(seed);
-    let fits = |it: &Shape| {
+    let fits = |it: &Params| {
         it.phase2 == 2
-            && it.version == NEWEST
-            && it.changes.is_some() == seed.is_multiple_of(2)
+            && it.version == NEWEST_VERSION
+            && it.member_changes.is_some() == seed.is_multiple_of(2)
             && it.roles.iter().filter(|mix| mix.proposes && mix.accepts && mix.learns).count() >= 2
     };
-    let shape = std::iter::repeat_with(|| Shape::draw(random)).find(fits).expect("many fit");
-    let mut world = World::new(seed, Shape { raised_after_millis: 0, ..shape }, tape);
+    let params = std::iter::repeat_with(|| Params::draw(random)).find(fits).expect("many fit");
+    let mut world = World::new(seed, Params { raise_version_at_millis: 0, ..params }, trace);
     let nodes: Vec<Machine> = world.nodes.keys().copied().collect();
     let millis: Vec<u64> = nodes.iter().map(|_| random.between(2, 15)).collect();
     set_distances(&mut world, &nodes, |low, high| millis[low] + millis[high]);

@@ -11,7 +11,7 @@
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
 use crate::world::World;
-use crate::world::faults::Kind;
+use crate::world::faults::FaultKind;
 use crate::world::requests::TIMEOUT;
 use bytes::Bytes;
 use paxos_ssh::disk::snapshots::{Loaded, StoreView};
@@ -74,7 +74,7 @@ impl World {
 
     /// Restarts the machine, and corrupts the value as its snapshot is loaded.
     pub fn damage_memory_of(&mut self, machine: Machine) {
-        self.note(&format!("memory changes a value at {machine}"));
+        self.trace(&format!("memory changes a value at {machine}"));
         self.memory.tainted.insert(machine);
         self.checks.copies.was_memory_damaged = true;
         self.crash(machine);
@@ -85,15 +85,15 @@ impl World {
     /// Corrupts a random store if that is allowed, and returns whether it did. It is allowed once
     /// per simulation, and only if no disk has lost data, so that the correct stores survive.
     pub fn damage_memory(&mut self) -> bool {
-        let machine = self.any_machine();
+        let machine = self.random_machine();
         let store = self.nodes[&machine].driver.as_ref().and_then(|driver| driver.store());
         let is_apt = store.is_some_and(|store| store.cluster_version() >= NOTES_VERSION)
             && self.balance(machine).is_some()
             && self.memory.tainted.is_empty()
-            && self.shape.changes.is_none()
-            && self.shape.cloned.is_none()
-            && !self.shape.beyond
-            && !self.atlas.has_damage();
+            && self.params.member_changes.is_none()
+            && self.params.cloned_node.is_none()
+            && !self.params.allows_excess_damage
+            && !self.damage.has_damage();
         if is_apt {
             self.damage_memory_of(machine);
         }
@@ -129,20 +129,21 @@ impl World {
     /// Performs the operator's next step to resolve a dispute. Returns whether more steps may be
     /// needed after the faults are healed.
     pub fn tend_stores(&mut self) -> bool {
-        if !self.shape.kinds.contains(&Kind::Memory) {
+        if !self.params.fault_kinds.contains(&FaultKind::MemoryCorruption) {
             return false;
         }
         self.check_discarded();
-        let machine = self.any_machine();
+        let machine = self.random_machine();
         if self.memory.tainted.is_empty() {
-            if self.faulty && self.nodes.keys().all(|at| self.balance(*at).is_none()) {
+            if self.faults_enabled && self.nodes.keys().all(|at| self.balance(*at).is_none()) {
                 self.write_balance(machine);
             }
             return false;
         }
         let Some(status) = self.status_at(machine) else { return true };
         let is_refused = status.why.contains(NO_MAJORITY);
-        let stranded = if is_refused && !self.faulty { self.stranded_stores() } else { Vec::new() };
+        let stranded =
+            if is_refused && !self.faults_enabled { self.stranded_stores() } else { Vec::new() };
         self.memory.tainted.extend(&stranded);
         for at in self.memory.tainted.clone() {
             let member = self.checks.members.newest().1.member(at).expect("none is removed");
@@ -153,10 +154,10 @@ impl World {
             let goes = if stranded.is_empty() { is_damaged } else { stranded.contains(&at) };
             if has.learner && is_refused && goes {
                 self.memory.demoted.insert(at);
-                self.ask_for(machine, MemberChange::Demote { name, to });
+                self.request_change(machine, MemberChange::Demote { name, to });
             } else if !has.learner && has_store == Some(false) && self.memory.demoted.contains(&at)
             {
-                self.ask_for(machine, MemberChange::Promote { name, to });
+                self.request_change(machine, MemberChange::Promote { name, to });
             }
         }
         true
@@ -164,21 +165,24 @@ impl World {
 }
 
 pub fn damaged_memory_never_outvotes_a_sound_store(runner: &Runner) {
-    use crate::world::shape::Shape;
+    use crate::world::params::Params;
     use support::random::Random;
     const SEEDS: u64 = 100;
     let began = std::time::Instant::now();
-    let total = runner.add_up(SEEDS, |seed, tape| {
+    let total = runner.sum_stats(SEEDS, |seed, trace| {
         let mut random = Random::new(seed);
-        let has_stores = |shape: &Shape| shape.roles.iter().filter(|mix| mix.learns).count() > 1;
-        let mut drawn = std::iter::repeat_with(|| Shape::draw(&mut random));
-        let mut shape = drawn.find(|shape| has_stores(shape) && shape.changes.is_none()).unwrap();
-        shape.kinds.retain(|kind| !matches!(kind, Kind::Damage | Kind::Forget));
-        shape.kinds.extend([Kind::Memory; 6]);
-        (shape.version, shape.raised_after_millis) = (NOTES_VERSION, 0);
-        crate::scenarios::histories::history(seed, shape, tape)
+        let has_stores = |params: &Params| params.roles.iter().filter(|mix| mix.learns).count() > 1;
+        let mut drawn = std::iter::repeat_with(|| Params::draw(&mut random));
+        let mut params =
+            drawn.find(|params| has_stores(params) && params.member_changes.is_none()).unwrap();
+        params
+            .fault_kinds
+            .retain(|kind| !matches!(kind, FaultKind::Damage | FaultKind::SilentLoss));
+        params.fault_kinds.extend([FaultKind::MemoryCorruption; 6]);
+        (params.version, params.raise_version_at_millis) = (NOTES_VERSION, 0);
+        crate::scenarios::histories::history(seed, params, trace)
     });
     total.print(began.elapsed());
-    let damaged = total.faults.get(Kind::Memory.name()).copied().unwrap_or(0);
+    let damaged = total.faults.get(FaultKind::MemoryCorruption.name()).copied().unwrap_or(0);
     assert!(total.seeds < SEEDS || damaged * 4 > total.seeds, "memory was hardly ever damaged");
 }

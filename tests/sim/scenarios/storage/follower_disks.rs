@@ -2,8 +2,8 @@
 
 use crate::runner::Runner;
 use crate::world::World;
+use crate::world::params::Params;
 use crate::world::requests::put;
-use crate::world::shape::Shape;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use std::time::Duration;
 const HANGS_FOR: Duration = Duration::from_secs(4);
 
 pub fn the_leader_reports_a_follower_whose_disk_hangs(runner: &Runner) {
-    runner.for_each_seed(10, |seed, tape| {
-        let mut world = World::new(seed, Shape::calm(3), tape);
+    runner.for_each_seed(10, |seed, trace| {
+        let mut world = World::new(seed, Params::fault_free(3), trace);
         world.run_until_stable_leader();
         let (leader, _) = world.common_leader().expect("it is stable");
         let follower = NodeId(leader.0 % 3 + 1);
-        world.stalls.insert(follower, world.micros() + HANGS_FOR.as_micros() as u64);
+        world.disk_hangs_until.insert(follower, world.now_micros() + HANGS_FOR.as_micros() as u64);
         world.write_at(leader, put("key", "value")).expect("the other two are a quorum");
-        world.rest(HANGS_FOR / 2);
+        world.run_for(HANGS_FOR / 2);
         let status = world.status_at(leader).expect("it runs");
         let cause = format!("the disk of node{} is stalled on a write", follower.0);
         assert!(status.why.contains(&cause), "{status:?}");
@@ -26,7 +26,7 @@ pub fn the_leader_reports_a_follower_whose_disk_hangs(runner: &Runner) {
             (status.health, status.reachable, status.is_ailing),
             (Health::Degraded, 2, false)
         );
-        world.rest(HANGS_FOR);
+        world.run_for(HANGS_FOR);
         assert_eq!(world.status_at(leader).expect("it runs").health, Health::Healthy);
     });
 }

@@ -4,9 +4,9 @@
 //! thread, the leader could neither respond to requests nor transfer leadership.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::internal::node::{Event, Recall};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ fn answers(world: &mut World, machine: NodeId) -> bool {
     let answered = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&answered);
     let reply = Box::new(move |_| told.store(true, Ordering::Relaxed));
-    world.event(machine, Event::Recall(Recall { since: u64::MAX, reply }));
+    world.deliver_event(machine, Event::Recall(Recall { since: u64::MAX, reply }));
     answered.load(Ordering::Relaxed)
 }
 
@@ -56,9 +56,9 @@ fn lag(world: &mut World) -> [NodeId; 3] {
     let mut others = (1..=3).map(NodeId).filter(|id| *id != leader);
     let (other, laggard) = (others.next().unwrap(), others.next().unwrap());
     world.crash(laggard);
-    world.add_client_of(leader.0, leader);
+    world.add_client_at(leader.0, leader);
     rest(world, MISSED);
-    world.clients.leave();
+    world.clients.stop_all();
     rest(world, MISSED);
     // A restarted node has none of the old entries in memory.
     for machine in [leader, other] {
@@ -74,13 +74,13 @@ fn lag(world: &mut World) -> [NodeId; 3] {
 }
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape::calm(3), tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
     let [leader, other, laggard] = lag(&mut world);
-    world.add_client_of(other.0, other);
-    world.note(&format!("the disk of {leader}, which leads, hangs"));
+    world.add_client_at(other.0, other);
+    world.trace(&format!("the disk of {leader}, which leads, hangs"));
     let until = world.now() + HANG;
-    world.stalls.insert(leader, until.as_micros() as u64);
+    world.disk_hangs_until.insert(leader, until.as_micros() as u64);
     world.cut_for((laggard, other), ALONE_MICROS);
     world.cut_for((other, laggard), ALONE_MICROS);
     assert!(world.start(laggard), "its disk is sound");
@@ -94,9 +94,9 @@ pub fn schedule(seed: u64, tape: &Tape) {
     let leads_now = replica.expect("it runs").status().leader;
     let moved = leads_now.is_some_and(|now| now != leader);
     assert!(moved, "[liveness] {leader} did not hand over: {:?}", world.statuses());
-    let before = world.clients.done(other.0);
+    let before = world.clients.completed_writes(other.0);
     rest(&mut world, HANDED_OVER_WITHIN / 5);
-    assert!(world.clients.done(other.0) > before, "[liveness] nothing is written");
+    assert!(world.clients.completed_writes(other.0) > before, "[liveness] nothing is written");
     world.heal_and_check();
 }
 

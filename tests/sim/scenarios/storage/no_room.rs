@@ -6,9 +6,9 @@
 //! all requests must work again.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use bytes::Bytes;
 use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::internal::store::Operation;
@@ -66,9 +66,13 @@ fn fill(world: &mut World) -> usize {
     panic!("{VALUES_MAX} values found room");
 }
 
-fn schedule(seed: u64, tape: &Tape) {
-    let shape = Shape { snapshot_after: SNAPSHOT_AFTER, part_bytes: 4 * 1024, ..Shape::calm(3) };
-    let mut world = World::new(seed, shape, tape);
+fn schedule(seed: u64, trace: &Trace) {
+    let params = Params {
+        snapshot_after: SNAPSHOT_AFTER,
+        snapshot_chunk_bytes: 4 * 1024,
+        ..Params::fault_free(3)
+    };
+    let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     let mut written = 0;
     while world.stats.snapshots < NODES.len() as u64 {
@@ -76,7 +80,7 @@ fn schedule(seed: u64, tape: &Tape) {
         assert!(matches!(outcome, Ok(Outcome::Written { .. })), "{outcome:?}");
         written += 1;
     }
-    NODES.iter().for_each(|id| world.nodes[id].disk.set_room(Some(ROOM)));
+    NODES.iter().for_each(|id| world.nodes[id].disk.set_free_bytes(Some(ROOM)));
     let written = fill(&mut world);
     assert!(written > 3 * DELETIONS, "{written} values are too few to delete some");
     for (at, node) in NODES.into_iter().enumerate() {
@@ -92,7 +96,7 @@ fn schedule(seed: u64, tape: &Tape) {
         let why = why(&world, node);
         assert!(why.contains("was not written") && why.contains("no data can be added"), "{why}");
     }
-    NODES.iter().for_each(|id| world.nodes[id].disk.set_room(None));
+    NODES.iter().for_each(|id| world.nodes[id].disk.set_free_bytes(None));
     let (before, bound) = (world.stats.snapshots, world.now() + PATIENCE);
     let recovered = world.run(bound, |world| {
         NODES.iter().all(|id| !why(world, *id).contains("no data can be added"))

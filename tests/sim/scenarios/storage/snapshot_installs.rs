@@ -12,9 +12,9 @@
 //! * All snapshots of the peers are damaged. The peers must write new snapshots from memory.
 
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
-use crate::world::shape::{Mix, Shape};
+use crate::world::params::{NodeRoles, Params};
 use bytes::Bytes;
 use paxos_ssh::internal::node::{Event, Write, caller};
 use paxos_ssh::internal::store::Operation;
@@ -59,15 +59,15 @@ struct Cluster {
 
 impl Cluster {
     /// Starts three nodes with all roles, plus one node for each element of `others`.
-    fn at_work(seed: u64, others: &[Mix], tape: &Tape) -> Cluster {
-        let mut shape = Shape::calm(3 + others.len() as u64);
-        shape.roles.truncate(3);
-        shape.roles.extend(others);
-        (shape.snapshot_after, shape.part_bytes) = (SNAPSHOT_AFTER, PART_BYTES);
-        shape.window = WINDOW;
-        shape.large_stores = seed % 2 == 1;
-        let mut world = World::new(seed, shape, tape);
-        let leader = world.run_until_raised();
+    fn at_work(seed: u64, others: &[NodeRoles], trace: &Trace) -> Cluster {
+        let mut params = Params::fault_free(3 + others.len() as u64);
+        params.roles.truncate(3);
+        params.roles.extend(others);
+        (params.snapshot_after, params.snapshot_chunk_bytes) = (SNAPSHOT_AFTER, PART_BYTES);
+        params.window = WINDOW;
+        params.large_stores = seed % 2 == 1;
+        let mut world = World::new(seed, params, trace);
+        let leader = world.run_until_version_raised();
         let laggard = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are three");
         Cluster { world, leader, laggard }
     }
@@ -91,7 +91,7 @@ impl Cluster {
     /// Writes until all learners except the lagging node have truncated the slot that follows
     /// `after`.
     fn write_until_truncated(&mut self, after: Slot) {
-        self.world.add_client_of(1, self.leader);
+        self.world.add_client_at(1, self.leader);
         let laggard = self.laggard;
         self.run_until("truncated", |world| {
             let drivers = world.nodes.iter().filter(|(id, _)| **id != laggard);
@@ -101,7 +101,7 @@ impl Cluster {
                 driver.store().is_none() || replica.truncation_point() > after.next()
             })
         });
-        self.world.clients.leave();
+        self.world.clients.stop_all();
         self.rest(MOMENT);
     }
 
@@ -125,13 +125,13 @@ fn is_receiving(world: &World, machine: NodeId) -> bool {
 
 /// The node forwards a write, and then receives nothing until its peers have executed the write and
 /// truncated its entry.
-fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
-    let mut cluster = Cluster::at_work(seed, &[], tape);
+fn a_waiting_write_runs_once(seed: u64, trace: &Trace) {
+    let mut cluster = Cluster::at_work(seed, &[], trace);
     let laggard = cluster.laggard;
     // Run some writes, so that the node opens its session.
-    cluster.world.add_client_of(1, laggard);
+    cluster.world.add_client_at(1, laggard);
     cluster.rest(MOMENT);
-    cluster.world.clients.leave();
+    cluster.world.clients.stop_all();
     cluster.rest(MOMENT);
     let seen = cluster.applied(laggard);
     for other in cluster.others() {
@@ -142,15 +142,15 @@ fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
     cluster.world.checks.validity.asked(&operation);
     let answer = Arc::new(Mutex::new(None));
     let told = Arc::clone(&answer);
-    let deadline = cluster.world.deadline(laggard) + 2 * DONE_WITHIN;
+    let deadline = cluster.world.default_deadline(laggard) + 2 * DONE_WITHIN;
     let reply = Box::new(move |outcome| *told.lock().unwrap() = Some(outcome));
     let caller = caller("client");
     let write = Write { caller, operation, request_id: None, deadline, reply };
-    cluster.world.event(laggard, Event::Write(write));
+    cluster.world.deliver_event(laggard, Event::Write(write));
     cluster.rest(MOMENT);
     cluster.write_until_truncated(seen);
     for other in cluster.others() {
-        cluster.world.network.mend((other, laggard));
+        cluster.world.network.restore((other, laggard));
     }
     cluster.run_until("answered", |_| answer.lock().unwrap().is_some());
     assert!(cluster.world.stats.installed > 0, "the node needed no snapshot");
@@ -164,8 +164,8 @@ fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
 
 /// A witness still has the missing entries, but is unreachable until the snapshot transfer has
 /// begun.
-fn a_snapshot_that_is_late_changes_nothing(seed: u64, tape: &Tape) {
-    let mut cluster = Cluster::at_work(seed, &[Mix::ACCEPTOR], tape);
+fn a_snapshot_that_is_late_changes_nothing(seed: u64, trace: &Trace) {
+    let mut cluster = Cluster::at_work(seed, &[NodeRoles::ACCEPTOR], trace);
     let (laggard, witness) = (cluster.laggard, NodeId(4));
     let seen = cluster.applied(laggard);
     assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
@@ -174,9 +174,9 @@ fn a_snapshot_that_is_late_changes_nothing(seed: u64, tape: &Tape) {
     links.into_iter().for_each(|link| cluster.world.network.cut(link));
     assert!(cluster.world.start(laggard), "its disk is sound");
     let hangs_until = cluster.world.now() + HANGS;
-    cluster.world.stalls.insert(laggard, hangs_until.as_micros() as u64);
+    cluster.world.disk_hangs_until.insert(laggard, hangs_until.as_micros() as u64);
     cluster.run_until("receiving a snapshot", |world| is_receiving(world, laggard));
-    links.into_iter().for_each(|link| cluster.world.network.mend(link));
+    links.into_iter().for_each(|link| cluster.world.network.restore(link));
     cluster.run_until_level();
     assert!(cluster.world.now() < hangs_until, "the disk must hang for longer");
     cluster.rest(HANGS);
@@ -184,8 +184,8 @@ fn a_snapshot_that_is_late_changes_nothing(seed: u64, tape: &Tape) {
 }
 
 /// A snapshot is taken after a membership change is chosen, but before the change takes effect.
-fn a_snapshot_names_the_next_members(seed: u64, tape: &Tape) {
-    let mut cluster = Cluster::at_work(seed, &[], tape);
+fn a_snapshot_names_the_next_members(seed: u64, trace: &Trace) {
+    let mut cluster = Cluster::at_work(seed, &[], trace);
     let (leader, laggard) = (cluster.leader, cluster.laggard);
     let seen = cluster.applied(laggard);
     assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
@@ -210,8 +210,8 @@ fn a_snapshot_names_the_next_members(seed: u64, tape: &Tape) {
 }
 
 /// The node must never hold two large stores in memory, and must end up with a store.
-fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
-    let mut cluster = Cluster::at_work(seed | 1, &[], tape);
+fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, trace: &Trace) {
+    let mut cluster = Cluster::at_work(seed | 1, &[], trace);
     let laggard = cluster.laggard;
     let seen = cluster.applied(laggard);
     assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
@@ -222,7 +222,7 @@ fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
     };
     // Stall the disk, so that the transfer lasts longer than a clock tick.
     let hangs_until = cluster.world.now() + DONE_WITHIN / 4;
-    cluster.world.stalls.insert(laggard, hangs_until.as_micros() as u64);
+    cluster.world.disk_hangs_until.insert(laggard, hangs_until.as_micros() as u64);
     cluster.run_until("without a store", |world| !has_store(world));
     if peers_are_lost {
         for other in cluster.others() {
@@ -235,8 +235,8 @@ fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
 
 /// The peers must replace their damaged snapshots even though no regular snapshot is due. Later
 /// snapshots must again be at the same slots on all nodes.
-fn a_damaged_snapshot_is_replaced(seed: u64, tape: &Tape) {
-    let mut cluster = Cluster::at_work(seed, &[], tape);
+fn a_damaged_snapshot_is_replaced(seed: u64, trace: &Trace) {
+    let mut cluster = Cluster::at_work(seed, &[], trace);
     let laggard = cluster.laggard;
     let seen = cluster.applied(laggard);
     assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
@@ -252,7 +252,7 @@ fn a_damaged_snapshot_is_replaced(seed: u64, tape: &Tape) {
         assert!(cluster.world.start(laggard), "it starts from that snapshot");
     }
     let leader = cluster.leader;
-    cluster.world.add_client_of(1, leader);
+    cluster.world.add_client_at(1, leader);
     cluster.run_until("truncated at the same slot", |world| {
         let first_kept = |id| Some(world.nodes[&id].driver.as_ref()?.replica()?.truncation_point());
         first_kept(laggard) == first_kept(leader) && first_kept(leader) > Some(installed.next())
@@ -260,13 +260,13 @@ fn a_damaged_snapshot_is_replaced(seed: u64, tape: &Tape) {
 }
 
 /// Runs every case for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    a_waiting_write_runs_once(seed, tape);
-    a_snapshot_that_is_late_changes_nothing(seed, tape);
-    a_snapshot_names_the_next_members(seed, tape);
-    a_large_store_makes_room(seed, false, tape);
-    a_large_store_makes_room(seed, true, tape);
-    a_damaged_snapshot_is_replaced(seed, tape);
+pub fn schedule(seed: u64, trace: &Trace) {
+    a_waiting_write_runs_once(seed, trace);
+    a_snapshot_that_is_late_changes_nothing(seed, trace);
+    a_snapshot_names_the_next_members(seed, trace);
+    a_large_store_makes_room(seed, false, trace);
+    a_large_store_makes_room(seed, true, trace);
+    a_damaged_snapshot_is_replaced(seed, trace);
 }
 
 pub fn a_node_goes_on_from_a_snapshot_of_a_peer(runner: &Runner) {

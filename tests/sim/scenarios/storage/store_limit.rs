@@ -6,11 +6,11 @@
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::NodeRoles;
+use crate::world::params::Params;
 use crate::world::requests::{TIMEOUT, put};
-use crate::world::shape::Mix;
-use crate::world::shape::Shape;
 use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
@@ -34,10 +34,11 @@ fn check_memory(world: &World) {
 }
 
 /// Runs the scenario for one seed, and panics on failure.
-pub fn schedule(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, Shape { store_limit: Some(LIMIT), ..Shape::calm(3) }, tape);
-    world.run_until_raised();
-    let at = world.any_machine();
+pub fn schedule(seed: u64, trace: &Trace) {
+    let mut world =
+        World::new(seed, Params { store_limit: Some(LIMIT), ..Params::fault_free(3) }, trace);
+    world.run_until_version_raised();
+    let at = world.random_machine();
     let first = write(&mut world, at, 0);
     let refused = (1..IDS).filter(|id| write(&mut world, at, *id).is_err()).count();
     check_memory(&world);
@@ -51,7 +52,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     let keys = fill(&mut world, 0);
     check_memory(&world);
     assert!(keys * 4096 > LIMIT / 3, "[space] the ids leave room for {keys} keys");
-    world.rest(Duration::from_nanos(REQUEST_ID_KEPT_MIN) + 2 * TIMEOUT);
+    world.run_for(Duration::from_nanos(REQUEST_ID_KEPT_MIN) + 2 * TIMEOUT);
     assert!(write(&mut world, at, IDS).is_ok(), "[space] old ids stay");
     let keys = keys + fill(&mut world, keys);
     check_memory(&world);
@@ -59,10 +60,10 @@ pub fn schedule(seed: u64, tape: &Tape) {
 }
 
 pub fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
-    let roles = vec![Mix::ALL, Mix::CLIENT];
-    let shape = Shape { roles, store_limit: Some(LIMIT), ..Shape::calm(1) };
-    let mut world = World::new(0, shape, &Tape::off());
-    let leader = world.run_until_raised();
+    let roles = vec![NodeRoles::ALL, NodeRoles::CLIENT];
+    let params = Params { roles, store_limit: Some(LIMIT), ..Params::fault_free(1) };
+    let mut world = World::new(0, params, &Trace::off());
+    let leader = world.run_until_version_raised();
     let client = *world.nodes.keys().last().expect("there are two");
     let is_taken = |id: &u64| matches!(write(&mut world, client, *id), Ok(Outcome::Written { .. }));
     let taken = (0..IDS).take_while(is_taken).count();

@@ -1,14 +1,14 @@
 //! Simulated clients for transactions, watches, leases and locks, which need cluster version 4.
 //!
 //! Each client, called an *actor*, is an `async` function that the simulator polls. The actor and
-//! the simulator exchange requests and responses through a shared [`Desk`].
+//! the simulator exchange requests and responses through a shared [`ActorContext`].
 
-mod holders;
-mod intruders;
+mod forbidden_requests;
+mod leases_and_locks;
 mod transactions;
-mod undoers;
+mod undo;
 mod watchers;
-pub mod worst;
+pub mod worst_client;
 
 use crate::checks::coordination::leases::Sent;
 use crate::checks::coordination::{Coordination, ROOT};
@@ -29,33 +29,34 @@ use std::time::Duration;
 use support::random::Random;
 
 /// The range of intervals at which an actor is polled.
-const LOOK_MICROS: (u64, u64) = (1_000, 12_000);
+const POLL_MICROS: (u64, u64) = (1_000, 12_000);
 
 /// The probability that an actor switches to a random node after a successful request.
-const MOVES_PER_MILLE: u64 = 100;
+const SWITCH_NODE_PER_MILLE: u64 = 100;
 
 /// The state shared between an actor and the simulator.
-pub struct Desk {
+pub struct ActorContext {
     id: u64,
     caller: RefCell<Caller>,
     /// The actor's request timeout, or `None` for the default.
     timeout: Cell<Option<Duration>>,
     random: RefCell<Random>,
     checks: Rc<RefCell<Coordination>>,
-    /// The real time in microseconds. `floor` is the highest revision that any client has received.
+    /// The real time in microseconds. `min_revision` is the highest revision that any client has
+    /// received.
     now: Cell<u64>,
-    floor: Rc<Cell<u64>>,
+    min_revision: Rc<Cell<u64>>,
     /// The speed of the fastest clock, in nanoseconds per real microsecond.
-    rate: u64,
-    is_leaving: Cell<bool>,
+    fastest_clock_rate: u64,
+    is_stopping: Cell<bool>,
     wakes_at: Cell<u64>,
     last_number: Cell<u64>,
     request: RefCell<Option<(Request, Option<String>)>>,
     /// The response. `Some(None)` means that the attempt failed or that its outcome is unknown.
-    answer: RefCell<Option<Option<CallResult>>>,
+    response: RefCell<Option<Option<CallResult>>>,
 }
 
-impl Desk {
+impl ActorContext {
     fn below(&self, bound: u64) -> u64 {
         self.random.borrow_mut().below(bound)
     }
@@ -69,12 +70,12 @@ impl Desk {
     }
 
     /// Returns a number that is unique across all calls and actors.
-    fn unique(&self) -> u64 {
+    fn unique_number(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
         self.last_number.get() * 100 + self.id
     }
 
-    fn sent(&self) -> Sent {
+    fn stamp_request(&self) -> Sent {
         Sent { micros: self.now.get(), slot: self.checks().leases.slot }
     }
 
@@ -94,11 +95,11 @@ impl Desk {
         id: Option<&str>,
     ) -> Option<Result<Response, Refusal>> {
         self.request.replace(Some((request.clone(), id.map(str::to_owned))));
-        let answer = poll_fn(|_| self.answer.take().map_or(Poll::Pending, Poll::Ready)).await?;
-        match answer {
+        let response = poll_fn(|_| self.response.take().map_or(Poll::Pending, Poll::Ready)).await?;
+        match response {
             Ok(response) => {
                 if let Response::Txn(result) = &response {
-                    self.floor.set(self.floor.get().max(result.revision));
+                    self.min_revision.set(self.min_revision.get().max(result.revision));
                 }
                 Some(Ok(response))
             }
@@ -109,72 +110,74 @@ impl Desk {
 
     /// Retries until the store responds and the cluster version supports the request. A write needs
     /// a request id to be retried safely.
-    async fn insist(&self, request: &Request, id: Option<&str>) -> Result<Response, Refusal> {
+    async fn retry(&self, request: &Request, id: Option<&str>) -> Result<Response, Refusal> {
         loop {
             match self.try_once(request, id).await {
                 None => self.sleep(20_000).await,
                 Some(Err(Refusal::Version(_))) => self.sleep(200_000).await,
-                Some(answer) => return answer,
+                Some(response) => return response,
             }
         }
     }
 
     async fn write(&self, request: &Request) -> Result<Response, Refusal> {
-        self.insist(request, Some(&format!("w{}", self.unique()))).await
+        self.retry(request, Some(&format!("w{}", self.unique_number()))).await
     }
 }
 
-fn unexpected(request: &Request, answer: &Result<Response, Refusal>) -> ! {
-    violated("coordination", &format!("{request:?} was answered {answer:?}"));
+fn unexpected(request: &Request, response: &Result<Response, Refusal>) -> ! {
+    violated("coordination", &format!("{request:?} was answered {response:?}"));
 }
 
 struct Actor {
-    desk: Rc<Desk>,
-    work: Pin<Box<dyn Future<Output = ()>>>,
+    ctx: Rc<ActorContext>,
+    future: Pin<Box<dyn Future<Output = ()>>>,
     /// Whether the simulation must wait for this actor to finish.
-    must_end: bool,
+    is_awaited: bool,
     machine: Option<Machine>,
     /// The attempt in progress, and its deadline.
-    waiting: Option<(Pending<CallResult>, u64)>,
+    in_flight: Option<(Pending<CallResult>, u64)>,
 }
 
 /// All actors of a simulation. A finished actor is replaced by `None`.
 #[derive(Default)]
 pub struct Actors {
     all: Vec<Option<Actor>>,
-    floor: Rc<Cell<u64>>,
+    min_revision: Rc<Cell<u64>>,
 }
 
 impl World {
     /// Starts the actors that the simulation's parameters specify.
     pub(super) fn add_actors(&mut self) {
-        let load = self.shape.coordination;
-        for _ in 0..load.transactors {
-            self.add_actor(false, transactions::transact);
+        let load = self.params.coordination;
+        for _ in 0..load.transaction_clients {
+            self.add_actor(false, transactions::run_transactions);
         }
         for _ in 0..load.watchers {
             self.add_actor(true, watchers::watch);
         }
-        for _ in 0..load.replayers {
-            self.add_actor(false, watchers::replay);
+        for _ in 0..load.replaying_watchers {
+            self.add_actor(false, watchers::compact_and_watch);
         }
-        for _ in 0..load.readers {
+        for _ in 0..load.impatient_readers {
             self.add_actor(false, transactions::read_impatiently);
         }
-        for _ in 0..load.undoers {
-            self.add_actor(false, undoers::undo);
+        for _ in 0..load.undo_clients {
+            self.add_actor(false, undo::undo_recent_changes);
         }
-        for _ in 0..load.intruders {
-            self.add_actor(false, intruders::intrude);
+        for _ in 0..load.forbidden_clients {
+            self.add_actor(false, forbidden_requests::send_forbidden_requests);
         }
-        for _ in 0..load.lessees {
-            self.add_actor(false, holders::lease);
+        for _ in 0..load.lease_holders {
+            self.add_actor(false, leases_and_locks::hold_leases);
         }
-        for _ in 0..load.announcers {
-            self.add_actor(false, holders::announce);
+        for _ in 0..load.ttl_writers {
+            self.add_actor(false, leases_and_locks::put_keys_with_ttl);
         }
-        for _ in 0..load.contenders {
-            self.add_actor(false, move |desk| holders::contend(desk, load.holders));
+        for _ in 0..load.lock_contenders {
+            self.add_actor(false, move |ctx| {
+                leases_and_locks::contend_for_lock(ctx, load.lock_holders_max)
+            });
         }
     }
 
@@ -182,84 +185,100 @@ impl World {
     /// permission checks on leases.
     fn add_actor<F: Future<Output = ()> + 'static>(
         &mut self,
-        must_end: bool,
-        work: impl FnOnce(Rc<Desk>) -> F,
+        is_awaited: bool,
+        future: impl FnOnce(Rc<ActorContext>) -> F,
     ) {
-        let (name, own) = (format!("actor{}", self.actors.all.len() + 1), [KeyRange::prefix(ROOT)]);
-        let caller = Caller::new(&name, self.random.per_mille(500).then_some(&own));
-        self.add_actor_of(caller, must_end, work);
+        let (name, own_keys) =
+            (format!("actor{}", self.actors.all.len() + 1), [KeyRange::prefix(ROOT)]);
+        let caller = Caller::new(&name, self.random.per_mille(500).then_some(&own_keys));
+        self.add_actor_as(caller, is_awaited, future);
     }
 
-    fn add_actor_of<F: Future<Output = ()> + 'static>(
+    fn add_actor_as<F: Future<Output = ()> + 'static>(
         &mut self,
         caller: Caller,
-        must_end: bool,
-        work: impl FnOnce(Rc<Desk>) -> F,
+        is_awaited: bool,
+        future: impl FnOnce(Rc<ActorContext>) -> F,
     ) {
-        let at = self.actors.all.len();
-        let desk = Rc::new(Desk {
-            id: at as u64 + 1,
+        let index = self.actors.all.len();
+        let ctx = Rc::new(ActorContext {
+            id: index as u64 + 1,
             caller: RefCell::new(caller),
             timeout: Cell::default(),
             random: RefCell::new(Random::new(self.random.next())),
             checks: Rc::clone(&self.checks.coordination),
             now: Cell::default(),
-            floor: Rc::clone(&self.actors.floor),
-            rate: 1_000 + self.shape.drift_per_mille,
-            is_leaving: Cell::default(),
+            min_revision: Rc::clone(&self.actors.min_revision),
+            fastest_clock_rate: 1_000 + self.params.drift_per_mille,
+            is_stopping: Cell::default(),
             wakes_at: Cell::default(),
             last_number: Cell::default(),
             request: RefCell::default(),
-            answer: RefCell::default(),
+            response: RefCell::default(),
         });
-        let work = Box::pin(work(Rc::clone(&desk)));
-        self.actors.all.push(Some(Actor { desk, work, must_end, machine: None, waiting: None }));
-        self.after(1_000, Action::Actor(at));
+        let future = Box::pin(future(Rc::clone(&ctx)));
+        self.actors.all.push(Some(Actor {
+            ctx,
+            future,
+            is_awaited,
+            machine: None,
+            in_flight: None,
+        }));
+        self.schedule(1_000, Action::ActorStep(index));
     }
 
-    pub(super) fn actor(&mut self, at: usize) {
-        let Some(mut actor) = self.actors.all[at].take() else { return };
-        let (desk, now) = (Rc::clone(&actor.desk), self.micros());
-        desk.now.set(now);
-        desk.floor.set(desk.floor.get().max(self.checks.acknowledged.revision()));
+    pub(super) fn step_actor(&mut self, index: usize) {
+        let Some(mut actor) = self.actors.all[index].take() else { return };
+        let (ctx, now) = (Rc::clone(&actor.ctx), self.now_micros());
+        ctx.now.set(now);
+        ctx.min_revision.set(ctx.min_revision.get().max(self.checks.acknowledged.revision()));
         if let Some((pending, _)) =
-            actor.waiting.take_if(|(it, until)| it.is_over() || now > *until)
+            actor.in_flight.take_if(|(pending, until)| pending.is_over() || now > *until)
         {
-            let answer = pending.take().and_then(Result::ok);
-            actor.machine.take_if(|_| answer.is_none() || self.random.per_mille(MOVES_PER_MILLE));
-            desk.answer.replace(Some(answer));
+            let response = pending.take().and_then(Result::ok);
+            actor
+                .machine
+                .take_if(|_| response.is_none() || self.random.per_mille(SWITCH_NODE_PER_MILLE));
+            ctx.response.replace(Some(response));
         }
-        if actor.waiting.is_none() && desk.request.borrow().is_none() {
-            let context = &mut Context::from_waker(Waker::noop());
-            if actor.work.as_mut().poll(context).is_ready() {
+        if actor.in_flight.is_none() && ctx.request.borrow().is_none() {
+            let task_context = &mut Context::from_waker(Waker::noop());
+            if actor.future.as_mut().poll(task_context).is_ready() {
                 return;
             }
         }
-        if desk.request.borrow().is_some() {
-            let machine = actor.machine.unwrap_or_else(|| self.any_machine());
-            let is_apt = self.is_awake(machine) && (self.faulty || self.is_member(machine));
-            actor.machine = is_apt.then_some(machine);
-            if let Some((request, id)) = desk.request.borrow_mut().take_if(|_| is_apt) {
-                let timeout = desk.timeout.get().unwrap_or_else(|| self.answers_within());
-                let patience = timeout + Duration::from_secs(1);
+        if ctx.request.borrow().is_some() {
+            let machine = actor.machine.unwrap_or_else(|| self.random_machine());
+            let is_usable =
+                self.is_awake(machine) && (self.faults_enabled || self.is_member(machine));
+            actor.machine = is_usable.then_some(machine);
+            if let Some((request, id)) = ctx.request.borrow_mut().take_if(|_| is_usable) {
+                let timeout = ctx.timeout.get().unwrap_or_else(|| self.request_timeout());
+                let wait_limit = timeout + Duration::from_secs(1);
                 let (caller, deadline) =
-                    (desk.caller.borrow().clone(), self.in_time(machine, timeout));
-                let pending = self.send_request_of(caller, machine, request, id, deadline);
-                actor.waiting = Some((pending, now + patience.as_micros() as u64));
+                    (ctx.caller.borrow().clone(), self.deadline_in(machine, timeout));
+                let pending = self.send_request_as(caller, machine, request, id, deadline);
+                actor.in_flight = Some((pending, now + wait_limit.as_micros() as u64));
             }
         }
-        let pause = self.random.between(LOOK_MICROS.0, LOOK_MICROS.1);
-        self.actors.all[at] = Some(actor);
-        self.after(pause.max(desk.wakes_at.get().saturating_sub(now)), Action::Actor(at));
+        let pause = self.random.between(POLL_MICROS.0, POLL_MICROS.1);
+        self.actors.all[index] = Some(actor);
+        self.schedule(pause.max(ctx.wakes_at.get().saturating_sub(now)), Action::ActorStep(index));
     }
 
     /// Sends a request of a client that may write all keys.
     pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<CallResult> {
-        self.send_request_of(Caller::new("client", None), to, request, None, self.deadline(to))
+        self.send_request_as(
+            Caller::new("client", None),
+            to,
+            request,
+            None,
+            self.default_deadline(to),
+        )
     }
 
     /// Sends a request as `caller`. The deadline refers to the receiving node's clock.
-    pub fn send_request_of(
+    pub fn send_request_as(
         &mut self,
         caller: Caller,
         to: Machine,
@@ -269,21 +288,24 @@ impl World {
     ) -> Pending<CallResult> {
         self.checks.validity.requested(&request);
         let (pending, reply) = Pending::new();
-        self.event(to, Event::Request(Asked { caller, request, request_id, deadline, reply }));
+        self.deliver_event(
+            to,
+            Event::Request(Asked { caller, request, request_id, deadline, reply }),
+        );
         pending
     }
 
     /// Stops all actors, so that no lease is renewed any more. Watchers first read their remaining
     /// events.
-    pub fn dismiss_actors(&mut self) {
-        for place in &mut self.actors.all {
-            place.take_if(|actor| !actor.must_end);
-            place.iter().for_each(|actor| actor.desk.is_leaving.set(true));
+    pub fn stop_actors(&mut self) {
+        for entry in &mut self.actors.all {
+            entry.take_if(|actor| !actor.is_awaited);
+            entry.iter().for_each(|actor| actor.ctx.is_stopping.set(true));
         }
     }
 
     /// Whether watchers have all events, and no lease is left.
-    pub(super) fn has_coordination_ended(&self) -> bool {
+    pub(super) fn have_actors_and_leases_ended(&self) -> bool {
         self.actors.all.iter().all(Option::is_none)
             && self.checks.coordination.borrow().leases.are_all_gone()
     }

@@ -1,7 +1,7 @@
 //! Simulated clients that run random transactions on a few shared keys, and occasionally compact
 //! the revision history.
 
-use super::{Desk, unexpected};
+use super::{ActorContext, unexpected};
 use crate::checks::coordination::transactions::SHARED;
 use bytes::Bytes;
 use paxos_ssh::client::{
@@ -18,16 +18,16 @@ const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 const PAST_REVISIONS: u64 = 60;
 
 /// The range of timeouts that `read_impatiently` uses.
-const PATIENCE_MILLIS: (u64, u64) = (20, 120);
+const SHORT_TIMEOUT_MILLIS: (u64, u64) = (20, 120);
 
-fn shared(name: &str) -> Bytes {
+fn shared_key(name: &str) -> Bytes {
     format!("{SHARED}{name}").into()
 }
 
-pub(super) fn draw_range(desk: &Desk) -> KeyRange {
-    let key = || shared(KEYS[desk.below(KEYS.len() as u64) as usize]);
-    match desk.below(6) {
-        0 => KeyRange::Prefix(shared("")),
+pub(super) fn draw_range(ctx: &ActorContext) -> KeyRange {
+    let key = || shared_key(KEYS[ctx.below(KEYS.len() as u64) as usize]);
+    match ctx.below(6) {
+        0 => KeyRange::Prefix(shared_key("")),
         1 => KeyRange::Prefix(key()),
         2 => KeyRange::Between(key(), key()),
         _ => KeyRange::Key(key()),
@@ -35,158 +35,161 @@ pub(super) fn draw_range(desk: &Desk) -> KeyRange {
 }
 
 /// Generates one random transaction.
-struct Drawing<'a> {
-    desk: &'a Desk,
+struct TxnGenerator<'a> {
+    ctx: &'a ActorContext,
     /// The range of revisions that the transaction may read.
-    past: (u64, u64),
+    readable: (u64, u64),
     /// The oldest revision that the transaction reads.
-    oldest: Option<u64>,
+    oldest_read: Option<u64>,
 }
 
-impl Drawing<'_> {
-    fn recent(&self) -> u64 {
-        self.past.1.saturating_sub(self.desk.below(PAST_REVISIONS)).max(self.past.0)
+impl TxnGenerator<'_> {
+    fn recent_revision(&self) -> u64 {
+        self.readable.1.saturating_sub(self.ctx.below(PAST_REVISIONS)).max(self.readable.0)
     }
 
-    /// Generates a transaction that modifies only keys in `free`, each at most once.
-    fn txn(&mut self, free: &mut Vec<Bytes>, depth: u64) -> Txn {
-        let compares = (0..self.desk.below(3)).map(|_| self.compare()).collect();
-        let mut other = free.clone();
-        let (then, otherwise) = (self.branch(free, depth), self.branch(&mut other, depth));
-        free.retain(|key| other.contains(key));
+    /// Generates a transaction that modifies only keys in `unmodified`, each at most once.
+    fn txn(&mut self, unmodified: &mut Vec<Bytes>, depth: u64) -> Txn {
+        let compares = (0..self.ctx.below(3)).map(|_| self.compare()).collect();
+        let mut unmodified_otherwise = unmodified.clone();
+        let (then, otherwise) =
+            (self.branch(unmodified, depth), self.branch(&mut unmodified_otherwise, depth));
+        unmodified.retain(|key| unmodified_otherwise.contains(key));
         Txn { compares, then, otherwise }
     }
 
     fn compare(&self) -> Compare {
-        let desk = self.desk;
-        let target = match desk.below(4) {
-            0 => Target::Revision(self.recent()),
-            1 => Target::CreateRevision(desk.below(2) * self.recent()),
-            2 => Target::Version(desk.below(3)),
-            _ => Target::Value(desk.below(10).to_string().into()),
+        let ctx = self.ctx;
+        let target = match ctx.below(4) {
+            0 => Target::Revision(self.recent_revision()),
+            1 => Target::CreateRevision(ctx.below(2) * self.recent_revision()),
+            2 => Target::Version(ctx.below(3)),
+            _ => Target::Value(ctx.below(10).to_string().into()),
         };
         let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
-        Compare { keys: draw_range(desk), relation: relations[desk.below(4) as usize], target }
+        Compare { keys: draw_range(ctx), relation: relations[ctx.below(4) as usize], target }
     }
 
-    fn branch(&mut self, free: &mut Vec<Bytes>, depth: u64) -> Vec<Op> {
-        (0..self.desk.below(4)).map(|_| self.operation(free, depth)).collect()
+    fn branch(&mut self, unmodified: &mut Vec<Bytes>, depth: u64) -> Vec<Op> {
+        (0..self.ctx.below(4)).map(|_| self.operation(unmodified, depth)).collect()
     }
 
-    fn operation(&mut self, free: &mut Vec<Bytes>, depth: u64) -> Op {
-        let (desk, keys) = (self.desk, draw_range(self.desk));
-        let is_free = KEYS.map(shared).iter().all(|key| !keys.contains(key) || free.contains(key));
-        let previous = desk.per_mille(500);
-        match desk.below(10) {
-            0..5 if !free.is_empty() => {
-                let key = free.swap_remove(desk.below(free.len() as u64) as usize);
-                let value = Some(desk.unique().to_string().into());
+    fn operation(&mut self, unmodified: &mut Vec<Bytes>, depth: u64) -> Op {
+        let (ctx, keys) = (self.ctx, draw_range(self.ctx));
+        let is_unmodified =
+            KEYS.map(shared_key).iter().all(|key| !keys.contains(key) || unmodified.contains(key));
+        let previous = ctx.per_mille(500);
+        match ctx.below(10) {
+            0..5 if !unmodified.is_empty() => {
+                let key = unmodified.swap_remove(ctx.below(unmodified.len() as u64) as usize);
+                let value = Some(ctx.unique_number().to_string().into());
                 Op::Put { key, value, lease: Attach::None, previous }
             }
-            5 if is_free => {
-                free.retain(|key| !keys.contains(key));
+            5 if is_unmodified => {
+                unmodified.retain(|key| !keys.contains(key));
                 Op::Delete { keys, previous }
             }
-            6 if depth > 0 => Op::Txn(self.txn(free, depth - 1)),
+            6 if depth > 0 => Op::Txn(self.txn(unmodified, depth - 1)),
             _ => Op::Get(self.read(keys)),
         }
     }
 
     fn read(&mut self, keys: KeyRange) -> RangeRead {
-        let (desk, mut read) = (self.desk, RangeRead::new(keys));
-        read.revision = desk.per_mille(200).then(|| self.recent());
-        self.oldest = self.oldest.into_iter().chain(read.revision).min();
-        read.after = desk.per_mille(200).then(|| shared("a/1"));
-        read.limit = desk.per_mille(300).then(|| 1 + desk.below(3));
+        let (ctx, mut read) = (self.ctx, RangeRead::new(keys));
+        read.revision = ctx.per_mille(200).then(|| self.recent_revision());
+        self.oldest_read = self.oldest_read.into_iter().chain(read.revision).min();
+        read.after = ctx.per_mille(200).then(|| shared_key("a/1"));
+        read.limit = ctx.per_mille(300).then(|| 1 + ctx.below(3));
         read.detail =
-            [Detail::Values, Detail::Values, Detail::Keys, Detail::Count][desk.below(4) as usize];
-        if desk.per_mille(300) {
+            [Detail::Values, Detail::Values, Detail::Keys, Detail::Count][ctx.below(4) as usize];
+        if ctx.per_mille(300) {
             use SortBy::{CreateRevision, Key, Revision, Value, Version};
-            read.sort_by = [Key, Version, CreateRevision, Revision, Value][desk.below(5) as usize];
-            read.descending = desk.per_mille(500);
-            read.changed = (desk.below(2) * self.recent(), u64::MAX);
-            read.created = (0, if desk.per_mille(300) { self.recent() } else { u64::MAX });
+            read.sort_by = [Key, Version, CreateRevision, Revision, Value][ctx.below(5) as usize];
+            read.descending = ctx.per_mille(500);
+            read.changed = (ctx.below(2) * self.recent_revision(), u64::MAX);
+            read.created = (0, if ctx.per_mille(300) { self.recent_revision() } else { u64::MAX });
         }
         read
     }
 }
 
 /// Waits until the cluster supports transactions (version 4), and returns the current revision.
-pub(super) async fn first_revision(desk: &Desk) -> u64 {
+pub(super) async fn current_revision(ctx: &ActorContext) -> u64 {
     let request = Request::txn(Txn::default());
-    match desk.insist(&request, None).await {
+    match ctx.retry(&request, None).await {
         Ok(Response::Txn(result)) => result.revision,
-        other => unexpected(&request, &other),
+        unmodified_otherwise => unexpected(&request, &unmodified_otherwise),
     }
 }
 
-pub(super) async fn transact(desk: Rc<Desk>) {
-    let first = first_revision(&desk).await;
+pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
+    let first = current_revision(&ctx).await;
     // Half of the clients number their writes within a session, as the Rust client does.
-    let (has_session, compacts) = (desk.per_mille(500), desk.per_mille(300));
-    let (mut nonce, mut sequence) = (desk.unique(), 0);
+    let (has_session, compacts) = (ctx.per_mille(500), ctx.per_mille(300));
+    let (mut nonce, mut sequence) = (ctx.unique_number(), 0);
     loop {
-        desk.sleep(desk.below(30_000)).await;
-        let floor = desk.floor.get();
-        let mut drawing = Drawing { desk: &desk, past: (first, floor), oldest: None };
-        let mut txn = drawing.txn(&mut KEYS.map(shared).to_vec(), 2);
+        ctx.sleep(ctx.below(30_000)).await;
+        let min_revision = ctx.min_revision.get();
+        let mut generator =
+            TxnGenerator { ctx: &ctx, readable: (first, min_revision), oldest_read: None };
+        let mut txn = generator.txn(&mut KEYS.map(shared_key).to_vec(), 2);
         let id = match has_session {
             true => format!("session-{nonce:032x}-{sequence}-{sequence}"),
-            false => format!("t{}", desk.unique()),
+            false => format!("t{}", ctx.unique_number()),
         };
         if has_session && sequence == 0 {
-            (txn, drawing.oldest) = (Txn::of(vec![Op::delete(shared("c"))]), None);
+            (txn, generator.oldest_read) = (Txn::of(vec![Op::delete(shared_key("c"))]), None);
         }
         let request = Request::txn(txn.clone());
         sequence += 1;
-        match (desk.insist(&request, Some(&id)).await, drawing.oldest) {
+        match (ctx.retry(&request, Some(&id)).await, generator.oldest_read) {
             (Ok(Response::Txn(result)), _) => {
-                let checks = &mut *desk.checks();
-                checks.transactions.answered(&checks.truth, &txn, floor, &result);
+                let checks = &mut *ctx.checks();
+                checks.transactions.answered(&checks.truth, &txn, min_revision, &result);
                 checks.count("transactions", 1);
             }
-            (Err(Refusal::Compacted { .. }), Some(oldest)) => {
-                desk.checks().truth.is_compacted("transactions", oldest);
+            (Err(Refusal::Compacted { .. }), Some(oldest_read)) => {
+                ctx.checks().truth.is_compacted("transactions", oldest_read);
             }
-            (Err(Refusal::NoSession), _) => (nonce, sequence) = (desk.unique(), 0),
-            (other, _) => unexpected(&request, &other),
+            (Err(Refusal::NoSession), _) => (nonce, sequence) = (ctx.unique_number(), 0),
+            (unmodified_otherwise, _) => unexpected(&request, &unmodified_otherwise),
         }
-        if compacts && desk.per_mille(50) {
-            compact(&desk, drawing.recent()).await;
+        if compacts && ctx.per_mille(50) {
+            compact(&ctx, generator.recent_revision()).await;
         }
     }
 }
 
 /// Reads with a short timeout, so that new reads start during an election while all other clients
 /// are blocked on earlier requests.
-pub(super) async fn read_impatiently(desk: Rc<Desk>) {
-    first_revision(&desk).await;
-    let millis = desk.random.borrow_mut().between(PATIENCE_MILLIS.0, PATIENCE_MILLIS.1);
-    desk.timeout.set(Some(Duration::from_millis(millis)));
+pub(super) async fn read_impatiently(ctx: Rc<ActorContext>) {
+    current_revision(&ctx).await;
+    let millis = ctx.random.borrow_mut().between(SHORT_TIMEOUT_MILLIS.0, SHORT_TIMEOUT_MILLIS.1);
+    ctx.timeout.set(Some(Duration::from_millis(millis)));
     loop {
-        desk.sleep(desk.below(20_000)).await;
-        let txn = Txn::of(vec![Op::Get(RangeRead::new(draw_range(&desk)))]);
-        let (request, floor) = (Request::txn(txn.clone()), desk.floor.get());
-        match desk.try_once(&request, None).await {
+        ctx.sleep(ctx.below(20_000)).await;
+        let txn = Txn::of(vec![Op::Get(RangeRead::new(draw_range(&ctx)))]);
+        let (request, min_revision) = (Request::txn(txn.clone()), ctx.min_revision.get());
+        match ctx.try_once(&request, None).await {
             Some(Ok(Response::Txn(result))) => {
-                let checks = &mut *desk.checks();
-                checks.transactions.answered(&checks.truth, &txn, floor, &result);
+                let checks = &mut *ctx.checks();
+                checks.transactions.answered(&checks.truth, &txn, min_revision, &result);
                 checks.count("impatient reads", 1);
             }
             None | Some(Err(Refusal::Version(_))) => {}
-            Some(other) => unexpected(&request, &other),
+            Some(unmodified_otherwise) => unexpected(&request, &unmodified_otherwise),
         }
     }
 }
 
 /// Compacts up to `revision`, and checks that this revision itself can still be read.
-pub(super) async fn compact(desk: &Desk, revision: u64) {
-    if desk.write(&Request::Compact(revision)).await.is_ok() {
-        let mut read = RangeRead::new(KeyRange::Prefix(shared("")));
+pub(super) async fn compact(ctx: &ActorContext, revision: u64) {
+    if ctx.write(&Request::Compact(revision)).await.is_ok() {
+        let mut read = RangeRead::new(KeyRange::Prefix(shared_key("")));
         read.revision = Some(revision);
-        if desk.insist(&Request::txn(Txn::of(vec![Op::Get(read)])), None).await.is_err() {
-            desk.checks().truth.is_compacted("transactions", revision);
+        if ctx.retry(&Request::txn(Txn::of(vec![Op::Get(read)])), None).await.is_err() {
+            ctx.checks().truth.is_compacted("transactions", revision);
         }
-        desk.checks().count("compactions", 1);
+        ctx.checks().count("compactions", 1);
     }
 }

@@ -1,7 +1,7 @@
 //! Simulated clients that watch keys through random nodes, and occasionally fall behind.
 
-use super::transactions::{compact, draw_range, first_revision};
-use super::{Desk, unexpected};
+use super::transactions::{compact, current_revision, draw_range};
+use super::{ActorContext, unexpected};
 use crate::checks::coordination::{ROOT, watches};
 use paxos_ssh::client::KeyRange;
 use paxos_ssh::store::events::{Poll, Position};
@@ -11,53 +11,53 @@ use std::rc::Rc;
 
 pub(super) const WAIT_MILLIS: u64 = 300;
 
-pub(super) async fn watch(desk: Rc<Desk>) {
-    let from = Position::at(first_revision(&desk).await + 1);
-    let keys = if desk.per_mille(400) { KeyRange::prefix(ROOT) } else { draw_range(&desk) };
-    let (watcher, previous) = (desk.unique(), desk.per_mille(500));
+pub(super) async fn watch(ctx: Rc<ActorContext>) {
+    let from = Position::at(current_revision(&ctx).await + 1);
+    let keys = if ctx.per_mille(400) { KeyRange::prefix(ROOT) } else { draw_range(&ctx) };
+    let (watcher, previous) = (ctx.unique_number(), ctx.per_mille(500));
     let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
-    while !desk.is_leaving.get() || poll.from.revision <= desk.checks().truth.revision {
-        if desk.per_mille(20) {
-            desk.sleep(desk.below(2_000_000)).await;
+    while !ctx.is_stopping.get() || poll.from.revision <= ctx.checks().truth.revision {
+        if ctx.per_mille(20) {
+            ctx.sleep(ctx.below(2_000_000)).await;
         }
-        if !follow(&desk, &mut poll).await {
-            desk.checks().count("watches that were too late", 1);
+        if !poll_watch(&ctx, &mut poll).await {
+            ctx.checks().count("watches that were too late", 1);
         }
     }
 }
 
 /// Compacts the history, and then watches from the compaction revision or just before it. This
 /// tests a boundary that an up-to-date watcher rarely reaches.
-pub(super) async fn replay(desk: Rc<Desk>) {
-    let (first, watcher) = (first_revision(&desk).await + 1, desk.unique());
+pub(super) async fn compact_and_watch(ctx: Rc<ActorContext>) {
+    let (first, watcher) = (current_revision(&ctx).await + 1, ctx.unique_number());
     loop {
-        desk.sleep(desk.below(400_000)).await;
-        let revision = desk.floor.get().saturating_sub(desk.below(20));
+        ctx.sleep(ctx.below(400_000)).await;
+        let revision = ctx.min_revision.get().saturating_sub(ctx.below(20));
         if revision < first {
             continue;
         }
-        compact(&desk, revision).await;
-        let from = Position::at(revision.saturating_sub(desk.below(8)).max(first));
-        let (keys, previous) = (KeyRange::prefix(ROOT), desk.per_mille(500));
+        compact(&ctx, revision).await;
+        let from = Position::at(revision.saturating_sub(ctx.below(8)).max(first));
+        let (keys, previous) = (KeyRange::prefix(ROOT), ctx.per_mille(500));
         let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
-        while !follow(&desk, &mut poll).await {}
-        desk.checks().count("replays", 1);
+        while !poll_watch(&ctx, &mut poll).await {}
+        ctx.checks().count("replays", 1);
     }
 }
 
 /// Polls a watch once and checks the events. If the start revision was compacted, moves the watch
 /// to the oldest available revision and returns false.
-pub(super) async fn follow(desk: &Desk, poll: &mut Poll) -> bool {
+pub(super) async fn poll_watch(ctx: &ActorContext, poll: &mut Poll) -> bool {
     let request = Request::Watch(poll.clone());
-    match desk.insist(&request, None).await {
+    match ctx.retry(&request, None).await {
         Ok(Response::Events(page)) => {
-            watches::answered(&desk.checks().truth, poll, &page);
-            desk.checks().count("events", page.events.len());
+            watches::answered(&ctx.checks().truth, poll, &page);
+            ctx.checks().count("events", page.events.len());
             poll.from = page.next;
             true
         }
         Err(Refusal::Compacted { oldest }) => {
-            desk.checks().truth.is_compacted("watches", poll.from.revision);
+            ctx.checks().truth.is_compacted("watches", poll.from.revision);
             poll.from = Position::at(oldest);
             false
         }

@@ -23,7 +23,7 @@ const HANDSHAKE_RETRY_MICROS: u64 = 1_000_000;
 const IMMEDIATE_DIALS: u32 = 7;
 
 /// The count of disconnects is reset after this long without one.
-const BREAKS_COUNT_MICROS: u64 = 15_000_000;
+const BREAKS_RESET_MICROS: u64 = 15_000_000;
 
 #[derive(Clone, Copy)]
 enum State {
@@ -80,16 +80,16 @@ impl Connection {
     }
 
     pub(super) fn breaks(&self, now: u64) -> u8 {
-        if now < self.breaks.1 + BREAKS_COUNT_MICROS { self.breaks.0 } else { 0 }
+        if now < self.breaks.1 + BREAKS_RESET_MICROS { self.breaks.0 } else { 0 }
     }
 
     /// Restarts the keepalive timer, because the peer has responded.
-    pub(super) fn heard(&mut self, now: u64) {
+    pub(super) fn reset_keepalive(&mut self, now: u64) {
         self.state = State::Open { silent_since: now, unanswered_keepalives: 0 };
     }
 
     /// Ends the backoff, because the peer has connected to this node.
-    pub(super) fn nudge(&mut self) {
+    pub(super) fn end_backoff(&mut self) {
         if let State::Closed { until } = &mut self.state {
             (*until, self.failed_dials) = (0, self.failed_dials.min(IMMEDIATE_DIALS));
         }
@@ -116,7 +116,8 @@ impl Connection {
             State::Closed { until } => {
                 let is_needed = self.lane != Lane::Snapshots || self.stream.sender.outbox_bytes > 0;
                 if is_needed && now >= until {
-                    self.state = State::Dialling { round: 0, next: now, deadline: dial_ends(now) };
+                    self.state =
+                        State::Dialling { round: 0, next: now, deadline: dial_deadline(now) };
                 }
                 None
             }
@@ -124,7 +125,8 @@ impl Connection {
                 let Settings { redial_min, redial_max, .. } = Settings::default();
                 self.failed_dials += 1;
                 let doublings = self.failed_dials.checked_sub(IMMEDIATE_DIALS);
-                let ceiling = doublings.map(|it| (redial_min * (1 << it.min(16))).min(redial_max));
+                let ceiling = doublings
+                    .map(|doublings| (redial_min * (1 << doublings.min(16))).min(redial_max));
                 self.close(
                     now + paths.random.below(ceiling.unwrap_or_default().as_micros() as u64),
                 );
@@ -154,12 +156,12 @@ impl Connection {
                 if is_immediate && self.lane != Lane::Snapshots {
                     self.breaks = (self.breaks(now).saturating_add(1), now);
                 }
-                self.heard(now);
+                self.reset_keepalive(now);
                 return Some(Change::Opened);
             };
             if paths.delivers((from, to), request) && paths.delivers((to, from), response) {
                 if *round == LOGIN_ROUNDS {
-                    *deadline = dial_ends(now);
+                    *deadline = dial_deadline(now);
                 }
                 *round += 1;
                 *next += paths.round_trip(self.link, now);
@@ -171,6 +173,6 @@ impl Connection {
     }
 }
 
-fn dial_ends(now: u64) -> u64 {
+fn dial_deadline(now: u64) -> u64 {
     now + Settings::default().dial_timeout.as_micros() as u64
 }

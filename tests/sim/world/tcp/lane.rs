@@ -62,7 +62,7 @@ pub(super) struct Sender {
     bytes_since_request: u64,
     /// When each outstanding receipt was requested.
     awaited_receipts: VecDeque<u64>,
-    requested: u64,
+    last_request_at: u64,
     quickest_receipt: Option<u64>,
     next_probe: u64,
 }
@@ -87,15 +87,19 @@ impl Sender {
             }
         }
         while self.window_used < u64::from(WINDOW_BYTES)
-            && let Some((left, frame)) = self.outbox.pop_front()
+            && let Some((unwritten, frame)) = self.outbox.pop_front()
         {
-            let is_announced = lane == Lane::Bulk
+            let starts_with_small_packet = lane == Lane::Bulk
                 && self.awaited_receipts.is_empty()
-                && left == frame.bytes
-                && left > RECEIPT_AFTER_BYTES;
-            let bytes = left.min(if is_announced { FIRST_BYTES } else { PACKET_BYTES.into() });
-            if bytes < left {
-                self.outbox.push_front((left - bytes, frame));
+                && unwritten == frame.bytes
+                && unwritten > RECEIPT_AFTER_BYTES;
+            let bytes = unwritten.min(if starts_with_small_packet {
+                FIRST_BYTES
+            } else {
+                PACKET_BYTES.into()
+            });
+            if bytes < unwritten {
+                self.outbox.push_front((unwritten - bytes, frame));
                 socket.write(Packet::Data(bytes, None));
             } else {
                 socket.write(Packet::Data(bytes, Some(frame)));
@@ -118,13 +122,13 @@ impl Sender {
             _ if self.awaited_receipts.is_empty() => QUIET_RECEIPT_MICROS,
             _ => return false,
         };
-        lane == Lane::Consensus && now >= self.requested + interval
+        lane == Lane::Consensus && now >= self.last_request_at + interval
     }
 
     fn request_receipt(&mut self, padding: u64, socket: &mut Socket, now: u64) {
         socket.write(Packet::ReceiptRequest { padding });
         self.awaited_receipts.push_back(now);
-        self.requested = now;
+        self.last_request_at = now;
         (self.bytes_since_request, self.next_probe) = (0, now + PROBE_EVERY_MICROS);
     }
 
@@ -182,10 +186,10 @@ impl Receiver {
             Lane::Consensus => {}
             Lane::Snapshots => counters.snapshot_bytes += bytes,
             Lane::Bulk => {
-                let other =
-                    frame.as_ref().filter(|it| !matches!(it.message, PeerMessage::Paxos(_)));
+                let non_paxos =
+                    frame.as_ref().filter(|frame| !matches!(frame.message, PeerMessage::Paxos(_)));
                 counters.received_bytes += bytes;
-                counters.received_bytes -= other.map_or(0, |it| it.bytes);
+                counters.received_bytes -= non_paxos.map_or(0, |frame| frame.bytes);
                 counters.is_in_message = frame.is_none();
             }
         }

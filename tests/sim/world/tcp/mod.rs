@@ -1,4 +1,4 @@
-//! A model of the real transport, which replaces `network` if `Shape::has_tcp` is set. Each node
+//! A model of the real transport, which replaces `network` if `Params::uses_tcp` is set. Each node
 //! has one TCP connection to each peer for each lane. A connection never reorders or duplicates
 //! messages, and loses them only when it breaks or its queue is full.
 //!
@@ -76,7 +76,7 @@ impl Tcp {
 
     /// Returns the indexes of a link's connections.
     fn lanes(&self, link: Link) -> Range<usize> {
-        let first = self.connections.partition_point(|it| it.link < link);
+        let first = self.connections.partition_point(|connection| connection.link < link);
         first..first + Lane::ALL.len()
     }
 
@@ -91,7 +91,10 @@ impl Tcp {
             }
         };
         let lanes = self.connections[self.lanes(link)].iter();
-        lanes.filter(|it| it.lane != Lane::Snapshots).map(backlog).fold(Backlog::Empty, Ord::max)
+        lanes
+            .filter(|connection| connection.lane != Lane::Snapshots)
+            .map(backlog)
+            .fold(Backlog::Empty, Ord::max)
     }
 }
 
@@ -106,7 +109,7 @@ impl World {
         if connection.is_open() || connection.lane == Lane::Snapshots {
             connection.stream.sender.push(message, bytes);
             self.write_connection(index);
-            self.show_connections(link);
+            self.publish_connection_state(link);
         }
     }
 
@@ -125,7 +128,7 @@ impl World {
                 }
                 self.write_connection(index);
             }
-            self.show_connections((node, peer));
+            self.publish_connection_state((node, peer));
         }
     }
 
@@ -134,7 +137,7 @@ impl World {
         let (verb, event) = match *change {
             Change::Opened => {
                 let reverse = self.tcp.lanes((peer, node));
-                self.tcp.connections[reverse].iter_mut().for_each(Connection::nudge);
+                self.tcp.connections[reverse].iter_mut().for_each(Connection::end_backoff);
                 if lane == Lane::Bulk {
                     self.tcp.counters.entry((peer, node)).or_default().is_in_message = false;
                 }
@@ -145,14 +148,14 @@ impl World {
                 ("breaks", Event::LinkDown { peer, refused, error: error.to_owned() })
             }
         };
-        self.note(&format!("the {lane:?} connection from {node} to {peer} {verb}"));
+        self.trace(&format!("the {lane:?} connection from {node} to {peer} {verb}"));
         if lane == Lane::Consensus {
-            self.event(node, event);
+            self.deliver_event(node, event);
         }
     }
 
     /// Publishes the state of a link's connections to the driver of the node that dials them.
-    fn show_connections(&mut self, link: Link) {
+    fn publish_connection_state(&mut self, link: Link) {
         let mut counters = self.tcp.counters.get(&link).copied().unwrap_or_default();
         let mut is_backlogged = false;
         for connection in &self.tcp.connections[self.tcp.lanes(link)] {
@@ -165,9 +168,9 @@ impl World {
             counters.breaks = counters.breaks.max(connection.breaks(self.now_micros));
             is_backlogged |= connection.stream.sender.outbox_bytes > 0;
         }
-        let clocks = &self.nodes[&link.0].clocks;
-        clocks.lanes.lock().unwrap().insert(link.1, counters);
-        clocks.queued_until(link.1, if is_backlogged { u64::MAX } else { 1 });
+        let state = &self.nodes[&link.0].state;
+        state.lanes.lock().unwrap().insert(link.1, counters);
+        state.set_queued_until(link.1, if is_backlogged { u64::MAX } else { 1 });
     }
 
     /// Moves messages from a connection's outbox to its socket.
@@ -195,11 +198,11 @@ impl World {
             let Some((arrival, burst)) = socket.send(link, &mut self.tcp.paths, now) else {
                 if socket.queued_bytes > 0 && !std::mem::replace(&mut socket.is_scheduled, true) {
                     let micros = socket.next_send - now;
-                    self.after(micros, Action::Tcp(Step::Send(flow)));
+                    self.schedule(micros, Action::Tcp(Step::Send(flow)));
                 }
                 return;
             };
-            self.after(arrival - now, Action::Tcp(Step::Arrive(flow, burst)));
+            self.schedule(arrival - now, Action::Tcp(Step::Arrive(flow, burst)));
         }
     }
 
@@ -231,14 +234,14 @@ impl World {
             for packet in &burst.packets {
                 stream.sender.read(packet, *lane, counters, self.now_micros);
             }
-            connection.heard(self.now_micros);
+            connection.reset_keepalive(self.now_micros);
             return self.write_connection(flow.connection);
         }
         let read = |packet| stream.receiver.read(packet, *lane, &mut stream.responses, counters);
         let messages: Vec<PeerMessage> = burst.packets.into_iter().filter_map(read).collect();
         self.send_bursts(Flow { is_response: true, ..flow }, false);
         for event in messages.into_iter().filter_map(|message| Event::from_peer(from, message)) {
-            self.event(to, event);
+            self.deliver_event(to, event);
         }
     }
 }

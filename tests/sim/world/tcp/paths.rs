@@ -67,7 +67,8 @@ impl Paths {
     /// Returns the microseconds until a small packet that is sent now arrives.
     pub(super) fn latency(&self, link: Link, now: u64) -> u64 {
         let path = self.get(link);
-        let queued = self.busy_until.get(&path.bottleneck).map_or(0, |it| it.saturating_sub(now));
+        let queued =
+            self.busy_until.get(&path.bottleneck).map_or(0, |until| until.saturating_sub(now));
         queued + path.delay_micros
     }
 

@@ -55,7 +55,7 @@ impl Socket {
             return None;
         }
         let path = paths.get(link);
-        let window = 1_500_u64.checked_div(path.loss_per_mille).map(|it| it.isqrt().max(1));
+        let window = 1_500_u64.checked_div(path.loss_per_mille).map(|window| window.isqrt().max(1));
         let packets = path.bytes_per_second * BURST_MICROS / 1_000_000 / SEGMENT_BYTES;
         let packets =
             if self.losses > 0 { 1 } else { packets.clamp(1, window.unwrap_or(u64::MAX)) };
@@ -65,7 +65,8 @@ impl Socket {
             self.losses += 1;
             return None;
         }
-        let pause = window.map_or(0, |it| paths.round_trip(link, now) * bytes / SEGMENT_BYTES / it);
+        let pause =
+            window.map_or(0, |window| paths.round_trip(link, now) * bytes / SEGMENT_BYTES / window);
         let sent = paths.enqueue(&path, bytes + bytes.div_ceil(SEGMENT_BYTES) * HEADER_BYTES, now);
         self.losses = 0;
         self.next_send = sent.saturating_sub(path.queue_micros).max(now + pause);

@@ -3,7 +3,7 @@
 use super::oracle::requires_service;
 use super::plan::{CLIENT_HOST, END, LEADER, ROUND_TRIP_MAX, STEP};
 use super::plan::{Clients, Cluster, Direction, Fault, Kind, Load, Plan, Target};
-use crate::world::shape::NEWEST;
+use crate::world::params::NEWEST_VERSION;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::VALUE_BYTES_MAX;
 use support::random::Random;
@@ -157,7 +157,7 @@ impl Cluster {
         let version = match random.below(1_000) {
             ..300 => older,
             300..400 => 6,
-            _ => NEWEST,
+            _ => NEWEST_VERSION,
         };
         Cluster { acceptors, witnesses, separate, phase1, phase2, sites, version }
     }

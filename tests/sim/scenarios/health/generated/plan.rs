@@ -2,7 +2,7 @@
 //! started.
 
 use crate::world::network::Link;
-use crate::world::shape::Mix;
+use crate::world::params::NodeRoles;
 use crate::world::tcp::paths::{Bottleneck, Path};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::fmt;
@@ -204,13 +204,13 @@ impl Cluster {
         (1..=self.size()).map(NodeId)
     }
 
-    pub fn roles(&self, node: NodeId) -> Mix {
+    pub fn roles(&self, node: NodeId) -> NodeRoles {
         let (proposers, learners) = self.separate;
         match node.0 {
-            id if id <= proposers => Mix::PROPOSER,
-            id if id <= proposers + learners => Mix::LEARNER,
-            id if id > self.size() - self.witnesses => Mix::ACCEPTOR,
-            _ => Mix::ALL,
+            id if id <= proposers => NodeRoles::PROPOSER,
+            id if id <= proposers + learners => NodeRoles::LEARNER,
+            id if id > self.size() - self.witnesses => NodeRoles::ACCEPTOR,
+            _ => NodeRoles::ALL,
         }
     }
 

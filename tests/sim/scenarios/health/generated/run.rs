@@ -4,10 +4,10 @@ use super::checker::HEALTHY_WITHIN;
 use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
 use super::plan::{END, Plan, STEP};
 use crate::scenarios::health::clients::{Clients, TTL};
-use crate::tape::Tape;
+use crate::trace::Trace;
 use crate::world::World;
+use crate::world::params::{COORDINATION_VERSION, LARGE_VALUE_SEGMENT_BYTES, Params};
 use crate::world::requests::{Pending, TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, COORDINATION, Shape};
 use crate::world::tcp::{Backlog, links};
 use bytes::Bytes;
 use paxos_ssh::internal::node::{Event, Lookup, NodeStatus, Read, RequestError};
@@ -72,20 +72,20 @@ impl Client {
     }
 
     fn send(&self, world: &mut World) -> Poll {
-        let (node, deadline) = (self.node, world.in_time(self.node, TIMEOUT));
+        let (node, deadline) = (self.node, world.deadline_in(self.node, TIMEOUT));
         if self.operation != Operation::Read {
             let key = if self.operation == Operation::Load { "load" } else { "small" };
             return poll(world.send_write(node, put(key, self.value.clone()), None, TIMEOUT));
         }
-        if world.shape.roles[node.0 as usize - 1].learns {
+        if world.params.roles[node.0 as usize - 1].learns {
             let (pending, reply) = Pending::new();
-            world.event(node, Event::Read(Read { deadline, reply }));
+            world.deliver_event(node, Event::Read(Read { deadline, reply }));
             return poll(pending);
         }
-        let ((pending, reply), token) = (Pending::new(), world.next_lookup(node));
+        let ((pending, reply), token) = (Pending::new(), world.next_lookup_token(node));
         let query = Query::Get { key: "small".into() };
         let lookup = Lookup { token, page: 0, linearizable: true, query, deadline, reply };
-        world.event(node, Event::Lookup(lookup));
+        world.deliver_event(node, Event::Lookup(lookup));
         poll(pending)
     }
 }
@@ -110,7 +110,7 @@ fn clients(plan: &Plan) -> Vec<Client> {
 /// Starts the cluster, and waits until it has a leader and the planned cluster version.
 fn form(seed: u64, plan: &Plan) -> World {
     let cluster = &plan.cluster;
-    let shape = Shape {
+    let params = Params {
         roles: cluster.nodes().map(|node| cluster.roles(node)).collect(),
         phase1: cluster.phase1 as u16,
         phase2: cluster.phase2 as u16,
@@ -118,16 +118,16 @@ fn form(seed: u64, plan: &Plan) -> World {
         segment_bytes: if plan.load.value_bytes < SEGMENT_BYTES / 16 {
             SEGMENT_BYTES
         } else {
-            BULKY_SEGMENT_BYTES
+            LARGE_VALUE_SEGMENT_BYTES
         },
-        has_tcp: true,
-        ..Shape::calm(cluster.size())
+        uses_tcp: true,
+        ..Params::fault_free(cluster.size())
     };
-    let mut world = World::new(seed, shape, &Tape::off());
-    world.faulty = false;
+    let mut world = World::new(seed, params, &Trace::off());
+    world.faults_enabled = false;
     apply_faults(&mut world, plan, 0);
     loop {
-        world.rest(Duration::from_secs(1));
+        world.run_for(Duration::from_secs(1));
         let is_formed = |status: NodeStatus| {
             is_ready(&status) && status.cluster_version.is_none_or(|it| it == cluster.version)
         };
@@ -147,16 +147,16 @@ fn apply_faults(world: &mut World, plan: &Plan, now: u64) {
     }
     for node in plan.cluster.nodes() {
         let conditions = plan.node_conditions(node, now);
-        world.shape.slow_disks.insert(node.0, conditions.sync_millis * 1_000);
+        world.params.slow_disks.insert(node.0, conditions.sync_millis * 1_000);
         if let Some(until) = conditions.syncs_hang_until {
-            world.stalls.insert(node, world.micros() + (until - now) * 1_000);
+            world.disk_hangs_until.insert(node, world.now_micros() + (until - now) * 1_000);
         }
-        if conditions.is_log_deleted && !world.atlas.is_lost(node) {
+        if conditions.is_log_deleted && !world.damage.stays_down(node) {
             world.delete_log(node);
         }
         // The model of TCP cannot restart a process, so a pause takes the place of that.
         if conditions.is_paused || conditions.is_killed || conditions.is_restarting {
-            world.freeze(node);
+            world.pause(node);
         } else {
             world.resume(node);
         }
@@ -178,12 +178,13 @@ fn is_replicating(world: &World, leader: NodeId) -> bool {
     let has_quorum = |worst| {
         let peers = world.nodes.keys().filter(|peer| **peer != leader);
         let peers =
-            peers.filter(|peer| world.tcp.backlog((leader, **peer), world.micros()) <= worst);
-        let can_sync =
-            |node: &&NodeId| world.stalls.get(node).is_none_or(|it| *it < world.micros());
+            peers.filter(|peer| world.tcp.backlog((leader, **peer), world.now_micros()) <= worst);
+        let can_sync = |node: &&NodeId| {
+            world.disk_hangs_until.get(node).is_none_or(|it| *it < world.now_micros())
+        };
         let voters = peers.chain([&leader]).filter(|it| world.is_awake(**it)).filter(can_sync);
-        voters.filter(|it| world.shape.roles[it.0 as usize - 1].accepts).count()
-            >= world.shape.phase2.into()
+        voters.filter(|it| world.params.roles[it.0 as usize - 1].accepts).count()
+            >= world.params.phase2.into()
     };
     let replica = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
     replica.is_some_and(|it| it.status().in_flight > 0)
@@ -246,10 +247,11 @@ fn has_recovered(plan: &Plan, history: &History) -> bool {
 pub fn run(seed: u64, plan: &mut Plan) -> History {
     let mut world = form(seed, plan);
     plan.led_by(world.newest_leader().expect("the cluster has formed"));
-    let with_leases = plan.cluster.learners().filter(|_| plan.cluster.version >= COORDINATION);
+    let with_leases =
+        plan.cluster.learners().filter(|_| plan.cluster.version >= COORDINATION_VERSION);
     let mut holders: Vec<Clients> = with_leases.map(|it| Clients::start(&mut world, it)).collect();
     let mut clients = clients(plan);
-    let mut history = History { started: world.micros() / 1_000, ..History::default() };
+    let mut history = History { started: world.now_micros() / 1_000, ..History::default() };
     for now in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {
         let sample = observe(&world, &holders, now);
         history.claims.extend(plan.cluster.nodes().filter_map(|node| claim(&sample, node)));
@@ -266,7 +268,7 @@ pub fn run(seed: u64, plan: &mut Plan) -> History {
             break;
         }
         apply_faults(&mut world, plan, now);
-        world.rest(Duration::from_millis(STEP));
+        world.run_for(Duration::from_millis(STEP));
     }
     history
 }

@@ -4,7 +4,7 @@ use super::draw::LOAD_BYTES_MAX;
 use super::oracle::{Oracle, Service, requires_service};
 use super::plan::{Clients, Cluster, Direction, END, Fault, Kind, Load, Plan, Target};
 use super::run::run;
-use crate::world::shape::NEWEST;
+use crate::world::params::NEWEST_VERSION;
 use crate::world::tcp::links;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::VALUE_BYTES_MAX;
@@ -31,7 +31,7 @@ pub fn every_dimension_is_drawn() {
     covers(0, 2, &|it| it.cluster.separate.1);
     covers(1, 5, &|it| it.cluster.phase1);
     covers(1, 5, &|it| it.cluster.phase2);
-    covers(1, NEWEST.into(), &|it| it.cluster.version.into());
+    covers(1, NEWEST_VERSION.into(), &|it| it.cluster.version.into());
     covers(0, 4, &|Plan { cluster, .. }| {
         links(cluster.size()).map(|it| cluster.round_trip(it).div_ceil(100)).max().unwrap_or(0)
     });
@@ -87,7 +87,7 @@ pub fn plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
             phase1,
             phase2,
             sites,
-            version: NEWEST,
+            version: NEWEST_VERSION,
         },
         faults: faults.iter().map(fault).collect(),
         load: Load { writers: vec![N1], value_bytes: 10_000, interval: 1_000 },

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The record of one build and one scenario.
 #[derive(Clone)]
-pub struct Finished {
+pub struct PassedSeeds {
     file: Arc<File>,
     /// The `BUILD SCENARIO` prefix of the relevant lines.
     key: String,
@@ -23,52 +23,55 @@ pub struct Finished {
     earlier: Vec<(Range<u64>, bool)>,
 }
 
-impl Finished {
+impl PassedSeeds {
     /// Opens the file `finished` in the executable's directory. Earlier runs are loaded only if
     /// `resume` is set.
-    pub fn beside_the_program(scenario: &str, resume: bool) -> Result<Finished, String> {
+    pub fn open_next_to_executable(scenario: &str, resume: bool) -> Result<PassedSeeds, String> {
         let unreadable = |error| format!("cannot read this program to identify its build: {error}");
         let program = std::env::current_exe().map_err(unreadable)?;
         let hash = Sha256::digest(std::fs::read(&program).map_err(unreadable)?);
         let build: String = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
         let path = program.with_file_name("finished");
-        Finished::open(&path, format!("{build} {scenario} "), resume).map_err(|error| {
+        PassedSeeds::open(&path, format!("{build} {scenario} "), resume).map_err(|error| {
             format!("cannot open {}: {error}; run a copy in a folder of yours", path.display())
         })
     }
 
-    fn open(path: &Path, key: String, resume: bool) -> io::Result<Finished> {
+    fn open(path: &Path, key: String, resume: bool) -> io::Result<PassedSeeds> {
         let mut file = File::options().create(true).read(true).append(true).open(path)?;
         let mut text = String::new();
         if resume {
             file.read_to_string(&mut text)?;
         }
         let parse = |line: &str| {
-            let mut words = line.strip_prefix(&key)?.split(' ');
-            let range = words.next()?.parse().ok()?..words.next()?.parse().ok()?;
-            Some((range, words.next() == Some("whole")))
+            let mut fields = line.strip_prefix(&key)?.split(' ');
+            let range = fields.next()?.parse().ok()?..fields.next()?.parse().ok()?;
+            Some((range, fields.next() == Some("whole")))
         };
         let mut earlier: Vec<(Range<u64>, bool)> = text.lines().filter_map(parse).collect();
         earlier.sort_by_key(|(range, _)| range.start);
-        Ok(Finished { file: Arc::new(file), key, earlier })
+        Ok(PassedSeeds { file: Arc::new(file), key, earlier })
     }
 
     /// Returns whether each of these seeds passed in an earlier run.
-    pub fn is_clean(&self, seeds: &Range<u64>) -> bool {
+    pub fn has_each_passed(&self, seeds: &Range<u64>) -> bool {
         covers(self.earlier.iter().map(|(range, _)| range), seeds)
     }
 
     /// Returns whether all these seeds belong to earlier runs that also passed their aggregate
     /// checks.
-    pub fn has_passed(&self, seeds: &Range<u64>) -> bool {
-        covers(self.earlier.iter().filter(|(_, whole)| *whole).map(|(range, _)| range), seeds)
+    pub fn has_passed_with_totals(&self, seeds: &Range<u64>) -> bool {
+        covers(
+            self.earlier.iter().filter(|(_, with_totals)| *with_totals).map(|(range, _)| range),
+            seeds,
+        )
     }
 
-    pub fn add_clean(&self, seeds: &Range<u64>) {
+    pub fn record_each_passed(&self, seeds: &Range<u64>) {
         self.add(seeds, "");
     }
 
-    pub fn add_passed(&self, seeds: &Range<u64>) {
+    pub fn record_passed_with_totals(&self, seeds: &Range<u64>) {
         self.add(seeds, " whole");
     }
 
@@ -81,7 +84,9 @@ impl Finished {
 }
 
 fn covers<'a>(sorted: impl Iterator<Item = &'a Range<u64>>, seeds: &Range<u64>) -> bool {
-    let extend = |at: u64, range: &Range<u64>| if range.contains(&at) { range.end } else { at };
+    let extend = |next_seed: u64, range: &Range<u64>| {
+        if range.contains(&next_seed) { range.end } else { next_seed }
+    };
     sorted.fold(seeds.start, extend) >= seeds.end
 }
 
@@ -92,16 +97,18 @@ pub mod tests {
     pub fn ranges_count_only_for_their_build_and_scenario() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("finished");
-        let open = |key: &str, resume| Finished::open(&path, key.to_owned(), resume).unwrap();
+        let open = |key: &str, resume| PassedSeeds::open(&path, key.to_owned(), resume).unwrap();
         let first = open("a x ", false);
-        first.add_clean(&(30..40));
-        first.add_clean(&(10..20));
-        first.add_passed(&(0..10));
+        first.record_each_passed(&(30..40));
+        first.record_each_passed(&(10..20));
+        first.record_passed_with_totals(&(0..10));
         let resumed = open("a x ", true);
-        assert!(resumed.is_clean(&(5..20)) && !resumed.is_clean(&(5..35)));
-        assert!(resumed.has_passed(&(0..10)) && !resumed.has_passed(&(0..11)));
+        assert!(resumed.has_each_passed(&(5..20)) && !resumed.has_each_passed(&(5..35)));
+        assert!(
+            resumed.has_passed_with_totals(&(0..10)) && !resumed.has_passed_with_totals(&(0..11))
+        );
         for other in [open("b x ", true), open("a y ", true), open("a x ", false)] {
-            assert!(!other.is_clean(&(0..1)));
+            assert!(!other.has_each_passed(&(0..1)));
         }
     }
 }

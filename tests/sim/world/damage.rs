@@ -16,122 +16,123 @@
 //! §4.
 
 use crate::checks::Machine;
-use crate::world::shape::Shape;
+use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::collections::BTreeSet;
 
 /// The initial roles of the machines, and the data losses injected so far.
 #[derive(Default)]
-pub struct Atlas {
+pub struct DamageTracker {
     proposers: BTreeSet<Machine>,
     acceptors: BTreeSet<Machine>,
     learners: BTreeSet<Machine>,
     phase1: usize,
     phase2: usize,
     /// Whether damage may exceed what the cluster can tolerate.
-    beyond: bool,
+    allows_excess_damage: bool,
     damaged: BTreeSet<Machine>,
-    forgetful: BTreeSet<Machine>,
-    /// The machines in `forgetful` whose next start may recover less than was durable.
-    forgetting: BTreeSet<Machine>,
+    silent_loss_allowed: BTreeSet<Machine>,
+    /// The machines in `silent_loss_allowed` whose next start may recover less than was durable.
+    silent_loss_pending: BTreeSet<Machine>,
     wiped: BTreeSet<Machine>,
     /// The wiped machines that were reinitialized with a new voter identity.
-    founded_anew: BTreeSet<Machine>,
-    refused: BTreeSet<Machine>,
+    reinitialized: BTreeSet<Machine>,
+    rejected_log: BTreeSet<Machine>,
 }
 
-impl Atlas {
-    pub fn new(shape: &Shape) -> Atlas {
-        let mut atlas = Atlas {
-            phase1: usize::from(shape.phase1),
-            phase2: usize::from(shape.phase2),
-            beyond: shape.beyond,
-            ..Atlas::default()
+impl DamageTracker {
+    pub fn new(params: &Params) -> DamageTracker {
+        let mut tracker = DamageTracker {
+            phase1: usize::from(params.phase1),
+            phase2: usize::from(params.phase2),
+            allows_excess_damage: params.allows_excess_damage,
+            ..DamageTracker::default()
         };
-        for (id, mix) in (1..).map(NodeId).zip(&shape.roles) {
+        for (id, roles) in (1..).map(NodeId).zip(&params.roles) {
             let with_role = [
-                (mix.proposes, &mut atlas.proposers),
-                (mix.accepts, &mut atlas.acceptors),
-                (mix.learns, &mut atlas.learners),
+                (roles.proposes, &mut tracker.proposers),
+                (roles.accepts, &mut tracker.acceptors),
+                (roles.learns, &mut tracker.learners),
             ];
-            for (has, machines) in with_role {
-                if has {
+            for (has_role, machines) in with_role {
+                if has_role {
                     machines.insert(id);
                 }
             }
         }
-        atlas
+        tracker
     }
 
     /// Returns whether the cluster can work without this machine and the already damaged machines.
-    fn is_spare(&self, machine: Machine) -> bool {
-        let left = |all: &BTreeSet<Machine>| {
-            all.iter().filter(|of| **of != machine && !self.damaged.contains(of)).count()
+    fn is_expendable(&self, machine: Machine) -> bool {
+        let undamaged = |all: &BTreeSet<Machine>| {
+            all.iter().filter(|other| **other != machine && !self.damaged.contains(other)).count()
         };
-        left(&self.acceptors) >= self.phase1.max(self.phase2)
-            && left(&self.proposers) > 0
-            && left(&self.learners) > 0
+        undamaged(&self.acceptors) >= self.phase1.max(self.phase2)
+            && undamaged(&self.proposers) > 0
+            && undamaged(&self.learners) > 0
     }
 
     /// Returns whether the simulator may damage this machine's log.
     pub fn may_damage(&self, machine: Machine) -> bool {
-        self.beyond || self.is_spare(machine)
+        self.allows_excess_damage || self.is_expendable(machine)
     }
 
     /// Records that the machine's disk may be damaged.
-    pub fn damage(&mut self, machine: Machine) {
+    pub fn record_damage(&mut self, machine: Machine) {
         self.damaged.insert(machine);
     }
 
     /// Allows the machine to lose data silently, if the quorums can tolerate that. Returns whether
     /// they can.
-    pub fn forget(&mut self, machine: Machine) -> bool {
-        let shared = (self.phase1 + self.phase2).saturating_sub(self.acceptors.len());
-        let forgetful = self.forgetful.iter().filter(|of| self.acceptors.contains(of));
-        let others = forgetful.filter(|of| **of != machine).count();
-        let remembers = !self.acceptors.contains(&machine) || shared > others + 1;
-        if self.beyond || !remembers || !self.is_spare(machine) {
+    pub fn try_allow_silent_loss(&mut self, machine: Machine) -> bool {
+        let overlap = (self.phase1 + self.phase2).saturating_sub(self.acceptors.len());
+        let silent_loss_allowed =
+            self.silent_loss_allowed.iter().filter(|other| self.acceptors.contains(other));
+        let others = silent_loss_allowed.filter(|other| **other != machine).count();
+        let is_safe = !self.acceptors.contains(&machine) || overlap > others + 1;
+        if self.allows_excess_damage || !is_safe || !self.is_expendable(machine) {
             return false;
         }
         self.damaged.insert(machine);
-        self.forgetful.insert(machine);
-        self.forgetting.insert(machine);
+        self.silent_loss_allowed.insert(machine);
+        self.silent_loss_pending.insert(machine);
         true
     }
 
     /// The machine loses more than the quorums tolerate; the caller must check that this is
     /// detected.
-    pub fn forget_beyond(&mut self, machine: Machine) {
+    pub fn force_silent_loss(&mut self, machine: Machine) {
         self.damaged.insert(machine);
-        self.forgetful.insert(machine);
-        self.forgetting.insert(machine);
+        self.silent_loss_allowed.insert(machine);
+        self.silent_loss_pending.insert(machine);
     }
 
     /// Returns whether the machine was ever allowed to lose data silently.
-    pub fn is_forgetful(&self, machine: Machine) -> bool {
-        self.forgetful.contains(&machine)
+    pub fn was_allowed_silent_loss(&self, machine: Machine) -> bool {
+        self.silent_loss_allowed.contains(&machine)
     }
 
     /// Records that the machine's data directory was emptied.
-    pub fn wipe(&mut self, machine: Machine) {
+    pub fn record_wipe(&mut self, machine: Machine) {
         self.wiped.insert(machine);
     }
 
     /// Records that a wiped machine was reinitialized with a new voter identity.
-    pub fn found_anew(&mut self, machine: Machine) {
-        self.founded_anew.insert(machine);
+    pub fn record_reinitialization(&mut self, machine: Machine) {
+        self.reinitialized.insert(machine);
     }
 
     /// Returns whether the machine was reinitialized, in which case its promises and votes do not
     /// count as those of the original voter.
-    pub fn is_founded_anew(&self, machine: Machine) -> bool {
-        self.founded_anew.contains(&machine)
+    pub fn is_reinitialized(&self, machine: Machine) -> bool {
+        self.reinitialized.contains(&machine)
     }
 
     /// Records that the machine rejected its log at startup. Returns whether injected damage
     /// explains that.
-    pub fn refuse(&mut self, machine: Machine) -> bool {
-        self.refused.insert(machine);
+    pub fn record_rejected_log(&mut self, machine: Machine) -> bool {
+        self.rejected_log.insert(machine);
         self.damaged.contains(&machine)
     }
 
@@ -144,35 +145,35 @@ impl Atlas {
     }
 
     /// Returns whether the machine may recover fewer records than it reported as durable.
-    pub fn may_have_forgotten(&self, machine: Machine) -> bool {
-        self.forgetting.contains(&machine) || self.is_wiped(machine)
+    pub fn may_have_lost_records(&self, machine: Machine) -> bool {
+        self.silent_loss_pending.contains(&machine) || self.is_wiped(machine)
     }
 
     /// Records that the machine must not lose any more data.
-    pub fn remembers_again(&mut self, machine: Machine) {
-        self.forgetting.remove(&machine);
+    pub fn end_silent_loss(&mut self, machine: Machine) {
+        self.silent_loss_pending.remove(&machine);
     }
 
     pub fn is_wiped(&self, machine: Machine) -> bool {
-        self.wiped.contains(&machine) && !self.founded_anew.contains(&machine)
+        self.wiped.contains(&machine) && !self.reinitialized.contains(&machine)
     }
 
     /// Returns whether the machine was ever wiped, even if it was reinitialized later.
-    pub fn has_lost_its_log(&self, machine: Machine) -> bool {
+    pub fn was_ever_wiped(&self, machine: Machine) -> bool {
         self.wiped.contains(&machine)
     }
 
     /// Whether the machine will not come back by itself.
-    pub fn is_lost(&self, machine: Machine) -> bool {
-        self.refused.contains(&machine)
+    pub fn stays_down(&self, machine: Machine) -> bool {
+        self.rejected_log.contains(&machine)
     }
 
     /// Returns the number of machines that were wiped or rejected their log.
-    pub fn lost(&self) -> u64 {
-        self.refused.union(&self.wiped).count() as u64
+    pub fn lost_machines(&self) -> u64 {
+        self.rejected_log.union(&self.wiped).count() as u64
     }
 
-    pub fn goes_beyond(&self) -> bool {
-        self.beyond
+    pub fn allows_excess_damage(&self) -> bool {
+        self.allows_excess_damage
     }
 }

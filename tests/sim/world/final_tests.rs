@@ -3,8 +3,8 @@
 
 use crate::checks::{Machine, violated};
 use crate::world::World;
-use crate::world::coordination::worst::{fill, user};
-use crate::world::node::{LOG, SimNode};
+use crate::world::coordination::worst_client::{put_keys, restricted_user};
+use crate::world::node::{LOG_DIRECTORY, SimNode};
 use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh::client::{Attach, Compare, KeyRange, Op, Relation, Target, Txn};
 use paxos_ssh::disk::Log;
@@ -18,64 +18,65 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A unique value, used to locate the last entry in the log files.
-const LAST: &str = "the last value";
+const MARKER_VALUE: &str = "the last value";
 
 /// Enough time for an entry to become durable, even by the slowest clock. `REPLACED_WITHIN` is the
 /// corresponding time for replacing a small damaged file.
-const LOGGED_WITHIN: Duration = Duration::from_secs(3);
+const DURABLE_WITHIN: Duration = Duration::from_secs(3);
 const REPLACED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The number of consecutive power cuts, and the maximum number of records being written during
 /// each.
-const CUTS: usize = 4;
-const CUT_RECORDS_MAX: u64 = 200;
+const POWER_CUTS: usize = 4;
+const INTERRUPTED_RECORDS_MAX: u64 = 200;
 
-/// The number of keys per request in `LargeUser`. Such a request fits in the smallest log segment.
-const KEYS_AT_ONCE: usize = 64;
+/// The number of keys per request in `ExpensiveUser`. Such a request fits in the smallest log
+/// segment.
+const KEYS_PER_REQUEST: usize = 64;
 
-/// The number of expensive writes in `LargeUser`, and how often each write compares all keys. One
-/// write exceeds the work budget of an event loop iteration.
-const COSTLY_WRITES: usize = 8;
+/// The number of expensive writes in `ExpensiveUser`, and how often each write compares all keys.
+/// One write exceeds the work budget of an event loop iteration.
+const EXPENSIVE_WRITES: usize = 8;
 const COMPARES: usize = 5;
 
 /// A test to run at the end of a simulation.
 #[derive(Debug, Clone, Copy)]
-pub enum Aftermath {
+pub enum FinalTest {
     /// Checks the promise in a copy of each log, and tests the recovery of one copy after power
     /// cuts and a bit flip.
-    Audit,
+    LogRecovery,
     /// Damages a file on an idle node. Without load the file is never rewritten, so the node's
     /// background scrub must find the damage.
-    Rot,
+    BitRot,
     /// A user puts thousands of keys under one lease, and sends costly writes.
-    LargeUser,
+    ExpensiveUser,
 }
 
 impl World {
     /// Runs the configured tests, unless a disk or store was damaged earlier, which could interfere
     /// with them.
-    pub fn run_aftermath(&mut self) {
+    pub fn run_final_tests(&mut self) {
         if !self.is_intact() {
             return;
         }
-        for aftermath in self.shape.aftermath.clone() {
+        for test in self.params.final_tests.clone() {
             let learners: Vec<Machine> = self.checks.members.newest().1.learners().collect();
             let learner = learners[self.random.below(learners.len() as u64) as usize];
             let has_store = self.nodes[&learner]
                 .driver
                 .as_ref()
-                .and_then(|it| it.store())
-                .is_some_and(|it| it.cluster_version() == self.shape.version);
-            match aftermath {
-                Aftermath::Audit => {
-                    self.nodes.keys().for_each(|machine| self.audit_promise(*machine));
-                    self.audit_recovery(learner);
+                .and_then(|driver| driver.store())
+                .is_some_and(|store| store.cluster_version() == self.params.version);
+            match test {
+                FinalTest::LogRecovery => {
+                    self.nodes.keys().for_each(|machine| self.check_logged_promise(*machine));
+                    self.check_log_recovery(learner);
                 }
                 _ if !has_store || !self.checks.time.has_marks() => {}
-                Aftermath::Rot => self.rot(learner),
-                Aftermath::LargeUser => {
-                    if self.grow_lease(learner) {
-                        self.write_behind_costly_ones(learner);
+                FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),
+                FinalTest::ExpensiveUser => {
+                    if self.check_large_lease(learner) {
+                        self.check_cheap_write_overtakes(learner);
                     }
                 }
             }
@@ -85,52 +86,62 @@ impl World {
     /// Returns a copy of the machine, with its disk in the state that a power cut would leave.
     fn copy_of(&self, machine: Machine) -> SimNode {
         let node = &self.nodes[&machine];
-        SimNode::new(node.id, node.generation, node.disk.backup(), &self.shape)
+        SimNode::new(node.id, node.generation, node.disk.backup(), &self.params)
     }
 
-    fn audit_promise(&self, machine: Machine) {
-        let found = self.copy_of(machine).open().map(|(_, _, found)| found.promised);
+    fn check_logged_promise(&self, machine: Machine) {
+        let recovered = self.copy_of(machine).open().map(|(_, _, recovered)| recovered.promised);
         let (durable, _) = self.checks.promises.highest(machine);
-        if !found.as_ref().is_ok_and(|found| *found >= durable) {
-            violated("promises", &format!("{machine} promised {durable}; its log has {found:?}"));
+        if !recovered.as_ref().is_ok_and(|recovered| *recovered >= durable) {
+            violated(
+                "promises",
+                &format!("{machine} promised {durable}; its log has {recovered:?}"),
+            );
         }
     }
 
-    fn audit_recovery(&mut self, machine: Machine) {
+    fn check_log_recovery(&mut self, machine: Machine) {
         let copy = self.copy_of(machine);
         let open = || {
             copy.open().unwrap_or_else(|error| {
                 violated("durability", &format!("after power cuts alone: {error}"))
             })
         };
-        for _ in 0..CUTS {
-            let (mut log, mut writer, found) = open();
+        for _ in 0..POWER_CUTS {
+            let (mut log, mut writer, recovered) = open();
             log.append(vec![
-                Record::Promised(found.promised);
-                self.random.between(1, CUT_RECORDS_MAX) as usize
+                Record::Promised(recovered.promised);
+                self.random.between(1, INTERRUPTED_RECORDS_MAX) as usize
             ]);
             while matches!(writer.step(), Ok(Step::SegmentFull | Step::Rotated)) {}
-            copy.disk.cut();
+            copy.disk.cut_power();
         }
         let end = open().2.end;
         let damage = copy.disk.flip_bit();
-        if copy.open().is_ok_and(|(_, _, found)| found.end != end) {
+        if copy.open().is_ok_and(|(_, _, recovered)| recovered.end != end) {
             violated("durability", &format!("a log loses records unnoticed: {damage:?}"));
         }
     }
 
     fn send_as(&mut self, name: &str, to: Machine, request: Request) -> Pending<CallResult> {
-        self.send_request_of(user(name), to, request, None, self.in_time(to, TIMEOUT))
+        self.send_request_as(
+            restricted_user(name),
+            to,
+            request,
+            None,
+            self.deadline_in(to, TIMEOUT),
+        )
     }
 
     /// Checks that a lease with many keys can be renewed. Returns false if the cluster was too slow
     /// to complete the check.
-    fn grow_lease(&mut self, at: Machine) -> bool {
+    fn check_large_lease(&mut self, at: Machine) -> bool {
         let granted = self.send_as("large", at, Request::grant(3_600)).wait(self);
         let Ok(Ok(Response::Lease(lease))) = granted else { return false };
-        let part = |part| fill(&format!("large/{part}/"), KEYS_AT_ONCE, Attach::Lease(lease.id));
-        let parts = (0..=LARGE_WORK as usize / KEYS_AT_ONCE).map(part);
-        for request in parts.chain([Request::RenewLease(lease.id)]) {
+        let batch =
+            |batch| put_keys(&format!("large/{batch}/"), KEYS_PER_REQUEST, Attach::Lease(lease.id));
+        let batches = (0..=LARGE_WORK as usize / KEYS_PER_REQUEST).map(batch);
+        for request in batches.chain([Request::RenewLease(lease.id)]) {
             match self.send_as("large", at, request).wait(self) {
                 Ok(Ok(_)) => {}
                 Ok(Err(refusal)) => violated("leases", &format!("its holder is told {refusal:?}")),
@@ -141,47 +152,50 @@ impl World {
         true
     }
 
-    fn write_behind_costly_ones(&mut self, at: Machine) {
+    fn check_cheap_write_overtakes(&mut self, at: Machine) {
         let compare = Compare {
             keys: KeyRange::prefix("large/"),
             relation: Relation::Greater,
             target: Target::Version(0),
         };
         let txn = Txn { compares: vec![compare; COMPARES], ..Txn::of(vec![Op::put("large/", "")]) };
-        let costly: Vec<_> = (0..COSTLY_WRITES)
+        let expensive: Vec<_> = (0..EXPENSIVE_WRITES)
             .map(|_| self.send_as("large", at, Request::txn(txn.clone())))
             .collect();
         let is_written = self.write_at(at, put("plain", "")).is_ok();
-        if is_written && costly.iter().all(|write| matches!(write.take(), Some(Ok(Ok(_))))) {
+        if is_written && expensive.iter().all(|write| matches!(write.take(), Some(Ok(Ok(_))))) {
             violated("cost", "a plain write waited for all costly ones of another user");
         }
     }
 
-    fn rot(&mut self, machine: Machine) {
+    fn check_bit_rot_is_repaired(&mut self, machine: Machine) {
         let before = self.applied(machine);
-        if !matches!(self.write_at(machine, put("last", LAST)), Ok(Outcome::Written { .. })) {
+        if !matches!(self.write_at(machine, put("last", MARKER_VALUE)), Ok(Outcome::Written { .. }))
+        {
             return;
         }
-        self.rest(LOGGED_WITHIN);
-        let newest = |world: &World| world.status_at(machine)?.snapshots.slot;
-        self.note(&format!("a file of {machine} rots"));
+        self.run_for(DURABLE_WITHIN);
+        let newest_snapshot = |world: &World| world.status_at(machine)?.snapshots.slot;
+        self.trace(&format!("a file of {machine} rots"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
-        let damaged = if newest(self).is_some() && self.random.per_mille(750) {
+        let damaged_slot = if newest_snapshot(self).is_some() && self.random.per_mille(750) {
             // Any newer snapshot counts as a replacement, even the retry of a snapshot that was
             // already due.
             Some(self.damage_snapshots(machine).expect("a reported snapshot is durable"))
         } else {
-            self.atlas.damage(machine);
-            self.nodes[&machine].disk.flip_bit_in(Path::new(LOG), LAST.as_bytes());
+            self.damage.record_damage(machine);
+            self.nodes[&machine]
+                .disk
+                .flip_bit_in(Path::new(LOG_DIRECTORY), MARKER_VALUE.as_bytes());
             before
         };
-        let bound = self.now() + REPLACED_WITHIN;
-        while newest(self) <= damaged {
-            if self.now() > bound {
+        let deadline = self.now() + REPLACED_WITHIN;
+        while newest_snapshot(self) <= damaged_slot {
+            if self.now() > deadline {
                 violated("snapshots", &format!("{machine} does not replace a damaged file"));
             }
-            self.hurry_snapshots(machine);
-            self.rest(Duration::from_secs(1));
+            self.fast_forward_snapshot_worker(machine);
+            self.run_for(Duration::from_secs(1));
         }
     }
 }

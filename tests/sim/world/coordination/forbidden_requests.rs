@@ -1,8 +1,8 @@
 //! Simulated clients that send requests which the cluster must reject: they use another user's
 //! lease, or exceed the work budget of a transaction.
 
-use super::worst::{WIDTH, nested, user};
-use super::{Desk, unexpected};
+use super::worst_client::{TXN_WIDTH, nested_txn, restricted_user};
+use super::{ActorContext, unexpected};
 use crate::checks::violated;
 use paxos_ssh::client::{Compare, KeyRange, LeaseId, Op, Relation, Target, Txn};
 use paxos_ssh::client::{Detail, OpResult, RangeRead};
@@ -15,30 +15,30 @@ use std::rc::Rc;
 /// many comparisons that it would be too large for a slow link.
 const KEYS_MIN: u64 = 200;
 
-pub(super) async fn intrude(desk: Rc<Desk>) {
+pub(super) async fn send_forbidden_requests(ctx: Rc<ActorContext>) {
     let mut has_exceeded = false;
     loop {
-        desk.sleep(desk.below(1_000_000)).await;
-        if desk.checks().truth.budgets_after.is_some() {
-            use_foreign_lease(&desk).await;
-            has_exceeded = has_exceeded || exceed_budget(&desk).await;
+        ctx.sleep(ctx.below(1_000_000)).await;
+        if ctx.checks().truth.budgets_after.is_some() {
+            use_foreign_lease(&ctx).await;
+            has_exceeded = has_exceeded || exceed_budget(&ctx).await;
         }
     }
 }
 
 /// Grants a lease as one user, and tries to renew or revoke it as another user.
-async fn use_foreign_lease(desk: &Desk) {
-    let id = LeaseId(-desk.unique().cast_signed());
-    desk.caller.replace(user("owner"));
+async fn use_foreign_lease(ctx: &ActorContext) {
+    let id = LeaseId(-ctx.unique_number().cast_signed());
+    ctx.caller.replace(restricted_user("owner"));
     let grant = Request::GrantLease { id: Some(id), ttl_seconds: 2, note: String::new() };
-    if desk.write(&grant).await.is_err() {
+    if ctx.write(&grant).await.is_err() {
         return;
     }
-    desk.caller.replace(user("stranger"));
+    ctx.caller.replace(restricted_user("stranger"));
     let request =
-        if desk.per_mille(500) { Request::RenewLease(id) } else { Request::RevokeLease(id) };
-    match desk.try_once(&request, None).await {
-        Some(Err(Refusal::ForeignLease(_))) => desk.checks().count("foreign leases", 1),
+        if ctx.per_mille(500) { Request::RenewLease(id) } else { Request::RevokeLease(id) };
+    match ctx.try_once(&request, None).await {
+        Some(Err(Refusal::ForeignLease(_))) => ctx.checks().count("foreign leases", 1),
         None | Some(Err(Refusal::NoLease)) => {}
         Some(other) => unexpected(&request, &other),
     }
@@ -46,21 +46,22 @@ async fn use_foreign_lease(desk: &Desk) {
 
 /// Sends a transaction that compares more rows than its budget allows. It uses keys that are never
 /// deleted. Returns false if there are not enough such keys yet.
-async fn exceed_budget(desk: &Desk) -> bool {
+async fn exceed_budget(ctx: &ActorContext) -> bool {
     let keys = KeyRange::prefix("c");
     let mut read = RangeRead::new(keys.clone());
     read.detail = Detail::Count;
-    let answer = desk.try_once(&nested(vec![Op::Get(read)]), None).await;
-    let Some(Ok(Response::Txn(result))) = answer else { return false };
+    let response = ctx.try_once(&nested_txn(vec![Op::Get(read)]), None).await;
+    let Some(Ok(Response::Txn(result))) = response else { return false };
     let count = match result.results.as_deref() {
         Some([OpResult::Get(found)]) if found.count >= KEYS_MIN => found.count,
         _ => return false,
     };
     let compare = Compare { keys, relation: Relation::Greater, target: Target::Version(0) };
-    let some = Op::Txn(Txn { compares: vec![compare; WIDTH], ..Txn::default() });
-    let request = nested(vec![some; (COMPARED_ROWS_MAX / count) as usize / WIDTH + 1]);
-    match desk.try_once(&request, None).await {
-        Some(Err(Refusal::OverBudget(_))) => desk.checks().count("reads over the budget", 1),
+    let comparisons = Op::Txn(Txn { compares: vec![compare; TXN_WIDTH], ..Txn::default() });
+    let request =
+        nested_txn(vec![comparisons; (COMPARED_ROWS_MAX / count) as usize / TXN_WIDTH + 1]);
+    match ctx.try_once(&request, None).await {
+        Some(Err(Refusal::OverBudget(_))) => ctx.checks().count("reads over the budget", 1),
         Some(other) => {
             violated("cost", &format!("a read over the budget got {:?}", other.map(drop)))
         }

@@ -11,25 +11,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// Appended records that the checks have not seen yet.
-pub type Appended = Arc<Mutex<Vec<Record<Bytes>>>>;
+pub type AppendedRecords = Arc<Mutex<Vec<Record<Bytes>>>>;
 
 /// Whether the driver read from the disk since the last check.
-pub type Waited = Arc<AtomicBool>;
+pub type BlockingReadFlag = Arc<AtomicBool>;
 
 /// Forwards all calls to the log `L`, and records appends and blocking reads.
-pub struct Tap<L> {
+pub struct RecordingLog<L> {
     log: L,
-    appended: Appended,
-    waited: Waited,
+    appended: AppendedRecords,
+    made_blocking_read: BlockingReadFlag,
 }
 
-impl<L> Tap<L> {
-    pub fn new(log: L, appended: Appended, waited: Waited) -> Tap<L> {
-        Tap { log, appended, waited }
+impl<L> RecordingLog<L> {
+    pub fn new(
+        log: L,
+        appended: AppendedRecords,
+        made_blocking_read: BlockingReadFlag,
+    ) -> RecordingLog<L> {
+        RecordingLog { log, appended, made_blocking_read }
     }
 }
 
-impl<L: Log> Log for Tap<L> {
+impl<L: Log> Log for RecordingLog<L> {
     fn append(&mut self, records: Vec<Record<Bytes>>) {
         self.appended.lock().unwrap().extend(records.iter().cloned());
         self.log.append(records);
@@ -53,7 +57,7 @@ impl<L: Log> Log for Tap<L> {
         last: Slot,
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError> {
-        self.waited.store(true, Ordering::Relaxed);
+        self.made_blocking_read.store(true, Ordering::Relaxed);
         self.log.read(first, last, bytes_max)
     }
 

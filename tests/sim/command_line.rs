@@ -21,7 +21,7 @@ Exit status: 0 if all seeds are clean or all hunted bugs are found, 1 if not, 64
 #[derive(Parser)]
 #[command(name = "paxos-sim", arg_required_else_help = true, after_help = EXAMPLES)]
 pub struct Options {
-    /// The seeds from A up to B, without B; or N seeds [default: the scenario's own]
+    /// The seeds from A up to but excluding B, or N seeds [default: the scenario's own]
     #[arg(long, value_name = "A..B|N", value_parser = parse_seeds)]
     seeds: Option<Seeds>,
     /// The first seed of `--seeds N` [default: 0]
@@ -42,14 +42,14 @@ pub struct Options {
     /// Report all failing seeds instead of stopping at the first
     #[arg(long)]
     pub keep_going: bool,
-    /// Leave out seeds that were clean in an earlier run of this build. They are recorded in the
-    /// file `finished` beside the program
+    /// Skip seeds that passed in an earlier run of this build. They are recorded in the
+    /// file `finished` next to the program
     #[arg(long, requires = "seeds", conflicts_with = "plant")]
     pub resume: bool,
     /// Print each fault and operator action to standard error as it happens
     #[arg(long)]
     pub notes: bool,
-    /// Run the scenario with this planted bug in force, to see how it fails
+    /// Run the scenario with this planted bug enabled, to see how it fails
     #[arg(long, value_name = "BUG")]
     pub plant: Option<String>,
     /// Search for these planted bugs, or for `all`, and print how many seeds each took. Gives up
@@ -128,17 +128,20 @@ impl Options {
 pub fn is_command_line_run() -> bool {
     let mut args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     let command = Options::command();
-    let is_named = args.next().is_some_and(|path| Path::new(&path).ends_with(command.get_name()));
+    let is_named_paxos_sim =
+        args.next().is_some_and(|path| Path::new(&path).ends_with(command.get_name()));
     let flags = command.get_arguments().filter_map(clap::Arg::get_long);
     let flags: Vec<String> =
         flags.filter(|flag| *flag != "list").map(|flag| format!("--{flag}")).collect();
-    is_named || args.any(|arg| flags.iter().any(|flag| arg.split('=').next() == Some(flag)))
+    is_named_paxos_sim
+        || args.any(|arg| flags.iter().any(|flag| arg.split('=').next() == Some(flag)))
 }
 
 /// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
 pub mod tests {
     use super::*;
 
+    /// Parses a command line, and returns its seeds.
     fn seeds(line: &str) -> Result<Option<Range<u64>>, String> {
         let args = std::iter::once("paxos-sim").chain(line.split(' '));
         Options::try_parse_from(args).map_err(|error| error.to_string())?.seeds()

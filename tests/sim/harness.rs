@@ -29,9 +29,10 @@ pub fn run() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
+/// Runs this executable as `paxos-sim` with a flag and its value, and fails if it does.
 fn run_child(flags: [&str; 2], shows_output: bool) -> Result<(), Failed> {
     let mut command = Command::new(std::env::current_exe()?);
-    // Keep freed memory, because the next history would fault it in again.
+    // Keep freed memory, because the next seed needs it again.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     if shows_output {
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit());

@@ -36,7 +36,7 @@ use std::sync::atomic::Ordering;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The exit status for wrong input.
+/// The exit status for invalid arguments.
 const EXIT_USAGE: u8 = 64;
 
 fn main() -> ExitCode {
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether the run passed, or why it could not begin.
+/// Returns whether the run passed, or why it could not start.
 fn run(options: &Options) -> Result<bool, String> {
     trace::PRINTS_NOTES.store(options.notes, Ordering::Relaxed);
     let (seeds, threads) = (options.seeds()?, options.threads());
@@ -100,6 +100,8 @@ fn run(options: &Options) -> Result<bool, String> {
     Ok(run_scenario(options, &runner))
 }
 
+/// Runs the chosen scenario, unless `--resume` shows that it has already run. Returns whether it
+/// passed.
 fn run_scenario(options: &Options, runner: &Runner) -> bool {
     let scenario = options.scenario();
     let record = runner.passed.as_ref().zip(runner.seeds.as_ref());
@@ -125,7 +127,7 @@ fn run_scenario(options: &Options, runner: &Runner) -> bool {
             true
         }
         Err(panic) => {
-            // A panic without `FailedSeeds` comes from an aggregate check, so all seeds must be
+            // A panic without `FailedSeeds` comes from a check on the totals, so all seeds must be
             // replayed.
             let failed = panic.downcast_ref::<FailedSeeds>().map(|failed| &failed.replay);
             print_replay(options, failed.or(runner.seeds.as_ref()));
@@ -134,6 +136,7 @@ fn run_scenario(options: &Options, runner: &Runner) -> bool {
     }
 }
 
+/// Prints the commands that reproduce a failure.
 fn print_replay(options: &Options, seeds: Option<&Range<u64>>) {
     let seeds = seeds.map(|seeds| format!(" --seeds {seeds:?}")).unwrap_or_default();
     let bug = options.plant.as_ref().map(|bug| format!(" --plant {bug}")).unwrap_or_default();

@@ -1,9 +1,9 @@
 //! The file that records which seeds have passed, so that `--resume` can skip them.
 //!
 //! Each line has the form `BUILD SCENARIO FIRST END`, and means that every seed in `FIRST..END`
-//! passed. The suffix `whole` means that the checks on the range's aggregate statistics passed too.
-//! `BUILD` is a hash of the executable, because the same seed may behave differently in another
-//! build.
+//! passed. The suffix `whole` means that the checks on the totals of the range's statistics passed
+//! too. `BUILD` is a hash of the executable, because the same seed may behave differently in
+//! another build.
 
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
@@ -12,14 +12,14 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The record of one build and one scenario.
+/// The seeds that have passed in one build and one scenario.
 #[derive(Clone)]
 pub struct PassedSeeds {
     file: Arc<File>,
     /// The `BUILD SCENARIO` prefix of the relevant lines.
     key: String,
-    /// The seed ranges of earlier runs, sorted by first seed. The flag is set if the aggregate
-    /// checks passed too.
+    /// The seed ranges of earlier runs, sorted by first seed. The flag is set if the checks
+    /// on the totals passed too.
     earlier: Vec<(Range<u64>, bool)>,
 }
 
@@ -58,13 +58,11 @@ impl PassedSeeds {
         covers(self.earlier.iter().map(|(range, _)| range), seeds)
     }
 
-    /// Returns whether all these seeds belong to earlier runs that also passed their aggregate
-    /// checks.
+    /// Returns whether all these seeds belong to earlier runs that also passed the checks
+    /// on their totals.
     pub fn has_passed_with_totals(&self, seeds: &Range<u64>) -> bool {
-        covers(
-            self.earlier.iter().filter(|(_, with_totals)| *with_totals).map(|(range, _)| range),
-            seeds,
-        )
+        let with_totals = self.earlier.iter().filter(|(_, with_totals)| *with_totals);
+        covers(with_totals.map(|(range, _)| range), seeds)
     }
 
     pub fn record_each_passed(&self, seeds: &Range<u64>) {
@@ -83,6 +81,7 @@ impl PassedSeeds {
     }
 }
 
+/// Returns whether the ranges, which are sorted by their start, together contain all `seeds`.
 fn covers<'a>(sorted: impl Iterator<Item = &'a Range<u64>>, seeds: &Range<u64>) -> bool {
     let extend = |next_seed: u64, range: &Range<u64>| {
         if range.contains(&next_seed) { range.end } else { next_seed }
@@ -98,15 +97,15 @@ pub mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("finished");
         let open = |key: &str, resume| PassedSeeds::open(&path, key.to_owned(), resume).unwrap();
+        // The keys stand for the builds `a` and `b`, and the scenarios `x` and `y`.
         let first = open("a x ", false);
         first.record_each_passed(&(30..40));
         first.record_each_passed(&(10..20));
         first.record_passed_with_totals(&(0..10));
         let resumed = open("a x ", true);
         assert!(resumed.has_each_passed(&(5..20)) && !resumed.has_each_passed(&(5..35)));
-        assert!(
-            resumed.has_passed_with_totals(&(0..10)) && !resumed.has_passed_with_totals(&(0..11))
-        );
+        assert!(resumed.has_passed_with_totals(&(0..10)));
+        assert!(!resumed.has_passed_with_totals(&(0..11)));
         for other in [open("b x ", true), open("a y ", true), open("a x ", false)] {
             assert!(!other.has_each_passed(&(0..1)));
         }

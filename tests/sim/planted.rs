@@ -59,10 +59,13 @@ thread_local! {
 /// One test case of a hunt, with its seed.
 #[derive(Debug, Clone, Copy)]
 enum Case {
+    /// A random simulation of the default scenario.
     History(u64),
+    /// The first election among five nodes.
     Election(u64),
     /// Checks the ballot counts of `ELECTIONS` elections, starting at this seed.
     ElectionTotals(u64),
+    /// The recovery from each kind of partial connectivity.
     Partitions(u64),
     /// Restores an old backup of a node's data directory.
     OldLog(u64),
@@ -160,6 +163,8 @@ struct Detection {
     failure: Failure,
 }
 
+/// Runs test cases from the seed `first` until one fails. `histories` limits the number of random
+/// simulations, and `is_ordinary` skips all other cases.
 fn hunt(bug: Bug, first: u64, histories: u64, is_ordinary: bool) -> Option<Detection> {
     Case::all(bug, first, histories)
         .filter(|case| !is_ordinary || matches!(case, Case::History(_)))
@@ -177,6 +182,7 @@ struct BugResults {
 }
 
 impl BugResults {
+    /// Hunts the bug, and then reruns each failing case without the bug.
     fn of(bug: Bug, seeds: &Range<u64>, options: &Options) -> BugResults {
         let (hunts, threads, histories) =
             (options.hunts, options.threads(), seeds.end - seeds.start);
@@ -206,6 +212,7 @@ impl BugResults {
         results
     }
 
+    /// Returns whether every hunt found the bug.
     fn is_found(&self) -> bool {
         self.detections.len() as u64 == self.hunts
     }
@@ -225,6 +232,7 @@ impl BugResults {
         percentile(&seeds, 500)
     }
 
+    /// Formats the result. `scripts/evidence.d/parts.py` parses this line.
     fn summary_line(&self) -> String {
         let name = self.bug.name();
         let outcome = match self.is_found() {
@@ -235,7 +243,8 @@ impl BugResults {
             }
         };
         let checks = self.checks();
-        let checks: Vec<String> = checks.iter().map(|(name, n)| format!("{n} × {name}")).collect();
+        let checks: Vec<String> =
+            checks.iter().map(|(name, count)| format!("{count} × {name}")).collect();
         let first = self.detections.first().map(|detection| detection.failure.message.as_str());
         let detected_by =
             first.map_or(String::new(), |first| format!("  by {}: {first}", checks.join(", ")));

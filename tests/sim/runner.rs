@@ -85,7 +85,7 @@ impl Runner {
                 passed.record_each_passed(&batch);
             }
             for (seed, _) in failed.iter().filter(|_| self.keep_going) {
-                eprintln!("seed {seed} failed; going on");
+                eprintln!("seed {seed} failed; continuing");
             }
             failures.extend(failed);
             if !failures.is_empty() && !self.keep_going {
@@ -96,6 +96,8 @@ impl Runner {
         total
     }
 
+    /// Returns the results of the seeds that passed, and the failures. Unless `keep_going` is set,
+    /// no further seed starts after a failure.
     fn try_seeds<T: Send>(
         &self,
         seeds: Range<u64>,
@@ -104,6 +106,7 @@ impl Runner {
         let failures = Mutex::new(Vec::new());
         let results = in_parallel(self.threads, seeds, |seed| {
             match catch_unwind(AssertUnwindSafe(|| run_seed(seed, &Trace::off()))) {
+                // The outer `Option` tells `in_parallel` whether to continue.
                 Ok(result) => Some(Some(result)),
                 Err(panic) => {
                     failures.lock().unwrap().push((seed, panic_text(&*panic)));
@@ -124,7 +127,7 @@ impl Runner {
         let rerun = catch_unwind(AssertUnwindSafe(|| run_seed(first, &trace)));
         eprintln!("\nthe last events of seed {first}:\n{}", trace.text());
         if rerun.is_ok() {
-            eprintln!("it did not fail a second time: the simulation is not deterministic");
+            eprintln!("the seed did not fail a second time: the simulation is not deterministic");
         }
         eprintln!("seed {first} failed: {message}");
         for (seed, message) in &failures[1..] {
@@ -174,6 +177,7 @@ pub fn spawn<'scope>(
     thread.spawn_scoped(scope, work).expect("a thread can be started")
 }
 
+/// Returns the message of a caught panic.
 pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

@@ -1,6 +1,7 @@
-//! Maps planted bugs (the deliberate bugs in `src/protocol/planted`) to the scripted scenarios that
-//! target them. `--hunt` runs these scenarios first. They set up situations that could stall a
-//! cluster permanently or execute a request twice, and they also run as normal tests.
+//! Maps planted bugs (the deliberate bugs in `src/protocol/planted`) to the *schedules* that target
+//! them. A schedule is a function that runs one seed of a scripted scenario. It sets up a situation
+//! that random faults rarely produce, such as one that could stall a cluster permanently or execute
+//! a request twice. `--hunt` runs a bug's schedules first. They also run as normal tests.
 
 use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
 use crate::scenarios::health::loads;
@@ -14,10 +15,10 @@ use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, store
 use crate::trace::Trace;
 use paxos_ssh::planted::Bug;
 
-/// A scripted scenario. It runs one seed, and panics on failure.
+/// Runs one seed, and panics on failure.
 type Schedule = fn(u64, &Trace);
 
-/// Each scenario, with the planted bugs that it was written to find.
+/// Each schedule, with the planted bugs that it was written to find.
 pub const ALL: &[(Schedule, &[Bug])] = &[
     (
         changes::schedule,

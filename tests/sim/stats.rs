@@ -7,23 +7,27 @@ use std::time::Duration;
 #[derive(Debug, Default, Clone)]
 pub struct Stats {
     pub seeds: u64,
+    /// Acknowledged writes.
     pub acknowledged: u64,
     pub reads: u64,
     /// Requests that clients retried, possibly at another node.
     pub repeated: u64,
-    /// Operations checked for linearizability. `unknown` counts those with an unknown outcome.
+    /// Operations checked for linearizability.
     pub operations: u64,
+    /// Those of the `operations` whose outcome is unknown.
     pub unknown: u64,
     /// Linearizability searches that were abandoned because they took too long.
     pub given_up: u64,
     pub simulated: Duration,
+    /// Events that the simulator processed.
     pub events: u64,
+    /// Messages that were delivered, lost and duplicated.
     pub delivered: u64,
     pub lost: u64,
     pub duplicated: u64,
-    /// Simulations in which a proposer ran on two machines. `clashes` counts the detections of such
-    /// a clone.
+    /// Simulations in which a proposer ran on two machines.
     pub clones: u64,
+    /// How often such a clone was detected.
     pub clashes: u64,
     /// How often a restarted proposer mistook its previous process for a clone.
     pub false_clashes: u64,
@@ -32,38 +36,42 @@ pub struct Stats {
     /// Acceptors that were barred from voting because they lost a promise or vote that a peer had
     /// seen.
     pub fenced: u64,
+    /// How often each kind of fault was injected.
     pub faults: BTreeMap<&'static str, u64>,
     /// How often each guarantee of transactions, watches, leases and locks was checked.
     pub coordination: BTreeMap<&'static str, u64>,
     /// Machines that lost their log, or refused to start because it was damaged.
     pub lost_machines: u64,
-    /// Snapshots taken. `installed` counts the snapshots installed from peers.
+    /// Snapshots taken.
     pub snapshots: u64,
+    /// Snapshots installed from peers.
     pub installed: u64,
     /// Configurations that were chosen.
     pub changes: u64,
     /// Joining nodes that became voters.
     pub joined: u64,
-    /// Simulations that reached cluster version 4 or later. `void` counts the late entries of old
-    /// leaders that were ignored.
+    /// Simulations that reached cluster version 4 or later.
     pub at_newest_version: u64,
+    /// Late entries of old leaders that were ignored.
     pub void: u64,
     /// Simulations in which a node could not keep up with the load after healing, and was reported
     /// as lagging.
     pub left_lagging: u64,
-    /// The most work done in one event loop iteration. The next field is the peak size of a store's
-    /// revision history.
+    /// The most work done in one event loop iteration.
     pub turn_work_max: u64,
+    /// The peak size of a store's revision history.
     pub history_bytes_max: u64,
     /// The size of each log, as a percentage of its store's size plus a fixed allowance.
     pub log_percent: Vec<u64>,
+    /// The number of ballots that each simulation needed after healing.
     pub campaigns_after_healing: Vec<u64>,
-    /// The time from healing to the first acknowledged write. The next field is the time until
-    /// every node had served requests.
+    /// The time from healing to the first acknowledged write.
     pub millis_until_served: Vec<u64>,
+    /// The time from healing until every node had served requests.
     pub millis_until_all_served: Vec<u64>,
     /// Completed requests that were retried and got the same response.
     pub confirmed: u64,
+    /// The peak length of each of the nodes' internal queues.
     pub deepest: BTreeMap<&'static str, usize>,
 }
 
@@ -113,7 +121,8 @@ impl Stats {
         }
     }
 
-    /// Prints a human-readable summary.
+    /// Prints a human-readable summary. `scripts/evidence.d/parts.py` parses the first line and the
+    /// line about snapshots.
     pub fn print(&self, took: Duration) {
         let simulated = self.simulated.as_secs_f64();
         println!(
@@ -140,21 +149,21 @@ impl Stats {
         let faults: Vec<String> =
             self.faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         println!(
-            "faults: {}, messages lost {}, doubled {}, machines lost for good {}",
+            "faults: {}, messages lost {}, duplicated {}, machines permanently lost {}",
             faults.join(", "),
             self.lost,
             self.duplicated,
             self.lost_machines
         );
         println!(
-            "a proposer ran twice in {} histories, noticed {} times, and {} times for no reason",
+            "a proposer ran twice in {} histories, detected {} times; {} false detections",
             self.clones, self.clashes, self.false_clashes
         );
         println!(
             "{} snapshots, {} installed from peers; {} changes of members",
             self.snapshots, self.installed, self.changes
         );
-        println!("logs, in hundredths of their stores: {}", distribution(&self.log_percent));
+        println!("log sizes, in percent of their stores: {}", distribution(&self.log_percent));
         println!("ballots after healing: {}", distribution(&self.campaigns_after_healing));
         println!(
             "milliseconds from healing to the first write: {}; until every node served: {}",

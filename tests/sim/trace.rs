@@ -18,6 +18,7 @@ const RECENT_LINES_MAX: usize = 400;
 /// Set by `--notes`.
 pub static PRINTS_NOTES: AtomicBool = AtomicBool::new(false);
 
+/// The contents of a trace: all lines, or only the most recent lines.
 enum Buffer {
     Full(String),
     Recent(VecDeque<String>),
@@ -49,7 +50,7 @@ impl Trace {
         self.0.as_ref().is_some_and(|buffer| matches!(*buffer.lock().unwrap(), Buffer::Recent(_)))
     }
 
-    /// Whether every step is kept.
+    /// Returns whether every step is kept.
     pub fn wants_steps(&self) -> bool {
         self.0.as_ref().is_some_and(|buffer| matches!(*buffer.lock().unwrap(), Buffer::Full(_)))
     }

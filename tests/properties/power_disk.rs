@@ -1,7 +1,7 @@
 //! An in-memory disk that simulates power cuts. Each unsynced write may survive completely, not at
 //! all, as a prefix, or in some sectors only. A prefix of the unsynced directory changes survives.
 //!
-//! The simulator's disk (`tests/sim/world/disk.rs`) can also fake syncs, return errors and fill up.
+//! The simulator's disk (`tests/sim/world/disk/`) can also fake syncs, return errors and fill up.
 //! This simpler disk takes its random numbers from proptest, so that failing cases can be shrunk.
 
 use paxos_ssh::disk::files::{Handle, Storage};

@@ -1,5 +1,8 @@
 //! The list of all simulator scenarios and tests. To add a scenario, write a function and list it
 //! here.
+//!
+//! The simulator has its own `main`, so `#[test]` does not work in it. The command line and `cargo
+//! test` both find the functions through these lists.
 
 use crate::runner::Runner;
 use crate::scenarios::{elections, health, histories, links, members, requests, sites, storage};
@@ -146,7 +149,7 @@ pub const TESTS: &[Named<fn()>] = named![
     checks::linearizable::tests::a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once,
     checks::linearizable::tests::results_of_conditions_and_deletes_must_match_the_value,
     checks::linearizable::tests::many_unknown_writes_do_not_make_the_search_long,
-    world::network::tests::each_partition_keeps_the_intended_links,
+    world::network::partitions::tests::each_partition_keeps_the_intended_links,
     world::tcp::tests::a_lost_packet_blocks_later_packets_until_the_path_recovers,
     health::generated::borderline_outages_are_reported,
     health::generated::a_relayed_node_fetches_what_it_missed,

@@ -48,7 +48,7 @@ pub enum FinalTest {
     /// Damages a file on an idle node. Without load the file is never rewritten, so the node's
     /// background scrub must find the damage.
     BitRot,
-    /// A user puts thousands of keys under one lease, and sends costly writes.
+    /// A user puts thousands of keys under one lease, and sends expensive writes.
     ExpensiveUser,
 }
 
@@ -63,15 +63,14 @@ impl World {
             let learners: Vec<Machine> = self.checks.members.newest().1.learners().collect();
             let learner = learners[self.random.below(learners.len() as u64) as usize];
             let has_store = self.nodes[&learner]
-                .driver
-                .as_ref()
-                .and_then(|driver| driver.store())
+                .store()
                 .is_some_and(|store| store.cluster_version() == self.params.version);
             match test {
                 FinalTest::LogRecovery => {
                     self.nodes.keys().for_each(|machine| self.check_logged_promise(*machine));
                     self.check_log_recovery(learner);
                 }
+                // The other tests need a store at the target version, which must be at least 4.
                 _ if !has_store || !self.checks.time.has_marks() => {}
                 FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),
                 FinalTest::ExpensiveUser => {
@@ -89,30 +88,29 @@ impl World {
         SimNode::new(node.id, node.generation, node.disk.backup(), &self.params)
     }
 
+    /// Checks that the machine's highest durable promise would survive a power cut.
     fn check_logged_promise(&self, machine: Machine) {
         let recovered = self.copy_of(machine).open().map(|(_, _, recovered)| recovered.promised);
         let (durable, _) = self.checks.promises.highest(machine);
         if !recovered.as_ref().is_ok_and(|recovered| *recovered >= durable) {
-            violated(
-                "promises",
-                &format!("{machine} promised {durable}; its log has {recovered:?}"),
-            );
+            violated("promises", &format!("{machine} promised {durable}, recovers {recovered:?}"));
         }
     }
 
+    /// Checks, on a copy of the machine, that its log opens after power cuts that interrupt writes,
+    /// and that a bit flip never shortens it unnoticed.
     fn check_log_recovery(&mut self, machine: Machine) {
         let copy = self.copy_of(machine);
         let open = || {
             copy.open().unwrap_or_else(|error| {
-                violated("durability", &format!("after power cuts alone: {error}"))
+                violated("durability", &format!("power cuts made the log unreadable: {error}"))
             })
         };
         for _ in 0..POWER_CUTS {
             let (mut log, mut writer, recovered) = open();
-            log.append(vec![
-                Record::Promised(recovered.promised);
-                self.random.between(1, INTERRUPTED_RECORDS_MAX) as usize
-            ]);
+            let count = self.random.between(1, INTERRUPTED_RECORDS_MAX) as usize;
+            log.append(vec![Record::Promised(recovered.promised); count]);
+            // Stop the writer after its write and before its sync.
             while matches!(writer.step(), Ok(Step::SegmentFull | Step::Rotated)) {}
             copy.disk.cut_power();
         }
@@ -123,28 +121,24 @@ impl World {
         }
     }
 
-    fn send_as(&mut self, name: &str, to: Machine, request: Request) -> Pending<CallResult> {
-        self.send_request_as(
-            restricted_user(name),
-            to,
-            request,
-            None,
-            self.deadline_in(to, TIMEOUT),
-        )
+    /// Sends a request as the user `large`, who may write only under `large/`.
+    fn send_as_large_user(&mut self, to: Machine, request: Request) -> Pending<CallResult> {
+        let deadline = self.deadline_in(to, TIMEOUT);
+        self.send_request_as(restricted_user("large"), to, request, None, deadline)
     }
 
     /// Checks that a lease with many keys can be renewed. Returns false if the cluster was too slow
     /// to complete the check.
     fn check_large_lease(&mut self, at: Machine) -> bool {
-        let granted = self.send_as("large", at, Request::grant(3_600)).wait(self);
+        let granted = self.send_as_large_user(at, Request::grant(3_600)).wait(self);
         let Ok(Ok(Response::Lease(lease))) = granted else { return false };
-        let batch =
-            |batch| put_keys(&format!("large/{batch}/"), KEYS_PER_REQUEST, Attach::Lease(lease.id));
+        let attach = Attach::Lease(lease.id);
+        let batch = |number| put_keys(&format!("large/{number}/"), KEYS_PER_REQUEST, attach);
         let batches = (0..=LARGE_WORK as usize / KEYS_PER_REQUEST).map(batch);
         for request in batches.chain([Request::RenewLease(lease.id)]) {
-            match self.send_as("large", at, request).wait(self) {
+            match self.send_as_large_user(at, request).wait(self) {
                 Ok(Ok(_)) => {}
-                Ok(Err(refusal)) => violated("leases", &format!("its holder is told {refusal:?}")),
+                Ok(Err(refusal)) => violated("leases", &format!("a large lease got {refusal:?}")),
                 Err(_) => return false,
             }
         }
@@ -152,6 +146,8 @@ impl World {
         true
     }
 
+    /// Checks that one user's expensive writes do not all have to finish before another user's
+    /// cheap write. Needs the keys from `check_large_lease`.
     fn check_cheap_write_overtakes(&mut self, at: Machine) {
         let compare = Compare {
             keys: KeyRange::prefix("large/"),
@@ -160,23 +156,25 @@ impl World {
         };
         let txn = Txn { compares: vec![compare; COMPARES], ..Txn::of(vec![Op::put("large/", "")]) };
         let expensive: Vec<_> = (0..EXPENSIVE_WRITES)
-            .map(|_| self.send_as("large", at, Request::txn(txn.clone())))
+            .map(|_| self.send_as_large_user(at, Request::txn(txn.clone())))
             .collect();
         let is_written = self.write_at(at, put("plain", "")).is_ok();
         if is_written && expensive.iter().all(|write| matches!(write.take(), Some(Ok(Ok(_))))) {
-            violated("cost", "a plain write waited for all costly ones of another user");
+            violated("cost", "a cheap write waited for all expensive writes of another user");
         }
     }
 
+    /// Corrupts the snapshots or the newest log entry of an idle node. The node must notice, and
+    /// take a snapshot that supersedes the damaged file.
     fn check_bit_rot_is_repaired(&mut self, machine: Machine) {
-        let before = self.applied(machine);
-        if !matches!(self.write_at(machine, put("last", MARKER_VALUE)), Ok(Outcome::Written { .. }))
-        {
+        let applied_before = self.applied(machine);
+        let outcome = self.write_at(machine, put("last", MARKER_VALUE));
+        if !matches!(outcome, Ok(Outcome::Written { .. })) {
             return;
         }
         self.run_for(DURABLE_WITHIN);
         let newest_snapshot = |world: &World| world.status_at(machine)?.snapshots.slot;
-        self.trace(&format!("a file of {machine} rots"));
+        self.trace(&format!("a bit flips in a file of {machine}"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
         let damaged_slot = if newest_snapshot(self).is_some() && self.random.per_mille(750) {
             // Any newer snapshot counts as a replacement, even the retry of a snapshot that was
@@ -184,10 +182,9 @@ impl World {
             Some(self.damage_snapshots(machine).expect("a reported snapshot is durable"))
         } else {
             self.damage.record_damage(machine);
-            self.nodes[&machine]
-                .disk
-                .flip_bit_in(Path::new(LOG_DIRECTORY), MARKER_VALUE.as_bytes());
-            before
+            let disk = &self.nodes[&machine].disk;
+            disk.flip_bit_in(Path::new(LOG_DIRECTORY), MARKER_VALUE.as_bytes());
+            applied_before
         };
         let deadline = self.now() + REPLACED_WITHIN;
         while newest_snapshot(self) <= damaged_slot {

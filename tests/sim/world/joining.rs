@@ -11,7 +11,7 @@ use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 const STEP_MICROS: (u64, u64) = (50_000, 500_000);
 
 impl World {
-    /// An operator takes the next step for one of the joining nodes.
+    /// Requests the next membership change for one of the joining nodes.
     pub fn step_joining(&mut self) {
         if !self.faults_enabled {
             return;

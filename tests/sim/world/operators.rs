@@ -2,14 +2,15 @@
 //! that have lost their disks. Each request goes to a random running node.
 
 use crate::checks::Machine;
+use crate::world::node::SimNode;
 use crate::world::params::MemberChanges;
+use crate::world::requests::Pending;
 use crate::world::{Action, World};
 use paxos_ssh::internal::node::{ChangeMembers, Event};
 use paxos_ssh::internal::store::Operation;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The range of intervals between the operator's steps.
@@ -38,8 +39,9 @@ const DONE_WITHIN: Duration = Duration::from_secs(10);
 impl World {
     /// Runs one step of the operator, and schedules the next step if needed.
     pub fn step_operator(&mut self) {
+        // The operator also discards stores that were corrupted in memory.
         let has_damaged_stores = self.tend_stores();
-        let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        let stores = self.nodes.values().filter_map(SimNode::store);
         let version = stores.map(Store::cluster_version).max();
         let is_raised = version.is_some_and(|version| version >= self.params.version);
         if self.faults_enabled || has_damaged_stores || !is_raised {
@@ -72,7 +74,7 @@ impl World {
         // After the faults are healed, wait for the previous request's response, as `paxos-ctl`
         // does.
         let is_pending = !self.faults_enabled
-            && self.version_raise.as_ref().is_some_and(|raise| !raise.is_over());
+            && self.version_raise.as_ref().is_some_and(|raise| !raise.is_finished());
         if self.is_up(machine) && !is_pending {
             let (operation, timeout) = (Operation::RaiseVersion { to }, self.request_timeout());
             self.version_raise = Some(self.send_write(machine, operation, None, timeout));
@@ -82,7 +84,7 @@ impl World {
     /// Toggles the learner role of a random member.
     fn toggle_random_learner(&mut self) {
         let machine = self.random_machine();
-        let member = self.checks.members.newest().1.member(machine).expect("none is removed");
+        let member = self.checks.members.newest().1.member(machine).expect("no member is removed");
         let (name, roles) = (member.name.clone(), RoleSet::of(member.roles));
         let to = RoleSet { learner: !roles.learner, ..roles };
         let change = if roles.learner {
@@ -99,7 +101,7 @@ impl World {
         let (_, newest) = self.checks.members.newest();
         let (members, acceptors) = (newest.members().clone(), newest.quorums().acceptors() as u64);
         let index = self.random.below(members.len() as u64) as usize;
-        let member = members.into_values().nth(index).expect("there are that many");
+        let member = members.into_values().nth(index).expect("the index is in range");
         let (name, roles) = (member.name, RoleSet::of(member.roles));
         let mut coin_flip = || self.random.per_mille(500);
         let (proposer, acceptor) = (coin_flip(), coin_flip());
@@ -115,10 +117,13 @@ impl World {
             65..72 => MemberChange::Remove { name },
             72..80 => MemberChange::Replace { name },
             80..86 => self.draw_address(name),
+            // Change the quorum sizes. The first coin flip decides whether they are majorities.
             _ => {
-                let majority = acceptors / 2 + 1;
-                let phase1 = if proposer { majority } else { self.random.between(1, acceptors) };
-                let phase2 = (acceptors + 1 - phase1).max(if proposer { majority } else { 1 });
+                let (majority, uses_majorities) = (acceptors / 2 + 1, proposer);
+                let phase1 =
+                    if uses_majorities { majority } else { self.random.between(1, acceptors) };
+                let phase2 =
+                    (acceptors + 1 - phase1).max(if uses_majorities { majority } else { 1 });
                 MemberChange::Quorums { phase1: phase1 as u16, phase2: phase2 as u16 }
             }
         }
@@ -126,7 +131,7 @@ impl World {
 
     /// Randomly decides whether to request a change at this node, within about the time needed to
     /// choose one slot.
-    pub(super) fn maybe_schedule_change(&mut self, machine: Machine) {
+    pub fn maybe_schedule_change(&mut self, machine: Machine) {
         if self.random.per_mille(CONCURRENT_CHANGE_PER_MILLE) {
             let micros =
                 self.random.below(2 * self.params.delay_max_micros + self.params.sync_max_micros);
@@ -134,7 +139,8 @@ impl World {
         }
     }
 
-    pub(super) fn request_concurrent_change(&mut self, machine: Machine) {
+    /// Requests a random change without regard to changes in progress, and may schedule another.
+    pub fn request_concurrent_change(&mut self, machine: Machine) {
         if !self.faults_enabled || !self.is_up(machine) {
             return;
         }
@@ -154,7 +160,7 @@ impl World {
 
     /// Requests a membership change at this node, without waiting for the result.
     pub fn request_change(&mut self, machine: Machine, change: MemberChange) {
-        self.trace(&format!("an operator asks {machine}: {change:?}"));
+        self.trace(&format!("an operator requests at {machine}: {change:?}"));
         let deadline = self.default_deadline(machine);
         let request = ChangeMembers { change, deadline, reply: Box::new(|_| ()) };
         self.deliver_event(machine, Event::ChangeMembers(request));
@@ -164,25 +170,21 @@ impl World {
     /// cluster should have no faults.
     pub fn change_and_wait(&mut self, machine: Machine, change: MemberChange) {
         let refusal = self.try_change(machine, change).err();
-        assert!(refusal.is_none(), "[liveness] members: {refusal:?}");
+        assert!(refusal.is_none(), "[liveness] the membership change was rejected: {refusal:?}");
     }
 
     /// Like `change_and_wait`, but returns the error message if the change is rejected.
     pub fn try_change(&mut self, machine: Machine, change: MemberChange) -> Result<(), String> {
-        let answer = Arc::new(Mutex::new(None));
-        let told = Arc::clone(&answer);
-        let driver = self.nodes[&machine].driver.as_ref().expect("the node runs");
-        let request = ChangeMembers {
-            change,
-            deadline: driver.now() + DONE_WITHIN,
-            reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
-        };
-        self.deliver_event(machine, Event::ChangeMembers(request));
-        let until = self.now() + 2 * DONE_WITHIN;
-        self.run(until, |_| answer.lock().unwrap().is_some());
-        let outcome = answer.lock().unwrap().take();
-        let Some(Ok(answer)) = outcome else { panic!("[liveness] members: {outcome:?}") };
-        answer.map(drop).map_err(|failure| failure.message)
+        let (pending, reply) = Pending::new();
+        let deadline = self.deadline_in(machine, DONE_WITHIN);
+        self.deliver_event(
+            machine,
+            Event::ChangeMembers(ChangeMembers { change, deadline, reply }),
+        );
+        match pending.wait_at_most(self, 2 * DONE_WITHIN) {
+            Some(Ok(result)) => result.map(drop).map_err(|failure| failure.message),
+            other => panic!("[liveness] the membership change did not finish: {other:?}"),
+        }
     }
 
     /// Runs a cluster without faults until it has a leader and all stores are at the target cluster
@@ -191,11 +193,11 @@ impl World {
         self.run_until_stable_leader();
         let until = self.now() + DONE_WITHIN;
         let is_raised = self.run(until, |world| {
-            let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+            let mut stores = world.nodes.values().filter_map(SimNode::store);
             stores.all(|store| store.cluster_version() == world.params.version)
         });
-        assert!(is_raised, "[liveness] the version stays: {:?}", self.statuses());
-        self.common_leader().expect("it is stable").0
+        assert!(is_raised, "[liveness] the version was not raised: {:?}", self.statuses());
+        self.common_leader().expect("the leader is stable").0
     }
 
     /// Runs one step of the disk replacement scenario. First, a voter's disk is wiped, and its node
@@ -203,12 +205,13 @@ impl World {
     /// configuration.
     fn step_voter_replacement(&mut self) {
         let (_, newest) = self.checks.members.newest();
+        // Find a wiped voter that the configuration still lists with its old identity.
         let lost = newest.voters().find(|(id, generation)| {
             self.damage.was_ever_wiped(*id)
                 && self.checks.members.voter(*id).is_none_or(|voter| voter != (*id, *generation))
         });
         if let Some((id, _)) = lost {
-            let name = newest.member(id).expect("it votes").name.clone();
+            let name = newest.member(id).expect("a voter is a member").name.clone();
             if self.random.per_mille(CHANGE_PER_MILLE) {
                 self.request_change_at_random_node(MemberChange::Replace { name });
             }
@@ -227,10 +230,5 @@ impl World {
         let index = self.random.below(voters.len() as u64) as usize;
         let duration_micros = self.random.between(DOWNTIME_MICROS.0, DOWNTIME_MICROS.1);
         self.wipe(voters[index], duration_micros, true);
-    }
-
-    /// Returns whether this machine's node is a member in the newest configuration.
-    pub fn is_member(&self, machine: Machine) -> bool {
-        self.checks.members.newest().1.member(self.nodes[&machine].id).is_some()
     }
 }

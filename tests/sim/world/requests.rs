@@ -1,25 +1,41 @@
-//! Helpers with which scripted scenarios send individual requests and query a node's status.
+//! Sends individual client requests to a node, and computes their timeouts. The simulated clients
+//! and the scripted scenarios both use these functions.
 
 use crate::checks::Machine;
 use crate::world::World;
 use bytes::Bytes;
 use paxos_ssh::internal::node::{
-    Event, NodeStatus, Read, Reply, RequestError, Transfer, Write, caller,
+    Asked, CallResult, Event, Read, Reply, RequestError, Transfer, Write, caller,
 };
 use paxos_ssh::internal::store::Operation;
-use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::store::command::Condition;
+use paxos_ssh::node::state::caller::Caller;
+use paxos_ssh::store::command::{Condition, VALUE_BYTES_MAX};
 use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh::store::request::Request;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The default request timeout of the command-line tools.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The base timeout of the simulated clients' requests.
+const BASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout is extended by this many syncs of the slowest disk, and by `TIMEOUT_TRANSFERS` times
+/// the transfer time of the largest value.
+const TIMEOUT_SYNCS: u32 = 5;
+const TIMEOUT_TRANSFERS: u64 = 8;
+
+/// Replaces `TIMEOUT_SYNCS` below cluster version 4, where the leader does not know request
+/// deadlines. With the smallest proposal window, only two commands are chosen per sync, so a dozen
+/// clients with a shorter timeout would never be served.
+const TIMEOUT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
+
 /// A handle that receives a node's response.
 pub struct Pending<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
 impl<T: Send + 'static> Pending<T> {
+    /// Returns the handle, and the callback through which the node responds.
     pub fn new() -> (Pending<T>, Reply<T>) {
         let response = Arc::new(Mutex::new(None));
         let destination = Arc::clone(&response);
@@ -31,32 +47,42 @@ impl<T: Send + 'static> Pending<T> {
         self.0.lock().unwrap().take()
     }
 
+    /// Returns whether an error has arrived that satisfies `matches`. The response is not taken.
+    pub fn has_failed_with(&self, matches: impl Fn(&RequestError) -> bool) -> bool {
+        self.0.lock().unwrap().as_ref().is_some_and(|result| result.as_ref().is_err_and(matches))
+    }
+
+    /// Runs the simulation until the response arrives, and takes it. Returns `None` after `limit`.
+    pub fn wait_at_most(
+        &self,
+        world: &mut World,
+        limit: Duration,
+    ) -> Option<Result<T, RequestError>> {
+        world.run(world.now() + limit, |_| self.0.lock().unwrap().is_some());
+        self.take()
+    }
+
     /// Returns whether the node has responded or crashed.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// Runs the simulation until the response arrives.
+    /// Runs the simulation until the response arrives. Panics after twice the default timeout.
     pub fn wait(&self, world: &mut World) -> Result<T, RequestError> {
-        let give_up_at = world.now() + 2 * TIMEOUT;
-        world.run(give_up_at, |_| self.0.lock().unwrap().is_some());
-        self.take().unwrap_or_else(|| panic!("[liveness] no answer: {:?}", world.statuses()))
+        let response = self.wait_at_most(world, 2 * TIMEOUT);
+        response.unwrap_or_else(|| panic!("[liveness] no response: {:?}", world.statuses()))
     }
 }
 
+/// Builds an unconditional put.
 pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Operation {
     Operation::put(key.into(), value.into(), Condition::Always)
 }
 
 impl World {
-    /// Runs the simulation for `duration`.
-    pub fn run_for(&mut self, duration: Duration) {
-        let end = self.now() + duration;
-        self.run(end, |_| false);
-    }
-
+    /// Returns the time on a running process's clock at which `timeout` from now expires.
     pub fn deadline_in(&self, machine: Machine, timeout: Duration) -> Duration {
-        self.nodes[&machine].driver.as_ref().expect("the node runs").now() + timeout
+        self.nodes[&machine].driver.as_ref().expect("the node is running").now() + timeout
     }
 
     /// Sends a write to a node.
@@ -70,10 +96,8 @@ impl World {
         self.checks.validity.asked(&operation);
         let (pending, reply) = Pending::new();
         let (caller, deadline) = (caller("client"), self.deadline_in(to, timeout));
-        self.deliver_event(
-            to,
-            Event::Write(Write { caller, operation, request_id, deadline, reply }),
-        );
+        let write = Write { caller, operation, request_id, deadline, reply };
+        self.deliver_event(to, Event::Write(write));
         pending
     }
 
@@ -85,22 +109,16 @@ impl World {
     /// Waits until a node may serve a linearizable read.
     pub fn read_at(&mut self, at: Machine) -> Result<(), RequestError> {
         let (pending, reply) = Pending::new();
-        self.deliver_event(
-            at,
-            Event::Read(Read { deadline: self.deadline_in(at, TIMEOUT), reply }),
-        );
+        let deadline = self.deadline_in(at, TIMEOUT);
+        self.deliver_event(at, Event::Read(Read { deadline, reply }));
         pending.wait(self)
     }
 
     /// Transfers leadership to this node. The cluster must have no active faults.
     pub fn make_leader(&mut self, machine: Machine) {
-        let give_up_at = self.now() + 4 * TIMEOUT;
+        let until = self.now() + 4 * TIMEOUT;
         while self.newest_leader() != Some(machine) {
-            assert!(
-                self.now() < give_up_at,
-                "[liveness] {machine} cannot lead: {:?}",
-                self.statuses()
-            );
+            assert!(self.now() < until, "[liveness] {machine} cannot lead: {:?}", self.statuses());
             let (pending, reply) = Pending::new();
             let (to, deadline) = (Some(machine), self.deadline_in(machine, TIMEOUT));
             self.deliver_event(machine, Event::Transfer(Transfer { to, deadline, reply }));
@@ -109,21 +127,50 @@ impl World {
         }
     }
 
-    /// Returns what `paxos status` would show at a node, or `None` if the node is down.
-    pub fn status_at(&self, machine: Machine) -> Option<NodeStatus> {
-        let node = self.nodes.get(&machine)?;
-        let (cluster, name) = ("sim".to_owned(), machine.to_string());
-        let identity = Identity { cluster, cluster_id: None, node: name, id: node.id };
-        Some(node.driver.as_ref()?.node_status(&identity))
+    /// Returns the request timeout for this simulation.
+    pub fn request_timeout(&self) -> Duration {
+        let rate = self.params.bytes_per_second.filter(|_| self.params.large_value_every.is_some());
+        let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
+        let transfers = Duration::from_micros(transfer * TIMEOUT_TRANSFERS);
+        // `has_marks` shows that the cluster has reached version 4.
+        let has_deadlines = self.checks.time.has_marks();
+        let syncs = if has_deadlines { TIMEOUT_SYNCS } else { TIMEOUT_SYNCS_WITHOUT_DEADLINES };
+        BASE_TIMEOUT + self.slowest_sync() * syncs + transfers
     }
 
-    /// Returns whether the node is reported as lagging, in its own status or in the leader's.
-    pub fn is_reported_as_lagging(&self, machine: Machine) -> bool {
-        let reports = |at: Machine, text: &str| {
-            self.status_at(at).is_some_and(|status| status.why.contains(text))
-        };
-        let about_peer = format!("node{} is lagging", machine.0);
-        self.newest_leader().is_some_and(|leader| reports(leader, &about_peer))
-            || reports(machine, "this node is lagging")
+    /// Returns the deadline, on the machine's clock, for a request that is sent now with
+    /// `request_timeout`.
+    pub fn default_deadline(&self, machine: Machine) -> Duration {
+        let driver = self.nodes[&machine].driver.as_ref();
+        driver.map_or(Duration::ZERO, |driver| driver.now()) + self.request_timeout()
+    }
+
+    /// Returns a new token, which identifies a forwarded read or listing at this node.
+    pub fn next_lookup_token(&mut self, machine: Machine) -> u64 {
+        let node = self.nodes.get_mut(&machine).unwrap();
+        node.lookups += 1;
+        node.lookups
+    }
+
+    /// Sends a request of a client that may write all keys.
+    pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<CallResult> {
+        let (caller, deadline) = (Caller::new("client", None), self.default_deadline(to));
+        self.send_request_as(caller, to, request, None, deadline)
+    }
+
+    /// Sends a request as `caller`. The deadline refers to the receiving node's clock.
+    pub fn send_request_as(
+        &mut self,
+        caller: Caller,
+        to: Machine,
+        request: Request,
+        request_id: Option<String>,
+        deadline: Duration,
+    ) -> Pending<CallResult> {
+        self.checks.validity.requested(&request);
+        let (pending, reply) = Pending::new();
+        let event = Event::Request(Asked { caller, request, request_id, deadline, reply });
+        self.deliver_event(to, event);
+        pending
     }
 }

@@ -77,7 +77,7 @@ impl Truth {
 
     /// Checks that `revision` can have been compacted, after a request was rejected for that
     /// reason.
-    pub fn is_compacted(&self, check: &str, revision: u64) {
+    pub fn check_compacted(&self, check: &str, revision: u64) {
         if revision >= self.compacted && !self.may_exceed_limit(revision) {
             let most = self.compacted;
             violated(check, &format!("{revision} is called compacted; no entry goes past {most}"));

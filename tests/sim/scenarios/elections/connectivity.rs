@@ -17,7 +17,7 @@ use crate::runner::Runner;
 use crate::stats::{distribution, percentile};
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::network::Partition;
+use crate::world::network::partitions::Partition;
 use crate::world::params::Params;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;

@@ -44,7 +44,7 @@ impl Clients {
         if !world.is_up(at) {
             return;
         }
-        if self.reading.as_ref().is_none_or(Pending::is_over) {
+        if self.reading.as_ref().is_none_or(Pending::is_finished) {
             let (pending, reply) = Pending::new();
             let deadline = world.deadline_in(at, TIMEOUT);
             world.deliver_event(at, Event::Read(Read { deadline, reply }));
@@ -52,7 +52,7 @@ impl Clients {
                 self.read = now;
             }
         }
-        if self.writing.as_ref().is_none_or(Pending::is_over) {
+        if self.writing.as_ref().is_none_or(Pending::is_finished) {
             let pending = world.send_write(at, put("small", "v"), None, WRITE_TIMEOUT);
             if let Some(Ok(_)) = self.writing.replace(pending).and_then(|last| last.take()) {
                 self.written = now;
@@ -64,7 +64,7 @@ impl Clients {
     /// Renews the lease when due. Returns the latency of a renewal that has just completed.
     pub fn renew(&mut self, world: &mut World) -> Option<Duration> {
         let now = world.now();
-        if let Some((sent, pending)) = self.renewing.take_if(|(_, pending)| pending.is_over()) {
+        if let Some((sent, pending)) = self.renewing.take_if(|(_, pending)| pending.is_finished()) {
             if let Some(Ok(Ok(_))) = pending.take() {
                 self.renewed = sent;
             }

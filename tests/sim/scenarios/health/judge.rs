@@ -82,7 +82,7 @@ impl Trial {
     fn work(&mut self) {
         let Trial { world, clients, victim, .. } = self;
         clients.iter_mut().for_each(|clients| clients.work(world));
-        for write in self.large_writes.extract_if(.., |write| write.is_over()) {
+        for write in self.large_writes.extract_if(.., |write| write.is_finished()) {
             if let Some(Ok(_)) = write.take() {
                 self.large_written = world.now();
             }

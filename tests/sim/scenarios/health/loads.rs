@@ -31,7 +31,7 @@ fn longest_renewal(world: &mut World, writers: usize, bytes: usize, length: Dura
     let mut longest = Duration::ZERO;
     while world.now() < end {
         for (write, at) in writes.iter_mut().zip(nodes.iter().cycle()) {
-            if write.as_ref().is_none_or(Pending::is_over) {
+            if write.as_ref().is_none_or(Pending::is_finished) {
                 *write =
                     Some(world.send_write(*at, put("large", value.clone()), None, TIMEOUT * 2));
             }
@@ -84,7 +84,7 @@ pub fn the_largest_values_on_thin_lines_cost_no_leader(runner: &Runner) {
         world.network.router_queue_micros = 400_000;
         for at in nodes(&world) {
             let write = world.send_write(at, put("large", vec![7; 1 << 20]), None, LONG_TIMEOUT);
-            world.run(world.now() + 2 * LONG_TIMEOUT, |_| write.is_over());
+            world.run(world.now() + 2 * LONG_TIMEOUT, |_| write.is_finished());
             let outcome = write.take();
             assert!(matches!(outcome, Some(Ok(_))), "[liveness] at {at}: {outcome:?}");
             assert_eq!(world.common_leader(), leadership, "[elections] the leader changed");
@@ -103,7 +103,7 @@ pub fn a_large_write_on_thin_lines_is_forwarded_once(runner: &Runner) {
         world.network.uplink_limits.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
         world.network.router_queue_micros = seed / 2 % 2 * 400_000;
         let write = world.send_write(at, put("large", vec![7; BYTES]), None, LONG_TIMEOUT);
-        world.run(world.now() + LONG_TIMEOUT, |_| write.is_over());
+        world.run(world.now() + LONG_TIMEOUT, |_| write.is_finished());
         assert!(matches!(write.take(), Some(Ok(_))), "[liveness] the write at {at} failed");
         let sent = world.network.uplink_bytes[&at];
         assert!(sent < 2 * BYTES as u64, "[liveness] {at} sent {sent} bytes");

@@ -93,7 +93,7 @@ fn send(world: &mut World, to: Machine, name: &str, request: Request) -> Pending
 }
 
 fn wait(world: &mut World, pending: &Pending<CallResult>) -> Response {
-    world.run(world.now() + PATIENCE, |_| pending.is_over());
+    world.run(world.now() + PATIENCE, |_| pending.is_finished());
     match pending.take() {
         Some(Ok(Ok(response))) => response,
         other => violated("cost", &format!("a legal request got {other:?}")),
@@ -190,7 +190,7 @@ pub fn long_slot(seed: u64, trace: &Trace) {
     let slow =
         send(&mut world, NodeId(2), WORST_USER, compare_up_to_budget(0, Op::put("worst/done", "")));
     world.run_for(Duration::from_secs(2 * TTL_SECONDS - 1));
-    assert!(!slow.is_over(), "the slot is too short");
+    assert!(!slow.is_finished(), "the slot is too short");
     ask(&mut world, "small", Request::RenewLease(id));
 }
 
@@ -266,7 +266,7 @@ pub fn burst(seed: u64, trace: &Trace) {
     };
     let costly = send_many(&mut world, compare_up_to_budget(0, Op::put("worst/done", "")));
     ask_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));
-    let ahead = costly.iter().filter(|pending| pending.is_over()).count();
+    let ahead = costly.iter().filter(|pending| pending.is_finished()).count();
     if ahead > 2 {
         violated("cost", &format!("a small write waited for {ahead} large ones of one client"));
     }

@@ -4,8 +4,9 @@
 use super::worst_client::{TXN_WIDTH, nested_txn, restricted_user};
 use super::{ActorContext, unexpected};
 use crate::checks::violated;
-use paxos_ssh::client::{Compare, KeyRange, LeaseId, Op, Relation, Target, Txn};
-use paxos_ssh::client::{Detail, OpResult, RangeRead};
+use paxos_ssh::client::{
+    Compare, Detail, KeyRange, LeaseId, Op, OpResult, RangeRead, Relation, Target, Txn,
+};
 use paxos_ssh::store::cost::COMPARED_ROWS_MAX;
 use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
@@ -15,10 +16,12 @@ use std::rc::Rc;
 /// many comparisons that it would be too large for a slow link.
 const KEYS_MIN: u64 = 200;
 
+/// Repeatedly uses a foreign lease, and exceeds the budget once.
 pub(super) async fn send_forbidden_requests(ctx: Rc<ActorContext>) {
     let mut has_exceeded = false;
     loop {
         ctx.sleep(ctx.below(1_000_000)).await;
+        // The cluster rejects these requests from cluster version 5.
         if ctx.checks().truth.budgets_after.is_some() {
             use_foreign_lease(&ctx).await;
             has_exceeded = has_exceeded || exceed_budget(&ctx).await;
@@ -47,6 +50,7 @@ async fn use_foreign_lease(ctx: &ActorContext) {
 /// Sends a transaction that compares more rows than its budget allows. It uses keys that are never
 /// deleted. Returns false if there are not enough such keys yet.
 async fn exceed_budget(ctx: &ActorContext) -> bool {
+    // The key-value clients write their unique keys under this prefix.
     let keys = KeyRange::prefix("c");
     let mut read = RangeRead::new(keys.clone());
     read.detail = Detail::Count;

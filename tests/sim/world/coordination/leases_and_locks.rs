@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 const LOCK_NAME: &[u8] = b"x/m";
 
-/// A granted lease. Its holder considers it valid until the real time `valid_until`.
+/// A granted lease. Its holder considers it valid until the simulation time `valid_until`.
 struct HeldLease<'a> {
     ctx: &'a ActorContext,
     id: LeaseId,
@@ -22,13 +22,13 @@ struct HeldLease<'a> {
 }
 
 impl HeldLease<'_> {
+    /// Grants a lease with a TTL of 2 to 4 seconds. The client chooses the id, which is negative
+    /// because ids that the cluster assigns are positive.
     async fn grant(ctx: &ActorContext) -> HeldLease<'_> {
         let (id, ttl_seconds) = (LeaseId(-ctx.unique_number().cast_signed()), 2 + ctx.below(3));
         ctx.checks().leases.asked(id, ttl_seconds);
-        let (request, sent) = (
-            Request::GrantLease { id: Some(id), ttl_seconds, note: String::new() },
-            ctx.stamp_request(),
-        );
+        let request = Request::GrantLease { id: Some(id), ttl_seconds, note: String::new() };
+        let sent = ctx.stamp_request();
         let response = ctx.write(&request).await;
         let Ok(Response::Lease(_)) = response else { unexpected(&request, &response) };
         ctx.checks().leases.acknowledged(id, sent);
@@ -41,11 +41,12 @@ impl HeldLease<'_> {
     /// version does not support that.
     async fn grant_and_join_lock(
         ctx: &ActorContext,
-        holders: u64,
+        holders_max: u64,
     ) -> Option<(HeldLease<'_>, TxnResult)> {
         let (id, ttl_seconds) = (LeaseId(-ctx.unique_number().cast_signed()), 2 + ctx.below(3));
         ctx.checks().leases.asked(id, ttl_seconds);
-        let request = Request::contend(Contender::among(LOCK_NAME, id, holders), ttl_seconds, "");
+        let request =
+            Request::contend(Contender::among(LOCK_NAME, id, holders_max), ttl_seconds, "");
         let (request_id, sent) = (format!("w{}", ctx.unique_number()), ctx.stamp_request());
         let joined = loop {
             match ctx.try_once(&request, Some(&request_id)).await {
@@ -95,7 +96,8 @@ impl HeldLease<'_> {
 
     async fn revoke(&self) {
         self.ctx.checks().leases.revoking(self.id);
-        let _may_have_ended = self.ctx.write(&Request::RevokeLease(self.id)).await;
+        // Ignore a refusal, because the lease may have expired already.
+        let _ = self.ctx.write(&Request::RevokeLease(self.id)).await;
     }
 
     /// Runs a transaction. Returns `None` if the lease no longer exists.
@@ -125,14 +127,17 @@ pub(super) async fn hold_leases(ctx: Rc<ActorContext>) {
         if ctx.per_mille(300) {
             lease.revoke().await;
         }
+        // Wait until the lease has ended.
         let show = Request::ShowLease { id: lease.id, keys: false };
         while ctx.retry(&show, None).await.is_ok() {
             ctx.sleep(300_000).await;
         }
         ctx.checks().leases.refused(lease.id);
         let read = lease.txn(Txn::of(vec![Op::get(&leased), Op::get(&detached)])).await;
-        let count =
-            |result: &OpResult| if let OpResult::Get(found) = result { found.count } else { 9 };
+        // Any result other than a read yields a count that fails the comparison below.
+        let count = |result: &OpResult| {
+            if let OpResult::Get(found) = result { found.count } else { u64::MAX }
+        };
         let counts: Vec<u64> =
             read.iter().flat_map(|txn| txn.results.iter().flatten()).map(count).collect();
         if counts != [0, 1] {
@@ -170,27 +175,28 @@ pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
             .row_at(second_key.as_bytes(), truth.revision)
             .is_some_and(|row| row.lease == Some(id));
         if has_second_key && !exists {
-            violated("leases", &format!("{id} has ended, and left the key that joined it"));
+            violated("leases", &format!("{id} has ended, but its second key remains"));
         }
+        // Revisions after `budgets_after` were written at cluster version 5 or later.
         if is_applied
             && !attaches_second_key
             && truth.budgets_after.is_some_and(|after| revision > after)
         {
             if exists {
-                violated("leases", &format!("{id} was made by a put, and outlives its key"));
+                violated("leases", &format!("{id} was created by a put, and outlives its key"));
             }
             checks.count("leases that ended empty", 1);
         }
     }
 }
 
-/// Repeatedly acquires a lock that allows up to `holders` holders.
-pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders: u64) {
+/// Repeatedly acquires a lock that allows up to `holders_max` holders.
+pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders_max: u64) {
     loop {
         // Sometimes act like an older client, which grants the lease and joins the queue in
         // separate requests.
         let combined = if ctx.per_mille(700) {
-            HeldLease::grant_and_join_lock(&ctx, holders).await
+            HeldLease::grant_and_join_lock(&ctx, holders_max).await
         } else {
             None
         };
@@ -198,14 +204,15 @@ pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders: u64) {
             Some((lease, joined)) => (lease, Some(joined)),
             None => (HeldLease::grant(&ctx).await, None),
         };
-        let mut contender = Contender::among(LOCK_NAME, lease.id, holders);
+        let mut contender = Contender::among(LOCK_NAME, lease.id, holders_max);
         // Sometimes stop renewing while waiting, so that the lease expires.
         let renews = ctx.per_mille(800);
         if let Some(token) = wait_for_lock(&mut lease, &mut contender, joined, renews).await
             && lease.is_valid()
         {
-            ctx.checks().locks.acquired(token, holders, (ctx.now.get(), lease.valid_until));
+            ctx.checks().locks.acquired(token, holders_max, (ctx.now.get(), lease.valid_until));
             ctx.checks().count("locks", 1);
+            // Hold the lock for a few renewals.
             for _ in 0..ctx.below(3) {
                 ctx.sleep(ctx.below(200_000)).await;
                 let valid_until = lease.valid_until;
@@ -220,6 +227,7 @@ pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders: u64) {
             if ctx.per_mille(150) {
                 continue;
             }
+            // The client stops using the lock before it releases it.
             ctx.checks().locks.holds_until(token, 0);
         }
         lease.revoke().await;
@@ -240,6 +248,8 @@ async fn wait_for_lock(
         None => lease.txn(contender.join()).await?,
     };
     loop {
+        // `judge` finds the client's position in the lock's queue, and `look` reads the queue
+        // again.
         match contender.judge(&result) {
             Standing::Holds(token) => {
                 Locks::granted(&ctx.checks().truth, contender.key(), token, result.revision);
@@ -247,15 +257,15 @@ async fn wait_for_lock(
             }
             Standing::Gone => return None,
             Standing::Unknown => {}
+            // Watch the keys whose change may free the lock.
             Standing::Waits(keys) if renews => {
                 let (watcher, from) = (ctx.unique_number(), Position::at(result.revision + 1));
-                poll_watch(
-                    ctx,
-                    &mut Poll { watcher, keys, from, previous: false, wait_millis: WAIT_MILLIS },
-                )
-                .await;
+                let mut poll =
+                    Poll { watcher, keys, from, previous: false, wait_millis: WAIT_MILLIS };
+                poll_watch(ctx, &mut poll).await;
                 lease.renew().await;
             }
+            // Sleep for 1.2 times the TTL, so that the lease expires.
             Standing::Waits(_) => ctx.sleep(lease.ttl_seconds * 1_200_000).await,
         }
         result = lease.txn(contender.look()).await?;

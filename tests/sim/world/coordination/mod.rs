@@ -1,7 +1,9 @@
 //! Simulated clients for transactions, watches, leases and locks, which need cluster version 4.
 //!
 //! Each client, called an *actor*, is an `async` function that the simulator polls. The actor and
-//! the simulator exchange requests and responses through a shared [`ActorContext`].
+//! the simulator exchange requests and responses through a shared [`ActorContext`]. The actors
+//! report their responses to the checks, which compare them with `truth`, a model of the store's
+//! history.
 
 mod forbidden_requests;
 mod leases_and_locks;
@@ -16,7 +18,7 @@ use crate::checks::{Machine, violated};
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
 use paxos_ssh::client::KeyRange;
-use paxos_ssh::internal::node::{Asked, CallResult, Event};
+use paxos_ssh::internal::node::CallResult;
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::store::outcome::{Outcome, Refusal};
 use paxos_ssh::store::request::{Request, Response};
@@ -37,30 +39,36 @@ const SWITCH_NODE_PER_MILLE: u64 = 100;
 /// The state shared between an actor and the simulator.
 pub struct ActorContext {
     id: u64,
+    /// The user as whom the actor sends requests.
     caller: RefCell<Caller>,
     /// The actor's request timeout, or `None` for the default.
     timeout: Cell<Option<Duration>>,
     random: RefCell<Random>,
     checks: Rc<RefCell<Coordination>>,
-    /// The real time in microseconds. `min_revision` is the highest revision that any client has
-    /// received.
+    /// The simulation time in microseconds.
     now: Cell<u64>,
+    /// The highest revision that any client has received. A later request must see at least this
+    /// revision.
     min_revision: Rc<Cell<u64>>,
-    /// The speed of the fastest clock, in nanoseconds per real microsecond.
+    /// The highest possible speed of a node's clock, where 1000 means no drift.
     fastest_clock_rate: u64,
+    /// Set at the end of the simulation, for actors that finish by themselves.
     is_stopping: Cell<bool>,
     wakes_at: Cell<u64>,
     last_number: Cell<u64>,
+    /// The request that the simulator is to send next, with its request id.
     request: RefCell<Option<(Request, Option<String>)>>,
     /// The response. `Some(None)` means that the attempt failed or that its outcome is unknown.
     response: RefCell<Option<Option<CallResult>>>,
 }
 
 impl ActorContext {
+    /// Returns a random number in `0..bound`.
     fn below(&self, bound: u64) -> u64 {
         self.random.borrow_mut().below(bound)
     }
 
+    /// Returns true with a probability of `chance` in 1000.
     fn per_mille(&self, chance: u64) -> bool {
         self.below(1_000) < chance
     }
@@ -75,6 +83,8 @@ impl ActorContext {
         self.last_number.get() * 100 + self.id
     }
 
+    /// Returns the current time and slot, which the lease checks need for a request that is about
+    /// to be sent.
     fn stamp_request(&self) -> Sent {
         Sent { micros: self.now.get(), slot: self.checks().leases.slot }
     }
@@ -120,20 +130,30 @@ impl ActorContext {
         }
     }
 
+    /// Sends a write with a new request id, and retries until the store responds.
     async fn write(&self, request: &Request) -> Result<Response, Refusal> {
         self.retry(request, Some(&format!("w{}", self.unique_number()))).await
     }
 }
 
+/// Fails the simulation because of a response that the request must not get.
 fn unexpected(request: &Request, response: &Result<Response, Refusal>) -> ! {
-    violated("coordination", &format!("{request:?} was answered {response:?}"));
+    violated("coordination", &format!("{request:?} got the response {response:?}"));
+}
+
+/// What happens to an actor at the end of the simulation.
+#[derive(Clone, Copy, PartialEq)]
+enum AtEnd {
+    Cancel,
+    /// The simulation waits until the actor has finished.
+    Await,
 }
 
 struct Actor {
     ctx: Rc<ActorContext>,
     future: Pin<Box<dyn Future<Output = ()>>>,
-    /// Whether the simulation must wait for this actor to finish.
-    is_awaited: bool,
+    at_end: AtEnd,
+    /// The node that the actor uses. With `None`, the next request goes to a random node.
     machine: Option<Machine>,
     /// The attempt in progress, and its deadline.
     in_flight: Option<(Pending<CallResult>, u64)>,
@@ -148,34 +168,34 @@ pub struct Actors {
 
 impl World {
     /// Starts the actors that the simulation's parameters specify.
-    pub(super) fn add_actors(&mut self) {
+    pub fn add_actors(&mut self) {
         let load = self.params.coordination;
         for _ in 0..load.transaction_clients {
-            self.add_actor(false, transactions::run_transactions);
+            self.add_actor(AtEnd::Cancel, transactions::run_transactions);
         }
         for _ in 0..load.watchers {
-            self.add_actor(true, watchers::watch);
+            self.add_actor(AtEnd::Await, watchers::watch);
         }
         for _ in 0..load.replaying_watchers {
-            self.add_actor(false, watchers::compact_and_watch);
+            self.add_actor(AtEnd::Cancel, watchers::compact_and_watch);
         }
         for _ in 0..load.impatient_readers {
-            self.add_actor(false, transactions::read_impatiently);
+            self.add_actor(AtEnd::Cancel, transactions::read_impatiently);
         }
         for _ in 0..load.undo_clients {
-            self.add_actor(false, undo::undo_recent_changes);
+            self.add_actor(AtEnd::Cancel, undo::undo_recent_changes);
         }
         for _ in 0..load.forbidden_clients {
-            self.add_actor(false, forbidden_requests::send_forbidden_requests);
+            self.add_actor(AtEnd::Cancel, forbidden_requests::send_forbidden_requests);
         }
         for _ in 0..load.lease_holders {
-            self.add_actor(false, leases_and_locks::hold_leases);
+            self.add_actor(AtEnd::Cancel, leases_and_locks::hold_leases);
         }
         for _ in 0..load.ttl_writers {
-            self.add_actor(false, leases_and_locks::put_keys_with_ttl);
+            self.add_actor(AtEnd::Cancel, leases_and_locks::put_keys_with_ttl);
         }
         for _ in 0..load.lock_contenders {
-            self.add_actor(false, move |ctx| {
+            self.add_actor(AtEnd::Cancel, move |ctx| {
                 leases_and_locks::contend_for_lock(ctx, load.lock_holders_max)
             });
         }
@@ -185,20 +205,20 @@ impl World {
     /// permission checks on leases.
     fn add_actor<F: Future<Output = ()> + 'static>(
         &mut self,
-        is_awaited: bool,
-        future: impl FnOnce(Rc<ActorContext>) -> F,
+        at_end: AtEnd,
+        start: impl FnOnce(Rc<ActorContext>) -> F,
     ) {
-        let (name, own_keys) =
-            (format!("actor{}", self.actors.all.len() + 1), [KeyRange::prefix(ROOT)]);
+        let name = format!("actor{}", self.actors.all.len() + 1);
+        let own_keys = [KeyRange::prefix(ROOT)];
         let caller = Caller::new(&name, self.random.per_mille(500).then_some(&own_keys));
-        self.add_actor_as(caller, is_awaited, future);
+        self.add_actor_as(caller, at_end, start);
     }
 
     fn add_actor_as<F: Future<Output = ()> + 'static>(
         &mut self,
         caller: Caller,
-        is_awaited: bool,
-        future: impl FnOnce(Rc<ActorContext>) -> F,
+        at_end: AtEnd,
+        start: impl FnOnce(Rc<ActorContext>) -> F,
     ) {
         let index = self.actors.all.len();
         let ctx = Rc::new(ActorContext {
@@ -216,29 +236,28 @@ impl World {
             request: RefCell::default(),
             response: RefCell::default(),
         });
-        let future = Box::pin(future(Rc::clone(&ctx)));
-        self.actors.all.push(Some(Actor {
-            ctx,
-            future,
-            is_awaited,
-            machine: None,
-            in_flight: None,
-        }));
+        let future = Box::pin(start(Rc::clone(&ctx)));
+        let actor = Actor { ctx, future, at_end, machine: None, in_flight: None };
+        self.actors.all.push(Some(actor));
         self.schedule(1_000, Action::ActorStep(index));
     }
 
-    pub(super) fn step_actor(&mut self, index: usize) {
+    /// Passes any response to the actor, runs the actor until it waits again, and sends its next
+    /// request.
+    pub fn step_actor(&mut self, index: usize) {
         let Some(mut actor) = self.actors.all[index].take() else { return };
         let (ctx, now) = (Rc::clone(&actor.ctx), self.now_micros());
         ctx.now.set(now);
         ctx.min_revision.set(ctx.min_revision.get().max(self.checks.acknowledged.revision()));
         if let Some((pending, _)) =
-            actor.in_flight.take_if(|(pending, until)| pending.is_over() || now > *until)
+            actor.in_flight.take_if(|(pending, until)| pending.is_finished() || now > *until)
         {
             let response = pending.take().and_then(Result::ok);
-            actor
-                .machine
-                .take_if(|_| response.is_none() || self.random.per_mille(SWITCH_NODE_PER_MILLE));
+            // Switch to another node after a failure, and occasionally after a success.
+            let switches = |_: &mut Machine| {
+                response.is_none() || self.random.per_mille(SWITCH_NODE_PER_MILLE)
+            };
+            actor.machine.take_if(switches);
             ctx.response.replace(Some(response));
         }
         if actor.in_flight.is_none() && ctx.request.borrow().is_none() {
@@ -266,46 +285,17 @@ impl World {
         self.schedule(pause.max(ctx.wakes_at.get().saturating_sub(now)), Action::ActorStep(index));
     }
 
-    /// Sends a request of a client that may write all keys.
-    pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<CallResult> {
-        self.send_request_as(
-            Caller::new("client", None),
-            to,
-            request,
-            None,
-            self.default_deadline(to),
-        )
-    }
-
-    /// Sends a request as `caller`. The deadline refers to the receiving node's clock.
-    pub fn send_request_as(
-        &mut self,
-        caller: Caller,
-        to: Machine,
-        request: Request,
-        request_id: Option<String>,
-        deadline: Duration,
-    ) -> Pending<CallResult> {
-        self.checks.validity.requested(&request);
-        let (pending, reply) = Pending::new();
-        self.deliver_event(
-            to,
-            Event::Request(Asked { caller, request, request_id, deadline, reply }),
-        );
-        pending
-    }
-
     /// Stops all actors, so that no lease is renewed any more. Watchers first read their remaining
     /// events.
     pub fn stop_actors(&mut self) {
         for entry in &mut self.actors.all {
-            entry.take_if(|actor| !actor.is_awaited);
+            entry.take_if(|actor| actor.at_end == AtEnd::Cancel);
             entry.iter().for_each(|actor| actor.ctx.is_stopping.set(true));
         }
     }
 
-    /// Whether watchers have all events, and no lease is left.
-    pub(super) fn have_actors_and_leases_ended(&self) -> bool {
+    /// Returns whether the watchers have all events, and no lease is left.
+    pub fn have_actors_and_leases_ended(&self) -> bool {
         self.actors.all.iter().all(Option::is_none)
             && self.checks.coordination.borrow().leases.are_all_gone()
     }

@@ -12,6 +12,7 @@ use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 use std::time::Duration;
 
+/// The names of the shared keys. Some are prefixes of others, so that ranges overlap.
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 
 /// The maximum age of a historical read, in revisions.
@@ -24,6 +25,7 @@ fn shared_key(name: &str) -> Bytes {
     format!("{SHARED}{name}").into()
 }
 
+/// Generates a random key, prefix or range among the shared keys.
 pub(super) fn draw_range(ctx: &ActorContext) -> KeyRange {
     let key = || shared_key(KEYS[ctx.below(KEYS.len() as u64) as usize]);
     match ctx.below(6) {
@@ -37,18 +39,20 @@ pub(super) fn draw_range(ctx: &ActorContext) -> KeyRange {
 /// Generates one random transaction.
 struct TxnGenerator<'a> {
     ctx: &'a ActorContext,
-    /// The range of revisions that the transaction may read.
+    /// The lowest and the highest revision that the transaction may read.
     readable: (u64, u64),
     /// The oldest revision that the transaction reads.
     oldest_read: Option<u64>,
 }
 
 impl TxnGenerator<'_> {
+    /// Returns a random recent revision that the transaction may read.
     fn recent_revision(&self) -> u64 {
         self.readable.1.saturating_sub(self.ctx.below(PAST_REVISIONS)).max(self.readable.0)
     }
 
-    /// Generates a transaction that modifies only keys in `unmodified`, each at most once.
+    /// Generates a transaction that modifies only keys in `unmodified`, each at most once, and
+    /// removes those keys from the list. `depth` limits the nesting.
     fn txn(&mut self, unmodified: &mut Vec<Bytes>, depth: u64) -> Txn {
         let compares = (0..self.ctx.below(3)).map(|_| self.compare()).collect();
         let mut unmodified_otherwise = unmodified.clone();
@@ -118,10 +122,11 @@ pub(super) async fn current_revision(ctx: &ActorContext) -> u64 {
     let request = Request::txn(Txn::default());
     match ctx.retry(&request, None).await {
         Ok(Response::Txn(result)) => result.revision,
-        unmodified_otherwise => unexpected(&request, &unmodified_otherwise),
+        other => unexpected(&request, &other),
     }
 }
 
+/// Runs random transactions, and checks each result against the model of the store.
 pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
     let first = current_revision(&ctx).await;
     // Half of the clients number their writes within a session, as the Rust client does.
@@ -133,10 +138,12 @@ pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
         let mut generator =
             TxnGenerator { ctx: &ctx, readable: (first, min_revision), oldest_read: None };
         let mut txn = generator.txn(&mut KEYS.map(shared_key).to_vec(), 2);
+        // A request id of this form carries the session and the sequence number.
         let id = match has_session {
             true => format!("session-{nonce:032x}-{sequence}-{sequence}"),
             false => format!("t{}", ctx.unique_number()),
         };
+        // Start each session with a transaction that is certain to be a write.
         if has_session && sequence == 0 {
             (txn, generator.oldest_read) = (Txn::of(vec![Op::delete(shared_key("c"))]), None);
         }
@@ -149,10 +156,10 @@ pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
                 checks.count("transactions", 1);
             }
             (Err(Refusal::Compacted { .. }), Some(oldest_read)) => {
-                ctx.checks().truth.is_compacted("transactions", oldest_read);
+                ctx.checks().truth.check_compacted("transactions", oldest_read);
             }
             (Err(Refusal::NoSession), _) => (nonce, sequence) = (ctx.unique_number(), 0),
-            (unmodified_otherwise, _) => unexpected(&request, &unmodified_otherwise),
+            (other, _) => unexpected(&request, &other),
         }
         if compacts && ctx.per_mille(50) {
             compact(&ctx, generator.recent_revision()).await;
@@ -177,7 +184,7 @@ pub(super) async fn read_impatiently(ctx: Rc<ActorContext>) {
                 checks.count("impatient reads", 1);
             }
             None | Some(Err(Refusal::Version(_))) => {}
-            Some(unmodified_otherwise) => unexpected(&request, &unmodified_otherwise),
+            Some(other) => unexpected(&request, &other),
         }
     }
 }
@@ -188,7 +195,7 @@ pub(super) async fn compact(ctx: &ActorContext, revision: u64) {
         let mut read = RangeRead::new(KeyRange::Prefix(shared_key("")));
         read.revision = Some(revision);
         if ctx.retry(&Request::txn(Txn::of(vec![Op::Get(read)])), None).await.is_err() {
-            ctx.checks().truth.is_compacted("transactions", revision);
+            ctx.checks().truth.check_compacted("transactions", revision);
         }
         ctx.checks().count("compactions", 1);
     }

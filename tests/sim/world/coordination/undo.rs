@@ -1,4 +1,8 @@
 //! Simulated clients that undo recent changes to shared keys while other clients write those keys.
+//!
+//! They use the product's `Undo`, which reads the change history and plans transactions that
+//! restore the earlier values. Such a transaction must never overwrite a write that happened after
+//! the planning.
 
 use super::transactions::current_revision;
 use super::{ActorContext, unexpected};
@@ -31,6 +35,7 @@ async fn read_history_page(ctx: &ActorContext, lookback: &Lookback) -> Option<Ch
     }
 }
 
+/// Reads the history that `goal` needs. Returns `None` if a part of it has been compacted.
 async fn plan_undo(ctx: &ActorContext, goal: Goal) -> Option<(Undo, SeenRevisions)> {
     let (mut undo, mut seen) = (Undo::new(goal, SHARED.into()), SeenRevisions::new());
     while let Some(lookback) = undo.read() {
@@ -51,11 +56,12 @@ async fn check_undo(ctx: &ActorContext, revision: u64, seen: &SeenRevisions) {
     {
         let replaced = change.previous.as_ref().map(|item| item.revision);
         if *change.user == format!("actor{}", ctx.id) && seen.get(&change.key) != Some(&replaced) {
-            violated("undo", &format!("it has overwritten a write that it never saw: {change:?}"));
+            violated("undo", &format!("an undo overwrote a newer write: {change:?}"));
         }
     }
 }
 
+/// Repeatedly undoes one recent revision, or all changes since a recent revision.
 pub(super) async fn undo_recent_changes(ctx: Rc<ActorContext>) {
     ctx.checks().transactions.has_undoers = true;
     loop {
@@ -66,6 +72,7 @@ pub(super) async fn undo_recent_changes(ctx: Rc<ActorContext>) {
         let Some((undo, seen)) = (if is_known { plan_undo(&ctx, goal).await } else { None }) else {
             continue;
         };
+        // Each part is one transaction. If it fails, retry it without the keys that have changed.
         for mut part in undo.parts() {
             while !part.0.is_empty() {
                 let request = Request::txn(part.txn());

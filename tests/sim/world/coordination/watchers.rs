@@ -9,8 +9,10 @@ use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 
+/// How long a node may hold a poll while there are no events.
 pub(super) const WAIT_MILLIS: u64 = 300;
 
+/// Watches a range of keys. At the end of the simulation, it continues until it has all events.
 pub(super) async fn watch(ctx: Rc<ActorContext>) {
     let from = Position::at(current_revision(&ctx).await + 1);
     let keys = if ctx.per_mille(400) { KeyRange::prefix(ROOT) } else { draw_range(&ctx) };
@@ -57,7 +59,7 @@ pub(super) async fn poll_watch(ctx: &ActorContext, poll: &mut Poll) -> bool {
             true
         }
         Err(Refusal::Compacted { oldest }) => {
-            ctx.checks().truth.is_compacted("watches", poll.from.revision);
+            ctx.checks().truth.check_compacted("watches", poll.from.revision);
             poll.from = Position::at(oldest);
             false
         }

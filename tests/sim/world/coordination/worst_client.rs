@@ -4,7 +4,7 @@
 //! The worst client may write only under its own prefix. Each of its connections repeats one kind
 //! of request as soon as the previous request completes or times out.
 
-use super::{ActorContext, unexpected};
+use super::{ActorContext, AtEnd, unexpected};
 use crate::checks::violated;
 use crate::world::World;
 use paxos_ssh::client::{
@@ -41,7 +41,7 @@ const TIMEOUT_MILLIS: [u64; 3] = [200, 2_000, 60_000];
 /// limits.
 pub(super) const TXN_WIDTH: usize = 42;
 
-/// Returns a new connection for a user who may write only keys under `NAME/`.
+/// Returns the identity of a new connection, for a user who may write only keys under `NAME/`.
 pub fn restricted_user(name: &str) -> Caller {
     Caller::new(name, Some(&[KeyRange::prefix(format!("{name}/"))]))
 }
@@ -58,9 +58,8 @@ pub(super) fn nested_txn(mut operations: Vec<Op>) -> Request {
 
 /// Builds a request that writes `count` keys with empty values under `prefix`.
 pub fn put_keys(prefix: &str, count: usize, lease: Attach) -> Request {
-    nested_txn(
-        (0..count).map(|index| Op::put_with(format!("{prefix}{index}"), "", lease)).collect(),
-    )
+    let put = |index| Op::put_with(format!("{prefix}{index}"), "", lease);
+    nested_txn((0..count).map(put).collect())
 }
 
 /// Returns the requests that create the keys for [`compare_up_to_budget`], [`rewrite_values`] and
@@ -86,11 +85,12 @@ pub fn compare_up_to_budget(extra: usize, last: Op) -> Request {
 /// Builds a request of a few hundred bytes that adds a mebibyte to the revision history, by
 /// rewriting keys with their current values.
 pub fn rewrite_values() -> Request {
-    let keep = |index| {
+    let rewrite = |index| {
         let key = format!("worst/kept/{index}").into();
+        // A put without a value keeps the current value.
         Op::Put { key, value: None, lease: Attach::None, previous: false }
     };
-    nested_txn((0..REWRITTEN_KEYS).map(keep).collect())
+    nested_txn((0..REWRITTEN_KEYS).map(rewrite).collect())
 }
 
 /// Sends a request in a loop. Each response must satisfy `is_expected`, and is counted under
@@ -113,6 +113,7 @@ async fn repeat(
     }
 }
 
+/// Repeatedly creates many keys, and deletes them in one request.
 async fn delete_ranges(ctx: Rc<ActorContext>) {
     let prefix = "worst/deleted/";
     let requests = [
@@ -128,21 +129,20 @@ async fn delete_ranges(ctx: Rc<ActorContext>) {
 
 /// Repeatedly creates a lease with many keys, and revokes it unless it expires first.
 async fn revoke_large_leases(ctx: Rc<ActorContext>) {
-    let put_keys = put_keys("worst/leased/", DELETED_KEYS, Attach::Lease(OWN_LEASE));
+    let attach_keys = put_keys("worst/leased/", DELETED_KEYS, Attach::Lease(OWN_LEASE));
     loop {
         let ttl_seconds = 4 + ctx.below(10);
-        ctx.try_once(
-            &Request::GrantLease { id: Some(OWN_LEASE), ttl_seconds, note: String::new() },
-            None,
-        )
-        .await;
-        ctx.try_once(&put_keys, None).await;
+        let grant = Request::GrantLease { id: Some(OWN_LEASE), ttl_seconds, note: String::new() };
+        ctx.try_once(&grant, None).await;
+        ctx.try_once(&attach_keys, None).await;
         if ctx.try_once(&Request::RevokeLease(OWN_LEASE), None).await.is_some() {
             ctx.checks().count("revocations of large leases", 1);
         }
     }
 }
 
+/// Repeatedly tries to revoke, renew or attach a key to other users' leases, which must be
+/// rejected.
 async fn use_foreign_leases(ctx: Rc<ActorContext>, leases: Vec<LeaseId>) {
     loop {
         let id = leases[ctx.below(leases.len() as u64) as usize];
@@ -154,7 +154,7 @@ async fn use_foreign_leases(ctx: Rc<ActorContext>, leases: Vec<LeaseId>) {
         match ctx.try_once(&request, None).await {
             Some(Err(Refusal::ForeignLease(_))) => ctx.checks().count("guessed leases", 1),
             Some(response) => {
-                violated("leases", &format!("a stranger's {request:?} got {response:?}"))
+                violated("leases", &format!("another user's {request:?} got {response:?}"))
             }
             None => {}
         }
@@ -184,7 +184,7 @@ async fn renew(ctx: Rc<ActorContext>, id: LeaseId) {
 impl World {
     /// Starts a client that renews the lease `id` as the user `name`.
     pub fn add_lease_holder(&mut self, name: &str, id: LeaseId) {
-        self.add_actor_as(restricted_user(name), false, |ctx| renew(ctx, id));
+        self.add_actor_as(restricted_user(name), AtEnd::Cancel, |ctx| renew(ctx, id));
     }
 
     /// Starts the worst client, which needs the keys from [`setup_requests`]. It also tries to use
@@ -198,24 +198,21 @@ impl World {
             // Swarm testing: each seed omits some kinds of request and sends more of others.
             for _ in 0..self.random.below(4) {
                 let request = request.clone();
-                self.add_actor_as(restricted_user(WORST_USER), false, |ctx| {
+                self.add_actor_as(restricted_user(WORST_USER), AtEnd::Cancel, |ctx| {
                     repeat(ctx, name, request, is_expected)
                 });
             }
         };
-        add(
-            "writes at the budget",
-            compare_up_to_budget(0, write.clone()),
-            Result::is_ok as fn(&_) -> bool,
-        );
-        add("reads at the budget", compare_up_to_budget(0, read.clone()), Result::is_ok);
+        let is_ok = Result::is_ok as fn(&_) -> bool;
+        add("writes at the budget", compare_up_to_budget(0, write.clone()), is_ok);
+        add("reads at the budget", compare_up_to_budget(0, read.clone()), is_ok);
         add("writes over the budget", compare_up_to_budget(1, write), is_refused);
         add("reads over the budget", compare_up_to_budget(1, read), is_refused);
-        add("writes of kept values", rewrite_values(), Result::is_ok);
-        add("sorted reads", nested_txn(vec![Op::Get(sorted)]), Result::is_ok);
-        self.add_actor_as(restricted_user(WORST_USER), false, delete_ranges);
-        self.add_actor_as(restricted_user(WORST_USER), false, revoke_large_leases);
-        self.add_actor_as(restricted_user(WORST_USER), false, |ctx| {
+        add("writes of kept values", rewrite_values(), is_ok);
+        add("sorted reads", nested_txn(vec![Op::Get(sorted)]), is_ok);
+        self.add_actor_as(restricted_user(WORST_USER), AtEnd::Cancel, delete_ranges);
+        self.add_actor_as(restricted_user(WORST_USER), AtEnd::Cancel, revoke_large_leases);
+        self.add_actor_as(restricted_user(WORST_USER), AtEnd::Cancel, |ctx| {
             use_foreign_leases(ctx, leases)
         });
     }

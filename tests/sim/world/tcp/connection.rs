@@ -1,4 +1,4 @@
-//! The life cycle of one connection: keepalives, disconnects and redials. It mirrors `link.rs` and
+//! The states of one connection: keepalives, disconnects and redials. It mirrors `link.rs` and
 //! `dial.rs` in `src/protocol/transport/peers`.
 
 use super::lane::{Packet, Receiver, Sender};
@@ -13,7 +13,8 @@ use paxos_ssh::transport::settings::Settings;
 const HANDSHAKE: [(u64, u64); 8] =
     [(1, 1), (600, 600), (1_250, 1_700), (60, 60), (700, 40), (60, 60), (80, 40), (120, 120)];
 
-/// The round trips of the login. The greeting after them has a timeout of its own.
+/// The number of round trips of the SSH login. The nodes' greeting after the login has its own
+/// timeout.
 const LOGIN_ROUNDS: usize = 5;
 
 /// The delay before a lost packet of the handshake is sent again.
@@ -27,9 +28,20 @@ const BREAKS_RESET_MICROS: u64 = 15_000_000;
 
 #[derive(Clone, Copy)]
 enum State {
-    Open { silent_since: u64, unanswered_keepalives: usize },
-    Closed { until: u64 },
-    Dialling { round: usize, next: u64, deadline: u64 },
+    Open {
+        silent_since: u64,
+        unanswered_keepalives: usize,
+    },
+    /// The next dial starts at the time `until`.
+    Closed {
+        until: u64,
+    },
+    /// The round trip with the index `round` in `HANDSHAKE` is due at the time `next`.
+    Dialling {
+        round: usize,
+        next: u64,
+        deadline: u64,
+    },
 }
 
 /// The state of the process at the other end.
@@ -40,12 +52,14 @@ pub(super) enum Process {
     Exited,
 }
 
+/// A change of state that the node is informed of.
 pub(super) enum Change {
     Opened,
     Broke { refused: bool },
 }
 
-/// The data that is lost when a connection breaks.
+/// The state of an open connection, which is lost when the connection breaks. `requests` carries
+/// data from the node that dialled, and `responses` carries data back to it.
 #[derive(Default)]
 pub(super) struct Stream {
     pub(super) sender: Sender,
@@ -63,7 +77,8 @@ pub(super) struct Connection {
     state: State,
     failed_dials: u32,
     /// The number of recent disconnects, and the time of the last.
-    breaks: (u8, u64),
+    recent_breaks: u8,
+    last_break_at: u64,
 }
 
 impl Connection {
@@ -72,15 +87,25 @@ impl Connection {
         let open = State::Open { silent_since: 0, unanswered_keepalives: 0 };
         let state = if lane == Lane::Snapshots { State::Closed { until: 0 } } else { open };
         let stream = Stream::default();
-        Connection { link, lane, epoch: 0, stream, state, failed_dials: 0, breaks: (0, 0) }
+        Connection {
+            link,
+            lane,
+            epoch: 0,
+            stream,
+            state,
+            failed_dials: 0,
+            recent_breaks: 0,
+            last_break_at: 0,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
         matches!(self.state, State::Open { .. })
     }
 
+    /// Returns the number of recent disconnects.
     pub(super) fn breaks(&self, now: u64) -> u8 {
-        if now < self.breaks.1 + BREAKS_RESET_MICROS { self.breaks.0 } else { 0 }
+        if now < self.last_break_at + BREAKS_RESET_MICROS { self.recent_breaks } else { 0 }
     }
 
     /// Restarts the keepalive timer, because the peer has responded.
@@ -154,7 +179,8 @@ impl Connection {
             let Some(&(request, response)) = HANDSHAKE.get(*round) else {
                 let is_immediate = std::mem::take(&mut self.failed_dials) < IMMEDIATE_DIALS;
                 if is_immediate && self.lane != Lane::Snapshots {
-                    self.breaks = (self.breaks(now).saturating_add(1), now);
+                    self.recent_breaks = self.breaks(now).saturating_add(1);
+                    self.last_break_at = now;
                 }
                 self.reset_keepalive(now);
                 return Some(Change::Opened);

@@ -1,7 +1,13 @@
-//! What the transport does on an open connection. This is the only file that knows about receipts.
+//! The sending and the receiving end of an open connection: the send queue, SSH flow control, and
+//! receipts.
 //!
-//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/protocol/transport/peers`.
-//! [`Receiver`] mirrors the counters in `src/server/node/runtime/links.rs`. Keep them in step.
+//! A *receipt* is an acknowledgement that the sender requests after some data. From receipts, a
+//! node learns whether its messages are getting through. The results are published to the driver in
+//! a `BulkLane`, which is a set of counters for one peer.
+//!
+//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/protocol/transport/peers`,
+//! which explain the constants. [`Receiver`] mirrors the counters in
+//! `src/server/node/runtime/links.rs`. Keep the model consistent with those files.
 
 use super::socket::Socket;
 use paxos_ssh::internal::wire::PeerMessage;
@@ -11,18 +17,26 @@ use paxos_ssh::transport::settings::{PACKET_BYTES, Settings, WINDOW_BYTES};
 use paxos_ssh::wire::frame::HEADER_BYTES;
 use std::collections::VecDeque;
 
+/// A receipt is requested after this many bytes.
 const RECEIPT_AFTER_BYTES: u64 = PACKET_BYTES as u64;
+/// A large message starts with a packet of this size, which shows the peer early that the message
+/// is on its way.
 const FIRST_BYTES: u64 = 1_024;
+/// An idle bulk lane is tested with a padded request of this size, at the following interval.
 const PROBE_BYTES: u64 = 4_096;
 const PROBE_EVERY_MICROS: u64 = 5_000_000;
+/// The intervals between receipts on the consensus lane: while it carries data, while several
+/// receipts are outstanding, and while it carries little more than heartbeats.
 const BUSY_RECEIPT_MICROS: u64 = 250_000;
 const QUEUED_RECEIPT_MICROS: u64 = 50_000;
 const QUIET_RECEIPT_MICROS: u64 = 2_000_000;
+/// A receipt is overdue after twice the shortest round trip plus this time.
 const OVERDUE_SLACK_MICROS: u64 = 40_000;
 
 /// The header, padding and authentication tag of an SSH packet.
 const SSH_OVERHEAD_BYTES: u64 = 40;
 
+/// A message with its size on the wire.
 pub(super) struct Frame {
     message: PeerMessage,
     bytes: u64,
@@ -30,7 +44,7 @@ pub(super) struct Frame {
 
 /// An SSH packet. The last three kinds travel from the receiver to the sender.
 pub(super) enum Packet {
-    /// A part of a frame. Only the last part carries the frame itself.
+    /// A part of a frame, with its size in bytes. Only the last part carries the frame itself.
     Data(u64, Option<Box<Frame>>),
     ReceiptRequest {
         padding: u64,
@@ -38,6 +52,7 @@ pub(super) enum Packet {
     Keepalive,
     Receipt,
     KeepaliveResponse,
+    /// Allows the sender to send this many more bytes.
     WindowAdjustment(u64),
 }
 
@@ -58,11 +73,13 @@ pub(super) struct Sender {
     /// The queued frames, each with the number of its unwritten bytes.
     outbox: VecDeque<(u64, Box<Frame>)>,
     pub(super) outbox_bytes: u64,
+    /// The sent bytes for which no window adjustment has arrived yet.
     window_used: u64,
     bytes_since_request: u64,
     /// When each outstanding receipt was requested.
     awaited_receipts: VecDeque<u64>,
     last_request_at: u64,
+    /// The shortest time that a receipt has taken.
     quickest_receipt: Option<u64>,
     next_probe: u64,
 }
@@ -136,7 +153,8 @@ impl Sender {
     pub(super) fn read(&mut self, packet: &Packet, lane: Lane, counters: &mut BulkLane, now: u64) {
         match packet {
             Packet::Receipt => {
-                let took = now - self.awaited_receipts.pop_front().expect("it was requested");
+                let took =
+                    now - self.awaited_receipts.pop_front().expect("a receipt was requested");
                 self.quickest_receipt = Some(took.min(self.quickest_receipt.unwrap_or(took)));
                 counters.consensus_receipts += u64::from(lane == Lane::Consensus);
                 counters.receipts += u64::from(lane == Lane::Bulk);
@@ -161,6 +179,7 @@ impl Sender {
 /// The end of a connection at the node that accepted it.
 #[derive(Default)]
 pub(super) struct Receiver {
+    /// The bytes received since the last window adjustment.
     window_used: u64,
 }
 
@@ -186,6 +205,8 @@ impl Receiver {
             Lane::Consensus => {}
             Lane::Snapshots => counters.snapshot_bytes += bytes,
             Lane::Bulk => {
+                // Only Paxos messages count. The kind of a message is known when it is complete, so
+                // subtract the others then.
                 let non_paxos =
                     frame.as_ref().filter(|frame| !matches!(frame.message, PeerMessage::Paxos(_)));
                 counters.received_bytes += bytes;

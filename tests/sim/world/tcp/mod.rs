@@ -1,10 +1,11 @@
 //! A model of the real transport, which replaces `network` if `Params::uses_tcp` is set. Each node
-//! has one TCP connection to each peer for each lane. A connection never reorders or duplicates
-//! messages, and loses them only when it breaks or its queue is full.
+//! has three TCP connections to each peer, called *lanes*: for small consensus messages, for bulk
+//! data, and for snapshots. A connection never reorders or duplicates messages, and loses them only
+//! when it breaks or its queue is full.
 //!
 //! From the bottom up, `paths` is the IP network, `socket` is TCP, `lane` has the send queues and
-//! receipts, and `connection` has keepalives and redials. Processes may pause and exit, but the
-//! model does not support restarts or clones.
+//! acknowledgements, and `connection` has keepalives and redials. Processes may pause and exit, but
+//! the model does not support restarts or clones.
 
 mod connection;
 mod lane;
@@ -30,7 +31,9 @@ const MOVING_MICROS: u64 = 2_000_000;
 /// Identifies one direction of one stream of a connection.
 #[derive(Clone, Copy)]
 pub struct Flow {
+    /// An index into `Tcp::connections`.
     connection: usize,
+    /// The value of `Connection::epoch` when the stream was opened.
     epoch: u64,
     is_response: bool,
 }
@@ -49,6 +52,7 @@ pub enum Backlog {
     Stuck,
 }
 
+/// All connections between the nodes.
 pub struct Tcp {
     pub paths: Paths,
     /// Sorted by link, with the lanes of a link in the order of `Lane::ALL`.
@@ -80,6 +84,7 @@ impl Tcp {
         first..first + Lane::ALL.len()
     }
 
+    /// Returns the worst state of a link's connections, ignoring the snapshot lane.
     pub fn backlog(&self, link: Link, now: u64) -> Backlog {
         let backlog = |connection: &Connection| {
             let Stream { sender, requests, .. } = &connection.stream;
@@ -100,7 +105,7 @@ impl Tcp {
 
 impl World {
     /// Sends a message whose encoded size is `bytes`.
-    pub(super) fn send_over_tcp(&mut self, link: Link, message: &PeerMessage, bytes: usize) {
+    pub fn send_over_tcp(&mut self, link: Link, message: &PeerMessage, bytes: usize) {
         if link.0 == link.1 {
             return;
         }
@@ -114,7 +119,7 @@ impl World {
     }
 
     /// Runs the transport's timers of a running process. Called before each of its ticks.
-    pub(super) fn tick_connections(&mut self, node: NodeId) {
+    pub fn tick_connections(&mut self, node: NodeId) {
         for peer in (1..=self.nodes.len() as u64).map(NodeId).filter(|peer| *peer != node) {
             let process = match &self.nodes[&peer] {
                 peer if peer.driver.is_none() => Process::Exited,
@@ -170,6 +175,7 @@ impl World {
         }
         let state = &self.nodes[&link.0].state;
         state.lanes.lock().unwrap().insert(link.1, counters);
+        // The time at which the queue empties is not known, so use either never or long ago.
         state.set_queued_until(link.1, if is_backlogged { u64::MAX } else { 1 });
     }
 
@@ -206,7 +212,7 @@ impl World {
         }
     }
 
-    pub(super) fn tcp_step(&mut self, step: Step) {
+    pub fn tcp_step(&mut self, step: Step) {
         let (Step::Send(flow) | Step::Arrive(flow, _)) = step;
         let Connection { link, epoch, .. } = self.tcp.connections[flow.connection];
         let (from, to) = if flow.is_response { (link.1, link.0) } else { link };
@@ -219,12 +225,13 @@ impl World {
     }
 
     /// Lets a resumed process read the bytes that arrived while it was paused.
-    pub(super) fn read_sockets(&mut self, node: NodeId) {
+    pub fn read_sockets(&mut self, node: NodeId) {
         for step in self.tcp.unread.remove(&node).unwrap_or_default() {
             self.tcp_step(step);
         }
     }
 
+    /// Passes arrived bytes to the receiving end, and delivers the messages that they complete.
     fn read_burst(&mut self, flow: Flow, (from, to): Link, burst: Burst) {
         let connection = &mut self.tcp.connections[flow.connection];
         let counters = self.tcp.counters.entry((to, from)).or_default();
@@ -257,6 +264,7 @@ pub mod tests {
         let link = (NodeId(1), NodeId(2));
         let (mut paths, mut socket) = (Paths::new(0), Socket::default());
         let slow = Path { bytes_per_second: 100_000, ..Path::local(link) };
+        // For the first second, the path loses large packets.
         paths.set(link, Path { packet_bytes_max: 1_000, ..slow });
         let (mut sizes, mut arrivals) = ([10, 100_000, 20].into_iter(), Vec::new());
         for now in (0..5_000_000).step_by(500) {
@@ -269,6 +277,7 @@ pub mod tests {
             let Some((arrival, burst)) = socket.send(link, &mut paths, now) else { continue };
             for packet in burst.packets {
                 let Packet::Data(bytes, _) = packet else { unreachable!("only data was written") };
+                // Record the arrival in tenths of a second.
                 arrivals.push((bytes, arrival / 100_000));
             }
         }

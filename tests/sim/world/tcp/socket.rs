@@ -55,6 +55,7 @@ impl Socket {
             return None;
         }
         let path = paths.get(link);
+        // The congestion window in packets: 1.22 / sqrt(loss) is about sqrt(1500 / loss per mille).
         let window = 1_500_u64.checked_div(path.loss_per_mille).map(|window| window.isqrt().max(1));
         let packets = path.bytes_per_second * BURST_MICROS / 1_000_000 / SEGMENT_BYTES;
         let packets =
@@ -65,6 +66,7 @@ impl Socket {
             self.losses += 1;
             return None;
         }
+        // Send at most one window per round trip.
         let pause =
             window.map_or(0, |window| paths.round_trip(link, now) * bytes / SEGMENT_BYTES / window);
         let sent = paths.enqueue(&path, bytes + bytes.div_ceil(SEGMENT_BYTES) * HEADER_BYTES, now);
@@ -74,6 +76,8 @@ impl Socket {
         Some((self.last_arrival, self.take(bytes)))
     }
 
+    /// Returns the delay before lost bytes are sent again. The first loss causes a fast retransmit
+    /// if enough packets follow. Further losses cause timeouts with exponential backoff.
     fn retransmission_delay(&self, round_trip: u64) -> u64 {
         match self.losses {
             0 if self.queued_bytes > 3 * SEGMENT_BYTES => round_trip,
@@ -82,6 +86,7 @@ impl Socket {
         }
     }
 
+    /// Removes `bytes` from the front of the queue.
     fn take(&mut self, bytes: u64) -> Burst {
         self.queued_bytes -= bytes;
         let (mut left, mut packets) = (bytes, Vec::new());

@@ -1,12 +1,21 @@
-//! Injects random faults. Each fault heals by itself after a while, and several may be active at
-//! once. This file implements process faults, while `network.rs` and `disk_faults.rs` implement the
-//! rest.
+//! Injects random faults. Several faults may be active at once, and each ends by itself after a
+//! while, unless it destroys data.
+//!
+//! This file implements the process and network faults, and `disks` implements the disk faults.
+//! `episodes` has scripted sequences of faults, and `damage` limits how much data may be lost.
+
+pub mod damage;
+mod disks;
+pub mod episodes;
 
 use crate::checks::Machine;
-use crate::world::network::{Link, Partition};
+use crate::world::network::Link;
+use crate::world::network::partitions::Partition;
 use crate::world::{Action, World};
 use paxos_ssh::internal::node::{Event, Transfer};
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 
 /// A kind of fault. Message loss, delay, duplication, reordering and clock drift are not listed,
 /// because they are continuous. `Params` sets their rates.
@@ -83,10 +92,11 @@ impl FaultKind {
         FaultKind::MemoryCorruption,
     ];
 
+    /// Returns the name under which the statistics count this fault.
     pub fn name(self) -> &'static str {
         match self {
             FaultKind::Crash => "crash",
-            FaultKind::LongCrash => "absence",
+            FaultKind::LongCrash => "long crash",
             FaultKind::CrashAll => "all crash",
             FaultKind::Pause => "pause",
             FaultKind::CutLink => "cut",
@@ -95,7 +105,7 @@ impl FaultKind {
             FaultKind::SlowLink => "slow link",
             FaultKind::StalledLink => "stalled link",
             FaultKind::ConnectionReset => "reset",
-            FaultKind::BrokenTransfers => "cut transfers",
+            FaultKind::BrokenTransfers => "broken transfers",
             FaultKind::LeaderTransfer => "transfer",
             FaultKind::WallClockJump => "wall clock jump",
             FaultKind::PowerCut => "power cut",
@@ -103,7 +113,7 @@ impl FaultKind {
             FaultKind::DiskFull => "full disk",
             FaultKind::DiskHang => "stalled disk",
             FaultKind::Damage => "damaged log",
-            FaultKind::SilentLoss => "forgotten log",
+            FaultKind::SilentLoss => "silent loss",
             FaultKind::SwappedDirectories => "swapped directories",
             FaultKind::MemoryCorruption => "damaged memory",
         }
@@ -122,6 +132,12 @@ const BROKEN_TRANSFERS_FACTOR: u64 = 4;
 /// The range of extra delays on a slow link.
 const EXTRA_DELAY_MICROS: (u64, u64) = (20_000, 400_000);
 
+/// During a `BrokenTransfers` fault, the probability that a chunk breaks its connection.
+const BREAK_PER_MILLE: u64 = 300;
+
+/// The range of durations for which such a connection stays broken.
+const BREAK_MICROS: (u64, u64) = (1_000, 50_000);
+
 impl World {
     /// Injects a random fault of one of the enabled kinds, and schedules the next fault.
     pub fn inject_random_fault(&mut self) {
@@ -135,6 +151,7 @@ impl World {
         let kind = self.params.fault_kinds[index];
         let duration_micros = self.random.between(DURATION_MICROS.0, DURATION_MICROS.1);
         let was_injected = match kind {
+            // After a memory corruption, the remaining copies of the data must stay intact.
             FaultKind::Damage | FaultKind::SilentLoss if !self.memory.tainted.is_empty() => false,
             FaultKind::MemoryCorruption => self.damage_memory(),
             FaultKind::Damage => self.inject_damage(duration_micros),
@@ -177,10 +194,8 @@ impl World {
             FaultKind::CutLink => {
                 let is_bidirectional = self.random.per_mille(500);
                 let (from, to) = self.random_link();
-                self.trace(&format!(
-                    "cut {from} -> {to}{}",
-                    if is_bidirectional { " and back" } else { "" }
-                ));
+                let suffix = if is_bidirectional { " and back" } else { "" };
+                self.trace(&format!("cut {from} -> {to}{suffix}"));
                 self.cut_for((from, to), duration_micros);
                 if is_bidirectional {
                     self.cut_for((to, from), duration_micros);
@@ -217,7 +232,7 @@ impl World {
                 let machine = self.random_machine();
                 // The offset is in microseconds, and can amount to years.
                 let offset = self.random.below(1 << 50);
-                self.trace(&format!("the time of day of {machine} jumps"));
+                self.trace(&format!("the wall clock of {machine} jumps"));
                 self.wall_offsets.insert(machine, offset);
             }
             FaultKind::PowerCut
@@ -246,25 +261,9 @@ impl World {
         (from, NodeId(to))
     }
 
-    /// Crashes a machine, and restarts it after `duration_micros` microseconds. Returns whether it
-    /// was running.
-    pub fn crash_for(&mut self, machine: Machine, duration_micros: u64) -> bool {
-        if !self.crash(machine) {
-            return false;
-        }
-        self.schedule(duration_micros, Action::Restart(machine));
-        let others: Vec<Machine> = self.nodes.keys().copied().filter(|at| *at != machine).collect();
-        for at in others {
-            if self.random.per_mille(500) {
-                self.schedule(2_000, Action::ConnectionRefused { at, peer: machine });
-            }
-        }
-        true
-    }
-
     /// Crashes all machines at once, and restarts each after a random delay.
     fn crash_all(&mut self, duration_micros: u64) -> bool {
-        let machines: Vec<Machine> = self.nodes.keys().copied().collect();
+        let machines = self.machines();
         let mut has_crashed_any = false;
         for machine in machines {
             if self.crash(machine) {
@@ -285,21 +284,10 @@ impl World {
         is_paused
     }
 
-    /// Pauses a process until `resume` is called. Returns false if it was already paused or down.
-    pub fn pause(&mut self, machine: Machine) -> bool {
-        let is_awake = self.is_awake(machine);
-        if is_awake {
-            self.trace(&format!("pause {machine}"));
-            self.nodes.get_mut(&machine).unwrap().paused = true;
-        }
-        is_awake
-    }
-
-    /// Cuts every link of a machine.
+    /// Cuts every link to and from a machine for `duration_micros`.
     pub fn isolate(&mut self, machine: Machine, duration_micros: u64) {
         self.trace(&format!("{machine} is cut off"));
-        let others: Vec<Machine> = self.nodes.keys().copied().filter(|at| *at != machine).collect();
-        for other in others {
+        for other in self.peers_of(machine) {
             self.cut_for((machine, other), duration_micros);
             self.cut_for((other, machine), duration_micros);
         }
@@ -314,6 +302,7 @@ impl World {
     /// in the partition's layout.
     fn partition_network(&mut self, duration_micros: u64) {
         let mut order: Vec<NodeId> = (1..=self.params.roles.len() as u64).map(NodeId).collect();
+        // Shuffle the nodes.
         for index in (1..order.len()).rev() {
             let other = self.random.below(index as u64 + 1) as usize;
             order.swap(index, other);
@@ -342,10 +331,8 @@ impl World {
             self.network.cut(link);
         }
         let micros = self.random.between(5_000, 150_000);
-        self.schedule(
-            micros,
-            Action::Flap { link, toggles_left: toggles_left - 1, is_cut: !is_cut },
-        );
+        let next = Action::Flap { link, toggles_left: toggles_left - 1, is_cut: !is_cut };
+        self.schedule(micros, next);
     }
 
     fn reset_random_connection(&mut self, duration_micros: u64) {
@@ -355,6 +342,7 @@ impl World {
 
     /// Breaks a connection, and re-establishes it after `micros`.
     pub fn break_connection(&mut self, (at, peer): Link, micros: u64) {
+        // The first attempt to reconnect is sometimes refused, although the peer is running.
         let refused = self.random.per_mille(200);
         self.trace(&format!("the connection of {at} and {peer} breaks"));
         let error = "connection reset by peer".to_owned();
@@ -372,10 +360,23 @@ impl World {
             return false;
         }
         let to = self.random.per_mille(500).then(|| self.random_node_id());
-        self.trace(&format!("{machine} asks for another leader"));
+        self.trace(&format!("a leadership transfer is requested at {machine}"));
         let deadline = self.default_deadline(machine);
         let transfer = Transfer { to, deadline, reply: Box::new(|_| ()) };
         self.deliver_event(machine, Event::Transfer(transfer));
         true
+    }
+
+    /// During a `BrokenTransfers` fault, randomly breaks the connection that carries a snapshot
+    /// chunk.
+    pub fn maybe_break_transfer(&mut self, link: (Machine, Machine), message: &PeerMessage) {
+        let is_chunk = matches!(message, PeerMessage::Snapshot(SnapshotMessage::Piece { .. }));
+        if is_chunk
+            && self.now_micros() < self.break_transfers_until
+            && self.random.per_mille(BREAK_PER_MILLE)
+        {
+            let duration_micros = self.random.between(BREAK_MICROS.0, BREAK_MICROS.1);
+            self.schedule(0, Action::BreakConnection { link, duration_micros });
+        }
     }
 }

@@ -3,18 +3,19 @@
 //! (`FinalTest`). Each addition is chosen independently, so that the additions combine with each
 //! other and with all kinds of faults.
 //!
-//! Each `_PER_MILLE` constant is a probability per simulation, in parts per thousand.
+//! Each `_PER_MILLE` constant is a probability per simulation, in parts per thousand. Episodes
+//! start at times in milliseconds within the fault phase, which lasts eight seconds.
 
 use crate::checks::versions::BUDGETS;
-use crate::world::episodes::Episode;
 use crate::world::faults::FaultKind;
+use crate::world::faults::episodes::Episode;
 use crate::world::final_tests::FinalTest;
 use crate::world::params::{COORDINATION_VERSION, MemberChanges, NodeRoles, Params};
 use paxos_ssh::paxos::ballot::NodeId;
 use support::random::Random;
 
 /// From cluster version 4: the probabilities of a client that replays watches, of a full outage,
-/// and of a deposed leader that returns.
+/// and of a paused leader that returns after it was replaced.
 const REPLAY_PER_MILLE: u64 = 150;
 const OUTAGE_PER_MILLE: u64 = 150;
 const PAUSED_LEADER_PER_MILLE: u64 = 300;
@@ -27,7 +28,7 @@ const RARE_FAULT_EVERY_MILLIS: u64 = 2_000;
 /// The probabilities of a client that undoes changes, and of a client that sends forbidden
 /// requests.
 const UNDO_PER_MILLE: u64 = 150;
-const INTRUDER_PER_MILLE: u64 = 400;
+const FORBIDDEN_REQUESTS_PER_MILLE: u64 = 400;
 
 /// The probabilities of write bursts, and of CPU starvation if slots are applied on background
 /// threads.
@@ -54,7 +55,7 @@ const BACKUPS: u64 = 16;
 /// If the membership is fixed: the probability that operators start promotions and abandon them.
 const UNFINISHED_PROMOTION_PER_MILLE: u64 = 600;
 
-/// The probability of adding membership changes to a shape that has none. Half of these add and
+/// The probability of adding membership changes to parameters that have none. Half of these add and
 /// remove learners.
 const MORE_CHANGES_PER_MILLE: u64 = 200;
 
@@ -77,7 +78,7 @@ impl Params {
         let mut params = Params { checks_each_step: true, ..Params::draw(random) };
         if params.version >= COORDINATION_VERSION {
             params.draw_episodes(random);
-            params.draw_loads(random);
+            params.draw_extra_load(random);
             params.draw_environment(random);
         }
         params.draw_silent_loss(random);
@@ -93,19 +94,23 @@ impl Params {
         {
             return;
         }
+        // Three acceptors cannot both overlap in two and have a spare, so add a fourth.
         self.roles.extend((acceptors == 3).then_some(NodeRoles::ACCEPTOR));
-        let overlapping_in_two = (acceptors + 2).div_ceil(2);
-        (self.phase1, self.phase2) = (overlapping_in_two, overlapping_in_two);
+        // The smallest size at which any two quorums share two acceptors.
+        let quorum = (acceptors + 2).div_ceil(2);
+        (self.phase1, self.phase2) = (quorum, quorum);
+        // Keep a tenth of the other faults.
         self.fault_kinds.retain(|_| random.per_mille(100));
         self.fault_kinds.extend([FaultKind::SilentLoss; 6]);
         self.fault_every_millis = self.fault_every_millis.min(300);
     }
 
+    /// Adds outages and leader changes, with the clients that would notice an error in them.
     fn draw_episodes(&mut self, random: &mut Random) {
         let (load, raised_at) = (&mut self.coordination, self.raise_version_at_millis);
         if random.per_mille(REPLAY_PER_MILLE) {
-            (load.replaying_watchers, load.transaction_clients) =
-                (1, load.transaction_clients.max(1));
+            load.replaying_watchers = 1;
+            load.transaction_clients = load.transaction_clients.max(1);
         }
         if random.per_mille(OUTAGE_PER_MILLE) {
             load.lease_holders = 3;
@@ -115,8 +120,8 @@ impl Params {
         let acceptors = self.roles.iter().filter(|node| node.accepts).count();
         let can_fail_over = proposers > 1 && acceptors > self.phase1.max(self.phase2).into();
         if can_fail_over && random.per_mille(PAUSED_LEADER_PER_MILLE) {
-            (load.impatient_readers, load.transaction_clients) =
-                (3, load.transaction_clients.max(1));
+            load.impatient_readers = 3;
+            load.transaction_clients = load.transaction_clients.max(1);
             for millis in (raised_at + 1_000..7_000).step_by(1_500) {
                 self.episodes.push((millis + random.below(500), Episode::PausedLeaderReturns));
             }
@@ -134,12 +139,13 @@ impl Params {
         }
     }
 
-    fn draw_loads(&mut self, random: &mut Random) {
+    fn draw_extra_load(&mut self, random: &mut Random) {
         let (load, raised_at) = (&mut self.coordination, self.raise_version_at_millis);
         if random.per_mille(UNDO_PER_MILLE) {
-            (load.undo_clients, load.transaction_clients) = (1, load.transaction_clients.max(1));
+            load.undo_clients = 1;
+            load.transaction_clients = load.transaction_clients.max(1);
         }
-        load.forbidden_clients = random.per_mille(INTRUDER_PER_MILLE).into();
+        load.forbidden_clients = random.per_mille(FORBIDDEN_REQUESTS_PER_MILLE).into();
         if self.large_value_every.is_none() && random.per_mille(WRITE_BURST_PER_MILLE) {
             for _ in 0..random.between(1, 4) {
                 self.episodes.push((random.between(raised_at + 500, 7_000), Episode::WriteBurst));
@@ -147,6 +153,7 @@ impl Params {
         }
     }
 
+    /// Adds membership changes, backups and unfinished promotions.
     fn draw_operators(&mut self, random: &mut Random) {
         let may_change =
             self.roles.len() >= 3 && !self.fault_kinds.contains(&FaultKind::SilentLoss);
@@ -162,12 +169,13 @@ impl Params {
             self.episodes.extend((0..BACKUPS).map(|_| (random.below(8_000), Episode::Backups)));
         } else if self.cloned_node.is_none() && random.per_mille(UNFINISHED_PROMOTION_PER_MILLE) {
             for (id, _) in (1..).zip(&self.roles).filter(|(_, node)| !node.accepts) {
-                self.episodes
-                    .push((random.between(500, 2_000), Episode::UnfinishedPromotion(NodeId(id))));
+                let millis = random.between(500, 2_000);
+                self.episodes.push((millis, Episode::UnfinishedPromotion(NodeId(id))));
             }
         }
     }
 
+    /// Varies the mix of faults, the operators, the distances between nodes, and CPU starvation.
     fn draw_environment(&mut self, random: &mut Random) {
         if random.per_mille(FEW_FAULT_KINDS_PER_MILLE) {
             self.loss_per_mille = 0;
@@ -189,8 +197,9 @@ impl Params {
         if self.large_value_every.is_some() {
             return;
         }
-        self.final_tests
-            .extend(random.per_mille(LOG_RECOVERY_PER_MILLE).then_some(FinalTest::LogRecovery));
+        if random.per_mille(LOG_RECOVERY_PER_MILLE) {
+            self.final_tests.push(FinalTest::LogRecovery);
+        }
         if !self.slow_disks.is_empty() {
             return;
         }

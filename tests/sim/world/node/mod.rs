@@ -1,151 +1,50 @@
-//! One simulated node. While its process runs, it has a driver (the production event loop), a log
-//! and a snapshot worker. Its disk survives restarts.
+//! One simulated machine. While its process runs, it has a *driver* (the production event loop), a
+//! log and a snapshot worker. Its disk survives restarts.
+//!
+//! This file builds a process from the production parts. The submodules run the process and its
+//! threads.
 
+mod cpu_time;
+pub mod environment;
+mod event_loop;
+mod log_io;
+mod process;
+pub mod recording_log;
+pub mod snapshots;
+
+use crate::world::disk::SimDisk;
+use crate::world::node::environment::{MachineState, Offloaded, Outbox, SimPeers, SimRuntime};
+use crate::world::node::recording_log::{AppendedRecords, BlockingReadFlag, RecordingLog};
+use crate::world::params::{CpuSpeed, Params};
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
+use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::log::reader::Reader;
 use paxos_ssh::disk::log::writer::{Removal, Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
 use paxos_ssh::disk::snapshots::reader::SnapshotError;
-use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
-use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
+use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots, thread};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
-use paxos_ssh::internal::node::Peers;
-use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::state::world::{SlotTask, World};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
-use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::record::{Record, Recovered};
+use paxos_ssh::paxos::replica::Replica;
+use paxos_ssh::store::Store;
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::transport::peers::PeerAddress;
-use paxos_ssh::transport::peers::routes::Reach;
-use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-use crate::scenarios::members::addresses::is_right;
-use crate::world::disk::SimDisk;
-use crate::world::params::{CpuSpeed, Params};
-use crate::world::recording_log::{AppendedRecords, BlockingReadFlag, RecordingLog};
 use support::random::Random;
 
+/// The production event loop, connected to the simulated log, network and clocks.
 pub type SimDriver = Driver<RecordingLog<DiskLog>, SimPeers, SimRuntime>;
-pub type Outbox = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;
 
-/// Buffers the driver's outgoing messages for the simulator. The flag is set if the peers' protocol
-/// supports health reports.
-pub struct SimPeers(Outbox, Arc<MachineState>, bool);
-
-impl Peers for SimPeers {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        if matches!(
-            message,
-            PeerMessage::Condition(_)
-                | PeerMessage::Padding(_)
-                | PeerMessage::LinkTest(_)
-                | PeerMessage::Sites(_)
-        ) {
-            let to = to.iter().filter(|_| self.2);
-            self.1.reports.lock().unwrap().extend(to.map(|peer| (*peer, message.clone())));
-        } else {
-            self.0.lock().unwrap().push((to.to_vec(), message));
-        }
-    }
-
-    fn protocol(&self, _: NodeId) -> Option<u16> {
-        Some(if self.2 { PROTOCOL_VERSIONS.1 } else { GOSSIP_PROTOCOL })
-    }
-
-    fn has_expired_certificate(&self) -> bool {
-        false
-    }
-
-    fn dialled_by(&self, _: NodeId) -> Option<Vec<(NodeId, String)>> {
-        None
-    }
-
-    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
-        Some(if is_right(&peer.name, &peer.address) { Reach::Reached } else { Reach::Unreached })
-    }
-
-    fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
-        self.1.lanes.lock().unwrap().get(&peer).copied()
-    }
-
-    fn backlogged(&self) -> BTreeSet<NodeId> {
-        let now = self.1.simulation_micros.load(Ordering::Relaxed);
-        let queues = self.1.queued_until.lock().unwrap();
-        queues.iter().filter(|(_, until)| **until > now).map(|(peer, _)| *peer).collect()
-    }
-}
-
-/// The clocks and link state of a machine, which the simulator updates before it delivers events.
-/// The monotonic clock may drift, and the wall clock may jump.
-#[derive(Default)]
-pub struct MachineState {
-    pub monotonic_micros: AtomicU64,
-    pub wall_micros: AtomicU64,
-    /// The simulation time, without drift.
-    pub simulation_micros: AtomicU64,
-    /// The simulation time at which the send queue for each peer becomes empty.
-    queued_until: Mutex<BTreeMap<NodeId, u64>>,
-    /// The progress of each peer's connection for large messages. It is updated before each tick if
-    /// bandwidth is limited.
-    pub lanes: Mutex<BTreeMap<NodeId, BulkLane>>,
-    /// The outgoing health reports that the simulator has not collected yet.
-    pub reports: Mutex<Vec<(NodeId, PeerMessage)>>,
-}
-
-impl MachineState {
-    pub fn set_queued_until(&self, peer: NodeId, micros: u64) {
-        if micros > 0 {
-            self.queued_until.lock().unwrap().insert(peer, micros);
-        }
-    }
-}
-
-/// Work that a driver has given to another thread.
-pub enum Offloaded {
-    Slot(SlotTask),
-    Read(Box<dyn FnOnce() + Send>),
-}
-
-/// The machine's clock, counted from the node's start.
-pub struct SimRuntime {
-    state: Arc<MachineState>,
-    started_micros: u64,
-    random: Random,
-    offloaded: Arc<Mutex<Vec<Offloaded>>>,
-}
-
-impl World for SimRuntime {
-    fn now(&self) -> Duration {
-        let now = self.state.monotonic_micros.load(Ordering::Relaxed);
-        Duration::from_micros(now - self.started_micros)
-    }
-
-    fn wall(&self) -> Duration {
-        Duration::from_micros(self.state.wall_micros.load(Ordering::Relaxed))
-    }
-
-    fn random(&mut self) -> u64 {
-        self.random.next()
-    }
-
-    fn offload_slot(&self, apply: SlotTask) {
-        self.offloaded.lock().unwrap().push(Offloaded::Slot(apply));
-    }
-
-    fn offload_gently(&self, work: Box<dyn FnOnce() + Send>) {
-        self.offloaded.lock().unwrap().push(Offloaded::Read(work));
-    }
-}
+/// Identifies one of the processes that a machine has run. It changes at every start and kill, so
+/// that events scheduled for an earlier process are ignored.
+pub type ProcessId = u64;
 
 /// The cluster's name.
 const CLUSTER_NAME: &str = "sim";
@@ -185,6 +84,7 @@ impl std::fmt::Display for StartError {
     }
 }
 
+/// A machine, with the state of its current process.
 pub struct SimNode {
     pub id: NodeId,
     pub disk: SimDisk,
@@ -198,6 +98,7 @@ pub struct SimNode {
     speed: CpuSpeed,
     /// The node's voter identity in the initial configuration.
     pub generation: Option<VoterGeneration>,
+    /// `None` while the machine is down.
     pub driver: Option<SimDriver>,
     /// The log writer, which the simulator runs one step at a time.
     pub writer: Option<Writer>,
@@ -221,8 +122,7 @@ pub struct SimNode {
     pub is_batch_open: bool,
     /// Whether the process is still busy with its last event loop iteration.
     pub is_busy: bool,
-    /// The background tasks that the simulator has not started yet. `threads` counts the running
-    /// tasks.
+    /// The background tasks that the simulator has not started yet.
     pub offloaded: Arc<Mutex<Vec<Offloaded>>>,
     pub running_threads: u64,
     /// The simulation time of the writer's last step, in microseconds.
@@ -231,9 +131,8 @@ pub struct SimNode {
     pub state: Arc<MachineState>,
     /// The appended records that the checks have not seen yet.
     pub appended: AppendedRecords,
-    /// Incremented at every start and kill, so that events scheduled for an earlier process are
-    /// ignored.
-    pub process_id: u64,
+    pub process_id: ProcessId,
+    /// Whether the process is stopped, as if by SIGSTOP.
     pub paused: bool,
     /// The number of forwarded reads since the process started. It provides their tokens.
     pub lookups: u64,
@@ -292,6 +191,16 @@ impl SimNode {
         }
     }
 
+    /// Returns the store, if the process is running and keeps a store.
+    pub fn store(&self) -> Option<&Store<MemoryEngine>> {
+        self.driver.as_ref()?.store()
+    }
+
+    /// Returns the Paxos state, if the process is running and has any.
+    pub fn replica(&self) -> Option<&Replica<Bytes>> {
+        self.driver.as_ref()?.replica()
+    }
+
     /// Opens the log as a starting process does, including crash recovery.
     pub(super) fn open(&self) -> Result<OpenLog, LogError> {
         let owner = LogOwner { cluster_name: CLUSTER_NAME.to_owned(), node: self.id };
@@ -322,14 +231,15 @@ impl SimNode {
 
     /// Initializes an empty disk by durably writing the first log record.
     pub fn initialize(&mut self, genesis: Record<Bytes>) {
-        let (mut log, mut writer, _) = self.open().expect("a new disk is in order");
+        let (mut log, mut writer, _) = self.open().expect("a new disk has no faults");
         log.append(vec![genesis]);
-        while writer.step().expect("a new disk is in order") != Step::Idle {}
+        while writer.step().expect("a new disk has no faults") != Step::Idle {}
     }
 
-    /// Starts the process from the disk's current contents.
+    /// Starts the process from the disk's current contents, and returns what it recovered from its
+    /// log.
     pub fn start(&mut self, random: &mut Random) -> Result<Recovered<Bytes>, StartError> {
-        assert!(self.driver.is_none(), "{} runs already", self.id);
+        assert!(self.driver.is_none(), "{} is already running", self.id);
         self.process_id += 1;
         let (log, writer, recovered) = self.open().map_err(StartError::Log)?;
         let (snapshots, worker, mut loaded) = self.open_snapshots(&recovered)?;
@@ -357,7 +267,11 @@ impl SimNode {
                 Arc::clone(&self.made_blocking_read),
             ),
             recovered,
-            peers: SimPeers(Arc::clone(&self.outbox), Arc::clone(&self.state), self.has_reports),
+            peers: SimPeers {
+                outbox: Arc::clone(&self.outbox),
+                state: Arc::clone(&self.state),
+                has_reports: self.has_reports,
+            },
             world: SimRuntime {
                 state: Arc::clone(&self.state),
                 started_micros: self.state.monotonic_micros.load(Ordering::Relaxed),

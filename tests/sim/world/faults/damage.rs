@@ -5,12 +5,12 @@
 //! the cluster. The cluster must keep working as long as it has quorums for both phases, a proposer
 //! and a learner. This rule is adapted from the fault model of TigerBeetle's simulator.
 //!
-//! *Forgetting* is silent loss, caused by a disk that ignores syncs or by a restored backup. The
-//! machine cannot detect it. A peer that saw a forgotten vote makes the machine stop voting, but
+//! *Silent loss* is caused by a disk that ignores syncs or by a restored backup. The
+//! machine cannot detect it. A peer that saw a lost vote makes the machine stop voting, but
 //! safety must not depend on that. With `n` acceptors, a phase-1 quorum of size `p1` and a phase-2
 //! quorum of size `p2` share at least `p1 + p2 - n` acceptors. No chosen value is lost while one of
 //! those acceptors keeps its data. Majorities of an odd `n` may share only one acceptor, so in such
-//! clusters no acceptor may forget.
+//! clusters no acceptor may lose data silently.
 //!
 //! Sources: Lamport, "Paxos Made Simple" (2001), §2.2, P2c; Howard et al., "Flexible Paxos" (2016),
 //! §4.
@@ -30,13 +30,17 @@ pub struct DamageTracker {
     phase2: usize,
     /// Whether damage may exceed what the cluster can tolerate.
     allows_excess_damage: bool,
+    /// The machines that may have suffered either kind of loss.
     damaged: BTreeSet<Machine>,
+    /// The machines that were ever allowed to lose data silently.
     silent_loss_allowed: BTreeSet<Machine>,
     /// The machines in `silent_loss_allowed` whose next start may recover less than was durable.
     silent_loss_pending: BTreeSet<Machine>,
+    /// The machines whose data directory was ever emptied.
     wiped: BTreeSet<Machine>,
     /// The wiped machines that were reinitialized with a new voter identity.
     reinitialized: BTreeSet<Machine>,
+    /// The machines that refused to start because of their log.
     rejected_log: BTreeSet<Machine>,
 }
 
@@ -87,21 +91,18 @@ impl DamageTracker {
     /// they can.
     pub fn try_allow_silent_loss(&mut self, machine: Machine) -> bool {
         let overlap = (self.phase1 + self.phase2).saturating_sub(self.acceptors.len());
-        let silent_loss_allowed =
-            self.silent_loss_allowed.iter().filter(|other| self.acceptors.contains(other));
-        let others = silent_loss_allowed.filter(|other| **other != machine).count();
+        let unreliable_acceptors = self.silent_loss_allowed.intersection(&self.acceptors);
+        let others = unreliable_acceptors.filter(|other| **other != machine).count();
         let is_safe = !self.acceptors.contains(&machine) || overlap > others + 1;
         if self.allows_excess_damage || !is_safe || !self.is_expendable(machine) {
             return false;
         }
-        self.damaged.insert(machine);
-        self.silent_loss_allowed.insert(machine);
-        self.silent_loss_pending.insert(machine);
+        self.force_silent_loss(machine);
         true
     }
 
-    /// The machine loses more than the quorums tolerate; the caller must check that this is
-    /// detected.
+    /// Allows the machine to lose data silently, even if the quorums cannot tolerate that. In that
+    /// case, the caller must check that the loss is detected.
     pub fn force_silent_loss(&mut self, machine: Machine) {
         self.damaged.insert(machine);
         self.silent_loss_allowed.insert(machine);
@@ -129,11 +130,9 @@ impl DamageTracker {
         self.reinitialized.contains(&machine)
     }
 
-    /// Records that the machine rejected its log at startup. Returns whether injected damage
-    /// explains that.
-    pub fn record_rejected_log(&mut self, machine: Machine) -> bool {
+    /// Records that the machine rejected its log at startup.
+    pub fn record_rejected_log(&mut self, machine: Machine) {
         self.rejected_log.insert(machine);
-        self.damaged.contains(&machine)
     }
 
     pub fn has_damage(&self) -> bool {
@@ -154,6 +153,7 @@ impl DamageTracker {
         self.silent_loss_pending.remove(&machine);
     }
 
+    /// Returns whether the machine's data directory was emptied and not reinitialized.
     pub fn is_wiped(&self, machine: Machine) -> bool {
         self.wiped.contains(&machine) && !self.reinitialized.contains(&machine)
     }
@@ -163,7 +163,7 @@ impl DamageTracker {
         self.wiped.contains(&machine)
     }
 
-    /// Whether the machine will not come back by itself.
+    /// Returns whether the machine cannot restart, because it rejected its log.
     pub fn stays_down(&self, machine: Machine) -> bool {
         self.rejected_log.contains(&machine)
     }

@@ -9,19 +9,9 @@
 //! queues as many bytes as in production, and drops the rest. All links to a node may share a
 //! slower downlink, and all links from a node may share a slower uplink. A link that loses large
 //! packets delivers nothing on its bulk lane.
-//!
-//! Three of the partitions come from Ng, Haridi, Carbone, "Omni-Paxos: Breaking the Barriers of
-//! Partial Connectivity" (EuroSys 2023), §2.2, generalized to any odd number of nodes. In each, all
-//! nodes keep running, and a follower called the *hub* can reach a quorum:
-//!
-//! * **Quorum loss.** Only the hub's links work. The leader can reach the hub but not a quorum. The
-//!   hub must take over, even though it still receives the leader's heartbeats.
-//! * **Constrained election.** As above, but the leader is completely isolated, and the hub's log
-//!   is behind. Only the hub can be elected, so it must fetch the missing entries from the other
-//!   nodes.
-//! * **Chained.** The nodes form a chain, with the leader at one end and the hub in the middle.
-//!   Each node reaches only its nearest neighbours, just enough of them to give the hub a quorum.
-//!   The two ends cannot reach each other, and must not depose each other forever.
+
+mod messages;
+pub mod partitions;
 
 use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -33,7 +23,7 @@ use paxos_ssh::transport::settings::{Settings, WINDOW_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
 use support::random::Random;
 
-/// A direction of a connection: from, to.
+/// One direction between two nodes: the sender and the receiver.
 pub type Link = (NodeId, NodeId);
 
 /// The most messages that a stalled link buffers. Further messages are dropped.
@@ -41,63 +31,6 @@ const BUFFERED_MAX: usize = 2_000;
 
 /// A placeholder for the remote end of a shared uplink or downlink.
 const ANY_NODE: NodeId = NodeId(0);
-
-/// The layout of a network partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Partition {
-    /// Two groups.
-    Split,
-    /// Each node reaches only its two neighbours.
-    Ring,
-    /// Each node reaches only the hub.
-    Star,
-    /// Two groups that share one node.
-    Bridge,
-    QuorumLoss,
-    Constrained,
-    Chained,
-}
-
-impl Partition {
-    pub const ALL: [Partition; 7] = [
-        Partition::Split,
-        Partition::Ring,
-        Partition::Star,
-        Partition::Bridge,
-        Partition::QuorumLoss,
-        Partition::Constrained,
-        Partition::Chained,
-    ];
-
-    /// Returns the links to cut. `order` lists all nodes, with the leader first and the hub last.
-    pub fn cuts(self, order: &[NodeId]) -> BTreeSet<Link> {
-        let count = order.len();
-        let quorum = count / 2 + 1;
-        let hub = count - 1;
-        let half = count / 2;
-        // Build the chain, with the leader at one end and the hub in the middle.
-        let mut chain: Vec<usize> = (0..hub).collect();
-        chain.insert(hub.div_ceil(2), hub);
-        let position = |node: usize| chain.iter().position(|other| *other == node).unwrap_or(0);
-        let connects = |a: usize, b: usize| match self {
-            Partition::Split => (a < half) == (b < half),
-            Partition::Ring => a.abs_diff(b) == 1 || a.abs_diff(b) == count - 1,
-            Partition::Star | Partition::QuorumLoss => a == hub || b == hub,
-            Partition::Bridge => a == hub || b == hub || (a < half) == (b < half),
-            Partition::Constrained => (a == hub || b == hub) && a != 0 && b != 0,
-            Partition::Chained => position(a).abs_diff(position(b)) <= (quorum - 1).div_ceil(2),
-        };
-        let mut cuts = BTreeSet::new();
-        for a in 0..count {
-            for b in 0..count {
-                if a != b && !connects(a, b) {
-                    cuts.insert((order[a], order[b]));
-                }
-            }
-        }
-        cuts
-    }
-}
 
 /// What a link does to a message.
 pub enum Delivery {
@@ -138,11 +71,13 @@ pub struct Network {
     /// The longest time that consensus messages wait behind bulk traffic, which models a router's
     /// queue.
     pub router_queue_micros: u64,
+    /// The links that deliver only the small messages of the consensus lane.
     pub loses_large_packets: BTreeSet<Link>,
     /// A node whose requests to fetch log entries get no response.
     pub withholds_log_from: Option<NodeId>,
     /// A node that cannot observe partially received messages.
     pub hides_bytes_from: Option<NodeId>,
+    /// Message counters for the statistics.
     pub lost: u64,
     pub duplicated: u64,
     pub delivered: u64,
@@ -160,7 +95,7 @@ pub struct LinkConditions {
 
 /// A message with its encoded size and its lane.
 pub struct Outgoing<'a> {
-    /// `None` for health reports and probes, which `reports.rs` handles.
+    /// `None` for health reports and probes, which a stalled link drops instead of buffering.
     pub message: Option<&'a PeerMessage>,
     pub bytes: usize,
     pub lane: Lane,
@@ -181,8 +116,9 @@ impl Network {
             Some(PeerMessage::Paxos(Message::Statement(Fetched { .. })))
         );
         let is_withheld = is_fetched && self.withholds_log_from == Some(link.1);
-        let is_large = outgoing.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
-        if self.cuts.contains_key(&link) || is_withheld || is_large {
+        let is_too_large =
+            outgoing.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
+        if self.cuts.contains_key(&link) || is_withheld || is_too_large {
             self.lost += 1;
             return Delivery::Lost;
         }
@@ -211,10 +147,8 @@ impl Network {
             (Lane::Bulk, None) => _ = self.padding_send_ends.insert(link, now + send_micros),
             _ => {}
         }
-        let added = [&self.extra_delays, &self.latencies]
-            .into_iter()
-            .filter_map(|delays| delays.get(&link));
-        let extra = send_micros + added.sum::<u64>();
+        let delay_in = |delays: &BTreeMap<Link, u64>| delays.get(&link).copied().unwrap_or(0);
+        let extra = send_micros + delay_in(&self.extra_delays) + delay_in(&self.latencies);
         let delays = (0..1 + u64::from(is_duplicated)).map(|_| {
             let micros = random.between(30, conditions.delay_max_micros) + extra;
             if conditions.reorders {
@@ -247,9 +181,9 @@ impl Network {
         // packets.
         let is_stalled =
             !is_peer_awake || is_blocked((node, peer)) || self.cuts.contains_key(&(peer, node));
-        let end =
+        let send_end =
             |link| self.paxos_send_ends.get(&link).max(self.padding_send_ends.get(&link)).copied();
-        lane.is_waiting = is_stalled || end((node, peer)) > Some(now);
+        lane.is_waiting = is_stalled || send_end((node, peer)) > Some(now);
         // Nodes only check whether these counters increase, so timestamps can stand in for the
         // counts.
         lane.receipts = if is_stalled { 0 } else { now };
@@ -258,7 +192,7 @@ impl Network {
                 self.paxos_send_ends.get(&(peer, node)).map_or(0, |end| now.min(*end));
         }
         if is_peer_awake && !is_blocked((peer, node)) {
-            lane.socket_bytes = end((peer, node)).map_or(0, |end| now.min(end));
+            lane.socket_bytes = send_end((peer, node)).map_or(0, |end| now.min(end));
         }
         lane
     }
@@ -291,6 +225,8 @@ impl Network {
         } else if link.1 == ANY_NODE {
             *self.uplink_bytes.entry(link.0).or_default() += outgoing.bytes as u64;
         }
+        // A consensus message delays the queued bulk data, and waits in the router behind some of
+        // it.
         if outgoing.lane == Lane::Consensus && bulk_end > now {
             self.queue_ends.insert((link, Lane::Bulk), bulk_end + send_micros);
             return Some(start + send_micros - now + self.router_queue_micros.min(bulk_end - now));
@@ -333,8 +269,9 @@ impl Network {
     }
 
     /// Sets the round trip between two nodes.
-    pub fn set_round_trip(&mut self, (one, other): Link, millis: u64) {
-        self.latencies.extend([((one, other), millis * 500), ((other, one), millis * 500)]);
+    pub fn set_round_trip(&mut self, (from, to): Link, millis: u64) {
+        let one_way_micros = millis * 500;
+        self.latencies.extend([((from, to), one_way_micros), ((to, from), one_way_micros)]);
     }
 
     pub fn set_extra_delay(&mut self, link: Link, micros: u64) {
@@ -345,6 +282,7 @@ impl Network {
         self.extra_delays.remove(&link);
     }
 
+    /// Makes a link buffer its messages. Each call must be undone by one call to `unstall`.
     pub fn stall(&mut self, link: Link) {
         self.stalled.entry(link).or_default().0 += 1;
     }
@@ -366,34 +304,5 @@ impl Network {
         self.extra_delays.clear();
         let stalled = std::mem::take(&mut self.stalled);
         stalled.into_iter().map(|(link, (_, buffered))| (link, buffered)).collect()
-    }
-}
-
-/// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
-pub mod tests {
-    use super::*;
-
-    fn reachable_counts(partition: Partition, count: u64) -> Vec<usize> {
-        let order: Vec<NodeId> = (1..=count).map(NodeId).collect();
-        let cuts = partition.cuts(&order);
-        let linked = |a: NodeId, b: NodeId| !cuts.contains(&(a, b));
-        order.iter().map(|a| order.iter().filter(|b| linked(*a, **b)).count()).collect()
-    }
-
-    pub fn each_partition_keeps_the_intended_links() {
-        for count in [3, 5, 7] {
-            let quorum = count as usize / 2 + 1;
-            let loss = reachable_counts(Partition::QuorumLoss, count);
-            assert_eq!(loss[count as usize - 1], count as usize);
-            assert!(loss[0] == 2, "the leader reaches the one in the middle only");
-            let constrained = reachable_counts(Partition::Constrained, count);
-            assert_eq!((constrained[0], *constrained.last().unwrap()), (1, count as usize - 1));
-            let chained = reachable_counts(Partition::Chained, count);
-            assert!(chained[count as usize - 1] >= quorum, "{count}: {chained:?}");
-            assert!(chained[0] <= quorum, "{count}: {chained:?}");
-        }
-        assert_eq!(reachable_counts(Partition::Split, 5), [2, 2, 3, 3, 3]);
-        assert_eq!(reachable_counts(Partition::Ring, 5), [3; 5]);
-        assert_eq!(reachable_counts(Partition::Bridge, 5), [3, 3, 3, 3, 5]);
     }
 }

@@ -1,13 +1,16 @@
-//! Simulates CPU time. An event loop iteration, called a *turn*, blocks the node in proportion to
-//! its work. Work on background threads completes later, while the node keeps running.
+//! Simulates CPU time. An event loop iteration blocks the node in proportion to its work, which is
+//! counted in rows visited or changed. Work on background threads completes later, while the node
+//! keeps running.
 
 use crate::checks::Machine;
-use crate::world::node::Offloaded;
+use crate::world::node::ProcessId;
+use crate::world::node::environment::Offloaded;
 use crate::world::{Action, World};
 use paxos_ssh::internal::node::Event;
 use paxos_ssh::node::state::world::AppliedSlot;
 
-/// Shorter turns do not block the node, because they are negligible compared with message delays.
+/// Shorter iterations do not block the node, because they are negligible compared with message
+/// delays.
 const BLOCKS_FROM_MICROS: u64 = 200;
 
 /// The delay before a thread starts running.
@@ -25,7 +28,7 @@ const EMPTY_SLOT_WORK: u64 = 1;
 
 impl World {
     /// Schedules the completion of the tasks that a process has passed to background threads.
-    pub(super) fn start_threads(&mut self, machine: Machine) {
+    pub fn start_threads(&mut self, machine: Machine) {
         let node = self.nodes.get_mut(&machine).unwrap();
         let started = std::mem::take(&mut *node.offloaded.lock().unwrap());
         for offloaded in started {
@@ -43,8 +46,7 @@ impl World {
                 // The read is executed only at the end of its delay, so that it can be cancelled.
                 // The delay assumes that it visits every key.
                 Offloaded::Read(read) => {
-                    let store = node.driver.as_ref().and_then(|driver| driver.store());
-                    ("large reads", store.map_or(0, |store| store.view().count()), read)
+                    ("large reads", node.store().map_or(0, |store| store.view().count()), read)
                 }
             };
             node.running_threads += 1;
@@ -58,14 +60,15 @@ impl World {
                 .starved_until
                 .get(&machine)
                 .map_or(0, |until| until.saturating_sub(self.now_micros()));
-            self.schedule(micros, Action::EndThread { machine, process_id, deliver_result });
+            self.schedule(micros, Action::EndThread(machine, process_id, deliver_result));
         }
     }
 
-    pub(super) fn end_thread(
+    /// Delivers the result of a background thread, and wakes the event loop.
+    pub fn end_thread(
         &mut self,
         machine: Machine,
-        process_id: u64,
+        process_id: ProcessId,
         deliver_result: Box<dyn FnOnce()>,
     ) {
         let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.process_id == process_id)
@@ -77,9 +80,9 @@ impl World {
         self.deliver_event(machine, Event::Resume);
     }
 
-    /// Marks the process as busy for the duration of its last turn, and schedules another turn if
-    /// needed.
-    pub(super) fn charge_cpu_time(&mut self, machine: Machine) {
+    /// Marks the process as busy for the duration of its last event loop iteration, and schedules
+    /// another iteration if it has more work.
+    pub fn charge_cpu_time(&mut self, machine: Machine) {
         let Some(node) = self.nodes.get_mut(&machine) else { return };
         let Some(driver) = &mut node.driver else { return };
         let work = driver.turn_work();
@@ -88,12 +91,12 @@ impl World {
         if (micros >= BLOCKS_FROM_MICROS || driver.has_work()) && !node.is_busy {
             node.is_busy = true;
             let process_id = node.process_id;
-            self.schedule(micros.max(START_MICROS), Action::EndIteration { machine, process_id });
+            self.schedule(micros.max(START_MICROS), Action::EndIteration(machine, process_id));
         }
     }
 
     /// Ends the busy period, and delivers the events that arrived during it as one batch.
-    pub(super) fn end_iteration(&mut self, machine: Machine, process_id: u64) {
+    pub fn end_iteration(&mut self, machine: Machine, process_id: ProcessId) {
         let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.process_id == process_id)
         else {
             return;
@@ -107,6 +110,6 @@ impl World {
         for event in events.into_iter().chain([Event::Resume]) {
             self.deliver_event(machine, event);
         }
-        self.dispatch(Action::EndBatch { machine, process_id });
+        self.end_batch_of_process(machine, process_id);
     }
 }

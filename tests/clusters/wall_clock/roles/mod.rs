@@ -45,7 +45,7 @@ const FIVE: [(&str, &str); 5] = [
 ];
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
+#[ignore = "long, so .ci/run runs it; see a_cluster_with_separate_roles_passes"]
 fn every_node_serves_whatever_its_role() {
     let _permit = permit::timed();
     let cluster = Cluster::start_with(&APART, Quorums::Majority);

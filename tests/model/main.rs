@@ -4,93 +4,97 @@
 //! The model has three acceptors, two proposers with one value each, and a network that may lose,
 //! duplicate and reorder any message. Some runs also change the membership. Each run visits every
 //! state within its [`Bounds`], unless it has a transition limit, and prints the number of states.
-//! The ignored test `deep` takes minutes and needs gigabytes of memory.
+//! The module `properties` lists what is checked. The ignored test `deep` takes minutes and needs
+//! gigabytes of memory.
 //!
 //! The `planted` feature compiles deliberate bugs into the core. With that feature, only the test
 //! in the `planted` module runs.
 
 #![cfg_attr(
     feature = "planted",
-    allow(dead_code, reason = "what only the tests of the sound core use")
+    allow(dead_code, reason = "some items are used only by the other tests")
 )]
 
-mod atlas;
-mod laws;
+mod cluster_model;
+mod moves;
 mod node;
 #[cfg(feature = "planted")]
 mod planted;
+mod properties;
 mod reads;
 mod roles;
-mod turn;
+mod tables;
 mod votes;
-mod world;
 
+use cluster_model::{Bounds, ClusterModel};
 use roles::{Change, Layout};
 use stateright::{Checker, HasDiscoveries, Model};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
-use world::{Bounds, Cluster};
 
 /// The number of cores of the smallest machine that runs these tests.
 const THREADS: usize = 2;
 
 /// Serializes the runs, because each run uses all cores and prints its duration.
-static ALONE: Mutex<()> = Mutex::new(());
+static ONE_RUN_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// The base case: the proposers are also acceptors and learners, each campaigns once, and quorums
 /// are majorities.
-const TOGETHER: Bounds = Bounds {
-    layout: Layout::Together,
+const BASE: Bounds = Bounds {
+    layout: Layout::Combined,
     quorums: (2, 2),
     campaigns: [1, 1],
-    counter: 0,
-    crashes: (0, 0),
+    counter_max: 0,
+    acceptor_crashes: 0,
+    proposer_crashes: 0,
     slots: 2,
-    late: false,
+    proposes_later: false,
     learning: true,
     refusals: false,
     change: None,
-    long_lines: false,
+    high_latency: false,
 };
 
 /// Acceptors and proposers are separate nodes, and no node learns the chosen values.
-const APART: Bounds = Bounds { layout: Layout::Apart, learning: false, refusals: true, ..TOGETHER };
+const SEPARATE_ROLES: Bounds =
+    Bounds { layout: Layout::Separate, learning: false, refusals: true, ..BASE };
 
-/// Like `TOGETHER`, but either proposer may preempt the other, and no node learns the chosen
+/// Like `BASE`, but either proposer may preempt the other, and no node learns the chosen
 /// values.
-const DEAF: Bounds = Bounds { counter: 1, learning: false, ..TOGETHER };
+const NO_LEARNING: Bounds = Bounds { counter_max: 1, learning: false, ..BASE };
 
 /// A proposer without durable state crashes, and campaigns again after its restart.
-const FORGETFUL: Bounds = Bounds { campaigns: [2, 1], crashes: (0, 1), refusals: false, ..APART };
+const PROPOSER_RESTART: Bounds =
+    Bounds { campaigns: [2, 1], proposer_crashes: 1, refusals: false, ..SEPARATE_ROLES };
 
 /// The membership changes while a second proposer campaigns. If the change is chosen in slot 2, the
 /// new members decide slot 3.
-const CHANGING: Bounds = Bounds {
-    layout: Layout::Spare,
-    counter: 1,
+const MEMBERSHIP_CHANGE: Bounds = Bounds {
+    layout: Layout::WithSpare,
+    counter_max: 1,
     slots: 3,
     change: Some(Change::Acceptor),
-    ..TOGETHER
+    ..BASE
 };
 
 /// The result of one run.
-struct Explored {
+struct RunResult {
     /// A human-readable summary.
-    line: String,
+    summary: String,
     /// The violated invariant with a counterexample, or the expected event that never occurred.
-    finding: Option<String>,
+    failure: Option<String>,
 }
 
-/// Explores all states within `bounds`, stopping after `most` transitions if a limit is given.
-fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
+/// Explores all states within `bounds`, stopping after `limit` transitions if a limit is given.
+fn explore(name: &str, bounds: Bounds, limit: Option<usize>) -> RunResult {
     let started = Instant::now();
-    let mut checker = Cluster::new(bounds).checker().threads(THREADS);
-    if let Some(most) = most {
-        checker = checker.target_state_count(most);
+    let mut checker = ClusterModel::new(bounds).checker().threads(THREADS);
+    if let Some(limit) = limit {
+        checker = checker.target_state_count(limit);
     }
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let [nodes, messages] = checker.model().atlas().sizes();
-    let line = format!(
+    let [nodes, messages] = checker.model().tables().sizes();
+    let summary = format!(
         "{name}: {} states, {} transitions, {} moves deep, of {nodes} states of nodes and \
          {messages} messages, in {:.1} s\n  {bounds:?}",
         checker.unique_state_count(),
@@ -100,95 +104,99 @@ fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
     );
     let properties = checker.model().properties();
     // Report a violation first. It stops the search early, so expected events may be missing too.
-    let broken = properties.iter().find_map(|property| {
+    let violated = properties.iter().find_map(|property| {
         let path = checker.discovery(property.name)?;
         property.expectation.discovery_is_failure().then_some((property.name, path))
     });
-    if let Some((law, path)) = broken {
+    if let Some((invariant, path)) = violated {
         let steps = path.into_vec();
-        let mut finding = format!("broken after {} moves: {law}", steps.len() - 1);
-        for (world, action) in &steps {
+        let mut failure = format!("violated after {} moves: {invariant}", steps.len() - 1);
+        for (state, action) in &steps {
             match action {
-                Some(action) => finding.push_str(&format!("\n  {}", checker.model().tell(action))),
-                None => finding.push_str(&format!("\n  {world:?}")),
+                Some(action) => {
+                    failure.push_str(&format!("\n  {}", checker.model().describe(action)))
+                }
+                None => failure.push_str(&format!("\n  {state:?}")),
             }
         }
-        return Explored { line, finding: Some(finding) };
+        return RunResult { summary, failure: Some(failure) };
     }
     // A truncated search may miss expected events, which is not a failure. The exception is
     // `FOLLOWER_FIRST`, because reaching that event is the purpose of the runs that expect it.
-    let complete = most.is_none_or(|most| checker.state_count() < most);
-    let unseen = properties.iter().filter(|it| complete || it.name == laws::FOLLOWER_FIRST).find(
-        |property| {
-            !property.expectation.discovery_is_failure()
-                && checker.discovery(property.name).is_none()
-        },
-    );
-    let finding = unseen.map(|property| format!("never seen: {}", property.name));
-    Explored { line, finding }
+    let complete = limit.is_none_or(|limit| checker.state_count() < limit);
+    let unreached = properties.iter().find(|property| {
+        (complete || property.name == properties::FOLLOWER_FIRST)
+            && !property.expectation.discovery_is_failure()
+            && checker.discovery(property.name).is_none()
+    });
+    let failure = unreached.map(|property| format!("never reached: {}", property.name));
+    RunResult { summary, failure }
 }
 
 /// Performs each run, with an optional limit on transitions, and panics if a run fails.
-fn check(runs: &[(&str, Bounds)], most: Option<usize>) {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+fn check(runs: &[(&str, Bounds)], limit: Option<usize>) {
+    let _guard = ONE_RUN_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     for (name, bounds) in runs {
-        let Explored { line, finding } = explore(name, *bounds, most);
-        println!("{line}");
-        assert!(finding.is_none(), "{name}: {}", finding.unwrap_or_default());
+        let RunResult { summary, failure } = explore(name, *bounds, limit);
+        println!("{summary}");
+        assert!(failure.is_none(), "{name}: {}", failure.unwrap_or_default());
     }
 }
 
 /// Runs without crashes, with majorities.
-const MAJORITIES: &[(&str, Bounds)] = &[
-    ("learning", TOGETHER),
-    ("roles apart", APART),
-    ("refusals", Bounds { counter: 1, learning: false, refusals: true, ..TOGETHER }),
-    ("one tries twice", Bounds { campaigns: [2, 1], ..DEAF }),
+const MAJORITY_RUNS: &[(&str, Bounds)] = &[
+    ("learning", BASE),
+    ("separate roles", SEPARATE_ROLES),
+    ("refusals", Bounds { counter_max: 1, learning: false, refusals: true, ..BASE }),
+    ("one proposer campaigns twice", Bounds { campaigns: [2, 1], ..NO_LEARNING }),
 ];
 
 /// Runs with a crash, with majorities.
-const CRASHES: &[(&str, Bounds)] = &[
-    ("a crash", Bounds { crashes: (1, 0), ..DEAF }),
+const CRASH_RUNS: &[(&str, Bounds)] = &[
+    ("a crash", Bounds { acceptor_crashes: 1, ..NO_LEARNING }),
     // This needs two slots, because the first slot holds the leader's no-op.
-    ("learning, one proposer, a crash", Bounds { crashes: (1, 0), campaigns: [1, 0], ..TOGETHER }),
-    ("roles apart, a crash", Bounds { crashes: (1, 0), refusals: false, ..APART }),
-    ("roles apart, the only proposer starts over", Bounds { campaigns: [2, 0], ..FORGETFUL }),
+    ("learning, one proposer, a crash", Bounds { acceptor_crashes: 1, campaigns: [1, 0], ..BASE }),
+    ("separate roles, a crash", Bounds { acceptor_crashes: 1, refusals: false, ..SEPARATE_ROLES }),
+    (
+        "separate roles, the only proposer restarts",
+        Bounds { campaigns: [2, 0], ..PROPOSER_RESTART },
+    ),
 ];
 
 /// Runs with quorums other than majorities.
-const FLEXIBLE: &[(&str, Bounds)] = &[
-    ("quorums of 3 and 1, a crash", Bounds { quorums: (3, 1), crashes: (1, 0), ..TOGETHER }),
+const FLEXIBLE_QUORUM_RUNS: &[(&str, Bounds)] = &[
+    ("quorums of 3 and 1, a crash", Bounds { quorums: (3, 1), acceptor_crashes: 1, ..BASE }),
     (
         "quorums of 1 and 3, a crash",
-        Bounds { quorums: (1, 3), crashes: (1, 0), counter: 0, ..DEAF },
+        Bounds { quorums: (1, 3), acceptor_crashes: 1, counter_max: 0, ..NO_LEARNING },
     ),
 ];
 
 /// Runs with a membership change. The search is partial and tries the shortest executions first.
-const CHANGES: &[(&str, Bounds)] = &[
-    ("an acceptor is replaced", CHANGING),
-    ("quorum sizes change", Bounds { change: Some(Change::Quorums), ..CHANGING }),
+const MEMBERSHIP_RUNS: &[(&str, Bounds)] = &[
+    ("an acceptor is replaced", MEMBERSHIP_CHANGE),
+    ("quorum sizes change", Bounds { change: Some(Change::Quorums), ..MEMBERSHIP_CHANGE }),
 ];
 
 /// The mode for high-latency links: a follower learns a value by counting the leader's vote and its
 /// own.
-const FAR: Bounds = Bounds { long_lines: true, ..TOGETHER };
-const FAR_CHANGING: Bounds = Bounds { long_lines: true, ..CHANGING };
+const HIGH_LATENCY: Bounds = Bounds { high_latency: true, ..BASE };
+const HIGH_LATENCY_CHANGE: Bounds = Bounds { high_latency: true, ..MEMBERSHIP_CHANGE };
 
 /// Runs in which a follower may learn a slot before the leader does. The search is partial and
 /// tries the shortest executions first.
-const LONG_LINES: &[(&str, Bounds)] = &[
-    ("long lines, the leader changes", FAR),
-    ("long lines, a crash", Bounds { crashes: (1, 0), campaigns: [1, 0], ..FAR }),
-    ("long lines, an acceptor is replaced", FAR_CHANGING),
-    ("long lines, quorums grow", Bounds { change: Some(Change::Quorums), ..FAR_CHANGING }),
+const HIGH_LATENCY_RUNS: &[(&str, Bounds)] = &[
+    ("high latency, the leader changes", HIGH_LATENCY),
+    ("high latency, a crash", Bounds { acceptor_crashes: 1, campaigns: [1, 0], ..HIGH_LATENCY }),
+    ("high latency, an acceptor is replaced", HIGH_LATENCY_CHANGE),
+    ("high latency, quorums grow", Bounds { change: Some(Change::Quorums), ..HIGH_LATENCY_CHANGE }),
     (
-        "long lines, the leader's generation changes",
-        Bounds { change: Some(Change::Generation(1)), ..FAR_CHANGING },
+        "high latency, the leader's generation changes",
+        Bounds { change: Some(Change::Generation(1)), ..HIGH_LATENCY_CHANGE },
     ),
     (
-        "long lines, a follower's generation changes",
-        Bounds { change: Some(Change::Generation(2)), ..FAR_CHANGING },
+        "high latency, a follower's generation changes",
+        Bounds { change: Some(Change::Generation(2)), ..HIGH_LATENCY_CHANGE },
     ),
 ];
 
@@ -196,58 +204,58 @@ const LONG_LINES: &[(&str, Bounds)] = &[
 const TRANSITIONS_MAX: usize = 1_000_000;
 
 /// Runs that take minutes.
-const DEEP: &[(&str, Bounds)] = &[
-    ("learning, a crash", Bounds { crashes: (1, 0), ..TOGETHER }),
-    ("two crashes", Bounds { crashes: (2, 0), ..DEAF }),
-    ("learning and refusals", Bounds { refusals: true, ..TOGETHER }),
-    ("slot by slot", Bounds { late: true, learning: false, refusals: true, ..TOGETHER }),
-    ("roles apart, a proposer starts over", FORGETFUL),
-    ("roles apart, higher ballots", Bounds { counter: 1, ..APART }),
+const DEEP_RUNS: &[(&str, Bounds)] = &[
+    ("learning, a crash", Bounds { acceptor_crashes: 1, ..BASE }),
+    ("two crashes", Bounds { acceptor_crashes: 2, ..NO_LEARNING }),
+    ("learning and refusals", Bounds { refusals: true, ..BASE }),
+    ("slot by slot", Bounds { proposes_later: true, learning: false, refusals: true, ..BASE }),
+    ("separate roles, a proposer restarts", PROPOSER_RESTART),
+    ("separate roles, higher ballots", Bounds { counter_max: 1, ..SEPARATE_ROLES }),
 ];
 
 /// Larger runs with a membership change. The search is partial and tries the shortest executions
 /// first.
-const DEEP_CHANGES: &[(&str, Bounds)] = &[
-    ("an acceptor is replaced, four slots", Bounds { slots: 4, ..CHANGING }),
-    ("an acceptor is replaced, refusals", Bounds { refusals: true, ..CHANGING }),
+const DEEP_MEMBERSHIP_RUNS: &[(&str, Bounds)] = &[
+    ("an acceptor is replaced, four slots", Bounds { slots: 4, ..MEMBERSHIP_CHANGE }),
+    ("an acceptor is replaced, refusals", Bounds { refusals: true, ..MEMBERSHIP_CHANGE }),
 ];
 
 /// The transition limit of each partial search in `deep`. Such a search takes minutes.
 const DEEP_TRANSITIONS_MAX: usize = 20_000_000;
 
 #[cfg_attr(not(feature = "planted"), test)]
-fn majorities() {
-    check(MAJORITIES, None);
+fn majority_quorums_are_safe() {
+    check(MAJORITY_RUNS, None);
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
 #[ignore = "slow, so .ci/run runs it; see the runs without crashes, and the simulator"]
-fn crashes() {
-    check(CRASHES, None);
+fn crashes_are_safe() {
+    check(CRASH_RUNS, None);
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
-fn flexible_quorums() {
-    check(FLEXIBLE, None);
-}
-
-#[cfg_attr(not(feature = "planted"), test)]
-#[ignore = "slow, so .ci/run runs it; see the runs with majorities, and the simulator"]
-fn changing_members() {
-    check(CHANGES, Some(TRANSITIONS_MAX));
+fn flexible_quorums_are_safe() {
+    check(FLEXIBLE_QUORUM_RUNS, None);
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
 #[ignore = "slow, so .ci/run runs it; see the runs with majorities, and the simulator"]
-fn followers_that_learn_first() {
-    check(LONG_LINES, Some(TRANSITIONS_MAX));
+fn membership_changes_are_safe() {
+    check(MEMBERSHIP_RUNS, Some(TRANSITIONS_MAX));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+#[ignore = "slow, so .ci/run runs it; see the runs with majorities, and the simulator"]
+fn learning_before_the_leader_is_safe() {
+    check(HIGH_LATENCY_RUNS, Some(TRANSITIONS_MAX));
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
 #[ignore = "not in CI: it takes minutes, and gigabytes of memory; scripts/evidence runs it"]
 fn deep() {
-    check(DEEP, None);
-    check(LONG_LINES, Some(DEEP_TRANSITIONS_MAX));
-    check(CHANGES, Some(DEEP_TRANSITIONS_MAX));
-    check(DEEP_CHANGES, Some(DEEP_TRANSITIONS_MAX));
+    check(DEEP_RUNS, None);
+    check(HIGH_LATENCY_RUNS, Some(DEEP_TRANSITIONS_MAX));
+    check(MEMBERSHIP_RUNS, Some(DEEP_TRANSITIONS_MAX));
+    check(DEEP_MEMBERSHIP_RUNS, Some(DEEP_TRANSITIONS_MAX));
 }

@@ -40,7 +40,7 @@ pub struct Envelope {
 /// An event that a node processes.
 #[derive(Debug, Clone)]
 pub enum Input {
-    Hear(Arc<Envelope>),
+    Receive(Arc<Envelope>),
     /// Starts a campaign, optionally with a command to propose once the node is the leader.
     Campaign(Option<u64>),
     Propose(u64),
@@ -59,22 +59,22 @@ pub enum Input {
 
 /// A safety violation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Fault {
+pub enum Violation {
     /// An assertion of the core failed.
     Panicked(String),
     /// The node's log is inconsistent and cannot be replayed.
     Log(String),
     /// The node learned a value that no quorum voted for.
-    Learned(Slot, Value),
+    LearnedUnchosen(Slot, Value),
     /// The node sent a pledge for the first ballot after it had pledged the second, higher ballot.
-    Pledged(Ballot, Ballot),
+    PledgeDecreased(Ballot, Ballot),
     /// The node sent a pledge for this ballot, but its current promise is lower.
-    Forgot(Ballot),
+    PromiseForgotten(Ballot),
     /// Two values were proposed under one ballot.
     Contradiction,
     /// The leader of this ballot proposed in a slot that belongs to a configuration that did not
     /// elect it.
-    Elsewhere(Ballot, Slot),
+    WrongConfiguration(Ballot, Slot),
     /// Quorums voted for two values of one slot.
     Disagreement(Slot),
     /// A quorum voted for a value that no proposer may propose.
@@ -84,11 +84,11 @@ pub enum Fault {
 /// The new state and the outputs of a node after an input.
 pub struct Outcome {
     pub node: Node,
-    pub said: Vec<Envelope>,
+    pub sent: Vec<Envelope>,
     /// The values passed to the state machine, or recovered as chosen from the log at startup.
     pub learned: Vec<(Slot, Value)>,
     pub confirmed: Vec<ConfirmedRead>,
-    pub fault: Option<Fault>,
+    pub violation: Option<Violation>,
 }
 
 /// A replica with its simulated log.
@@ -99,29 +99,30 @@ pub struct Node {
     /// The synced records, excluding the genesis record with which every log starts.
     durable: Vec<Record<u64>>,
     unsynced: Vec<Record<u64>>,
+    /// The pledges that wait for a disk sync.
     held: Vec<PendingPledge<u64>>,
     /// How many times the node has started. Only proposers count, because only ballots contain an
     /// incarnation.
-    lives: u64,
+    starts: u64,
     /// Enables the mode for high-latency links, in which the leader sends its own votes to the
     /// followers and they count them.
-    long_lines: bool,
+    high_latency: bool,
 }
 
 /// The outputs collected while processing one input.
-struct Turn {
+struct Outputs {
     effects: Effects<u64>,
-    said: Vec<Envelope>,
+    sent: Vec<Envelope>,
     learned: Vec<(Slot, Value)>,
 }
 
 impl Node {
     /// Creates a node that starts for the first time.
-    pub fn new(id: NodeId, genesis: &Genesis, long_lines: bool) -> Node {
-        let recovered = replay(id, genesis, &[]).expect("a genesis alone is no contradiction");
-        let replica = start(id, 1, recovered, long_lines);
+    pub fn new(id: NodeId, genesis: &Genesis, high_latency: bool) -> Node {
+        let recovered = replay(id, genesis, &[]).expect("a new log is consistent");
+        let replica = start(id, 1, recovered, high_latency);
         let (durable, unsynced) = (Vec::new(), Vec::new());
-        Node { id, replica, durable, unsynced, held: Vec::new(), lives: 1, long_lines }
+        Node { id, replica, durable, unsynced, held: Vec::new(), starts: 1, high_latency }
     }
 
     /// Returns the highest ballot that the node has promised as an acceptor, durably or not.
@@ -150,37 +151,38 @@ impl Node {
         self.durable.len() + self.unsynced.len()
     }
 
-    /// Applies an input to a copy of this node. If `swift` is set, records become durable
+    /// Applies an input to a copy of this node. If `instant_sync` is set, records become durable
     /// immediately.
-    pub fn after(&self, input: &Input, genesis: &Genesis, swift: bool) -> Outcome {
-        let acted = catch_unwind(AssertUnwindSafe(|| self.act(input, genesis, swift)));
-        acted.unwrap_or_else(|panic| {
+    pub fn apply(&self, input: &Input, genesis: &Genesis, instant_sync: bool) -> Outcome {
+        let result =
+            catch_unwind(AssertUnwindSafe(|| self.apply_unguarded(input, genesis, instant_sync)));
+        result.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
-            let fault = Some(Fault::Panicked(text.unwrap_or_default()));
-            let (said, learned, confirmed) = Default::default();
-            Outcome { node: self.clone(), said, learned, confirmed, fault }
+            let violation = Some(Violation::Panicked(text.unwrap_or_default()));
+            let (sent, learned, confirmed) = Default::default();
+            Outcome { node: self.clone(), sent, learned, confirmed, violation }
         })
     }
 
-    fn act(&self, input: &Input, genesis: &Genesis, swift: bool) -> Outcome {
+    fn apply_unguarded(&self, input: &Input, genesis: &Genesis, instant_sync: bool) -> Outcome {
         let mut node = self.clone();
         if let Input::Crash { kept } = input {
             return node.restart(*kept, genesis);
         }
         let end = LogPosition((1 + node.durable.len() + node.unsynced.len()) as u64);
         let effects = Effects::new(end);
-        let mut turn = Turn { effects, said: Vec::new(), learned: Vec::new() };
-        let (replica, effects) = (&mut node.replica, &mut turn.effects);
-        let mut syncs = swift;
+        let mut outputs = Outputs { effects, sent: Vec::new(), learned: Vec::new() };
+        let (replica, effects) = (&mut node.replica, &mut outputs.effects);
+        let mut syncs = instant_sync;
         match input {
-            Input::Hear(envelope) => {
+            Input::Receive(envelope) => {
                 replica.step(envelope.from, envelope.message.clone(), effects);
             }
             Input::Campaign(command) => {
                 replica.campaign(effects);
                 let command = command.filter(|_| replica.status().queued == 0);
-                command.into_iter().for_each(|c| replica.propose(Token(c), c, effects));
+                command.into_iter().for_each(|value| replica.propose(Token(value), value, effects));
             }
             Input::Propose(command) => replica.propose(Token(*command), *command, effects),
             Input::Read(token) => {
@@ -193,47 +195,47 @@ impl Node {
                 let _is_proposed = replica.propose_configuration(next.clone(), effects);
             }
             Input::Sync => syncs = true,
-            Input::Crash { .. } => unreachable!("a crash is no input of a replica"),
+            Input::Crash { .. } => unreachable!("crashes are handled above"),
         }
-        node.carry_out(syncs, swift, &mut turn);
-        let confirmed = turn.effects.take_reads();
-        Outcome { node, said: turn.said, learned: turn.learned, confirmed, fault: None }
+        node.perform_effects(syncs, instant_sync, &mut outputs);
+        let confirmed = outputs.effects.take_reads();
+        Outcome { node, sent: outputs.sent, learned: outputs.learned, confirmed, violation: None }
     }
 
-    /// Performs the requested effects until all remaining work is waiting for a disk sync.
-    fn carry_out(&mut self, syncs: bool, swift: bool, turn: &mut Turn) {
-        let mut syncs = syncs;
+    /// Performs the requested effects until all remaining work is waiting for a disk sync. `syncs`
+    /// requests one sync now, and `instant_sync` requests one after every further write.
+    fn perform_effects(&mut self, mut syncs: bool, instant_sync: bool, outputs: &mut Outputs) {
         loop {
-            self.replica.flush(&mut turn.effects);
+            self.replica.flush(&mut outputs.effects);
             self.replica.reseed(SEED);
-            self.collect(turn);
+            self.collect(outputs);
             if syncs {
                 self.durable.append(&mut self.unsynced);
             }
             let durable = LogPosition(1 + self.durable.len() as u64);
-            if is_wrong("said-before-durable") {
-                turn.said.extend(self.release());
+            if is_bug_enabled("said-before-durable") {
+                outputs.sent.extend(self.release_pledges());
             }
             if !self.unsynced.is_empty() {
                 // Report the old durable position again, to catch a replica that mistakes the
                 // report for a new sync.
-                self.replica.persisted(durable, &mut turn.effects);
+                self.replica.persisted(durable, &mut outputs.effects);
                 self.replica.reseed(SEED);
-                self.collect(turn);
+                self.collect(outputs);
                 return;
             }
-            turn.said.extend(self.release());
+            outputs.sent.extend(self.release_pledges());
             let before = self.replica.clone();
-            self.replica.persisted(durable, &mut turn.effects);
+            self.replica.persisted(durable, &mut outputs.effects);
             if self.replica == before {
                 return;
             }
-            syncs = swift;
+            syncs = instant_sync;
         }
     }
 
     /// Returns the pledges that were held back until a disk sync.
-    fn release(&mut self) -> impl Iterator<Item = Envelope> + use<> {
+    fn release_pledges(&mut self) -> impl Iterator<Item = Envelope> + use<> {
         let from = self.id;
         let held = std::mem::take(&mut self.held).into_iter();
         held.map(move |PendingPledge { to, pledge, .. }| Envelope {
@@ -243,27 +245,29 @@ impl Node {
         })
     }
 
-    fn collect(&mut self, turn: &mut Turn) {
-        self.unsynced.extend(turn.effects.take_records());
-        for outgoing in turn.effects.take_statements() {
+    /// Moves the replica's effects into the node's log and into `outputs`.
+    fn collect(&mut self, outputs: &mut Outputs) {
+        self.unsynced.extend(outputs.effects.take_records());
+        for outgoing in outputs.effects.take_statements() {
             let (to, message) = (outgoing.to, outgoing.statement.into());
-            turn.said.push(Envelope { from: self.id, to, message });
+            outputs.sent.push(Envelope { from: self.id, to, message });
         }
-        for held in turn.effects.take_pledges() {
-            let is_it = |h: &PendingPledge<u64>| (&h.to, &h.pledge) == (&held.to, &held.pledge);
-            if !self.held.iter().any(is_it) {
+        for held in outputs.effects.take_pledges() {
+            let is_duplicate =
+                |other: &PendingPledge<u64>| (&other.to, &other.pledge) == (&held.to, &held.pledge);
+            if !self.held.iter().any(is_duplicate) {
                 self.held.push(held);
             }
         }
-        turn.learned.extend(turn.effects.take_chosen());
-        for note in turn.effects.take_notes() {
+        outputs.learned.extend(outputs.effects.take_chosen());
+        for note in outputs.effects.take_notes() {
             if let Note::AcceptedItself { ballot, generation, first, last } = note {
                 let vote = Pledge::Accepted { ballot, generation, first, last };
-                turn.said.push(Envelope { from: self.id, to: Vec::new(), message: vote.into() });
+                outputs.sent.push(Envelope { from: self.id, to: Vec::new(), message: vote.into() });
             }
         }
-        for read in turn.effects.take_log_reads() {
-            turn.said.extend(self.read_log(read));
+        for read in outputs.effects.take_log_reads() {
+            outputs.sent.extend(self.read_log(read));
         }
     }
 
@@ -271,7 +275,8 @@ impl Node {
     /// longer in memory.
     fn read_log(&self, read: LogRead) -> Option<Envelope> {
         let values = chosen_in(self.durable.iter().chain(&self.unsynced));
-        let entries: Vec<Value> = values.range(read.first..).map(|(_, v)| Arc::clone(v)).collect();
+        let entries: Vec<Value> =
+            values.range(read.first..).map(|(_, value)| Arc::clone(value)).collect();
         let (first, chosen) = (read.first, read.chosen);
         let statement =
             Statement::Fetched { first, entries, chosen, truncation_point: Slot(1), more: false };
@@ -282,32 +287,32 @@ impl Node {
         self.unsynced.truncate(kept);
         self.durable.append(&mut self.unsynced);
         self.held.clear();
-        let mut fault = None;
+        let mut violation = None;
         let mut learned = Vec::new();
         match replay(self.id, genesis, &self.durable) {
             Ok(recovered) => {
                 let proposes = super::roles::proposes(genesis, self.id);
-                self.lives += u64::from(proposes && !is_wrong("incarnation-reused"));
-                self.replica = start(self.id, self.lives, recovered, self.long_lines);
+                self.starts += u64::from(proposes && !is_bug_enabled("incarnation-reused"));
+                self.replica = start(self.id, self.starts, recovered, self.high_latency);
                 self.replica.reseed(SEED);
                 learned.extend(chosen_in(&self.durable));
             }
-            Err(error) => fault = Some(Fault::Log(error.to_string())),
+            Err(error) => violation = Some(Violation::Log(error.to_string())),
         }
-        Outcome { node: self, said: Vec::new(), learned, confirmed: Vec::new(), fault }
+        Outcome { node: self, sent: Vec::new(), learned, confirmed: Vec::new(), violation }
     }
 }
 
 /// Returns whether the named deliberate bug is enabled. This file replaces the production driver,
 /// so it must also implement the driver's deliberate bugs.
 #[cfg(feature = "planted")]
-fn is_wrong(name: &str) -> bool {
+fn is_bug_enabled(name: &str) -> bool {
     use paxos_ssh::planted::{Bug, in_force};
     Bug::ALL.iter().any(|bug| bug.name() == name && in_force(*bug))
 }
 
 #[cfg(not(feature = "planted"))]
-const fn is_wrong(_: &str) -> bool {
+const fn is_bug_enabled(_: &str) -> bool {
     false
 }
 
@@ -317,17 +322,17 @@ fn replay(
     records: &[Record<u64>],
 ) -> Result<Recovered<u64>, ReplayError> {
     let mut recovered = Recovered::default();
-    let generation = super::roles::voter(genesis, id);
+    let generation = super::roles::initial_generation(genesis, id);
     recovered.replay(Record::Genesis { genesis: genesis.clone(), generation })?;
     records.iter().try_for_each(|record| recovered.replay(record.clone()))?;
     Ok(recovered)
 }
 
-fn start(id: NodeId, life: u64, recovered: Recovered<u64>, long_lines: bool) -> Replica<u64> {
-    let incarnation = Incarnation(life);
+fn start(id: NodeId, starts: u64, recovered: Recovered<u64>, high_latency: bool) -> Replica<u64> {
+    let incarnation = Incarnation(starts);
     let start = Start { id, incarnation, seed: SEED, timing: TIMING, recovered };
     let mut replica = Replica::new(start).expect("the log has a genesis");
-    replica.expect_long_lines(long_lines);
+    replica.expect_long_lines(high_latency);
     replica
 }
 

@@ -8,7 +8,10 @@
 //! The control and each missed bug cost one pass over all small runs. To test only some bugs, set
 //! `MODEL_PLANTED` to a comma-separated list of names.
 
-use super::{CHANGES, CRASHES, Explored, FLEXIBLE, LONG_LINES, MAJORITIES, explore};
+use super::{
+    CRASH_RUNS, FLEXIBLE_QUORUM_RUNS, HIGH_LATENCY_RUNS, MAJORITY_RUNS, MEMBERSHIP_RUNS, RunResult,
+    explore,
+};
 use paxos_ssh::planted::{Bug, plant};
 
 /// Limits each run, because a buggy core may have infinitely many states. The largest small run of
@@ -45,22 +48,25 @@ const FOUND: &[Bug] = &[
 /// The bugs that the model can express but does not find within its bounds. The simulator finds all
 /// of them.
 const MISSED: &[(Bug, &str)] = &[
-    (Bug::GapsClosed, "slots are filled together, so none stays empty below another"),
-    (Bug::LearnedNotLogged, "whoever learns a value has voted for it; only a fetch is otherwise"),
+    (Bug::GapsClosed, "slots are filled together, so the log never has a gap"),
+    (Bug::LearnedNotLogged, "without a fetch, a node learns only values that it voted for"),
 ];
 
-/// Performs the runs until one fails, and returns a description of that failure.
-fn finding() -> Option<String> {
-    let runs = LONG_LINES.iter().chain(CHANGES).chain(MAJORITIES).chain(CRASHES);
-    let found = runs.chain(FLEXIBLE).find_map(|(name, bounds)| {
-        let Explored { finding, .. } = explore(name, *bounds, Some(TRANSITIONS_MAX));
-        let finding = finding?;
-        let first = finding.lines().next().unwrap_or_default();
-        let told = finding.find("Panicked(").map_or("", |at| &finding[at..]);
-        let told: String = told.chars().take(80).take_while(|c| *c != '\n').collect();
-        Some(format!("{first} ({name}) {told}").trim_end().to_owned())
+/// Performs the runs until one fails, and returns a one-line description of that failure.
+fn first_failure() -> Option<String> {
+    let runs =
+        HIGH_LATENCY_RUNS.iter().chain(MEMBERSHIP_RUNS).chain(MAJORITY_RUNS).chain(CRASH_RUNS);
+    let found = runs.chain(FLEXIBLE_QUORUM_RUNS).find_map(|(name, bounds)| {
+        let RunResult { failure, .. } = explore(name, *bounds, Some(TRANSITIONS_MAX));
+        let failure = failure?;
+        let first_line = failure.lines().next().unwrap_or_default();
+        let panic = failure.find("Panicked(").map_or("", |at| &failure[at..]);
+        let panic: String = panic.chars().take(80).take_while(|c| *c != '\n').collect();
+        Some(format!("{first_line} ({name}) {panic}").trim_end().to_owned())
     });
-    found.or_else(|| crate::reads::is_stale_on_long_lines().then(|| "a read is stale".to_owned()))
+    found.or_else(|| {
+        crate::reads::can_be_stale_with_high_latency().then(|| "a read is stale".to_owned())
+    })
 }
 
 #[test]
@@ -69,30 +75,38 @@ fn planted_bugs_of_the_core_are_found() {
     // reported below in one line.
     std::panic::set_hook(Box::new(|_| {}));
     plant(None);
-    let sound = finding();
-    let mut changed = Vec::new();
-    let (mut count, mut hunted) = (0, 0);
-    let wanted = std::env::var("MODEL_PLANTED").ok();
-    let is_wanted = |(bug, _): &(Bug, Option<&str>)| {
-        wanted.as_ref().is_none_or(|names| names.split(',').any(|name| name == bug.name()))
+    let control = first_failure();
+    let mut misclassified = Vec::new();
+    let (mut found_count, mut tested_count) = (0, 0);
+    let selected = std::env::var("MODEL_PLANTED").ok();
+    let is_selected = |(bug, _): &(Bug, Option<&str>)| {
+        selected.as_ref().is_none_or(|names| names.split(',').any(|name| name == bug.name()))
     };
-    let missed = MISSED.iter().map(|(bug, why)| (*bug, Some(*why)));
+    let missed = MISSED.iter().map(|(bug, reason_missed)| (*bug, Some(*reason_missed)));
     let bugs = FOUND.iter().map(|bug| (*bug, None)).chain(missed);
-    for (bug, why) in bugs.filter(is_wanted) {
-        hunted += 1;
+    for (bug, reason_missed) in bugs.filter(is_selected) {
+        tested_count += 1;
         plant(Some(bug));
-        let found = finding();
+        let found = first_failure();
         plant(None);
-        count += usize::from(found.is_some());
-        let told = found.as_deref().unwrap_or("not found");
-        println!("{:<26} {told}", bug.name());
-        if found.is_some() == why.is_some() {
-            changed.push(format!("{}: {told}, against {}", bug.name(), why.unwrap_or("FOUND")));
+        found_count += usize::from(found.is_some());
+        let result = found.as_deref().unwrap_or("not found");
+        println!("{:<26} {result}", bug.name());
+        if found.is_some() == reason_missed.is_some() {
+            misclassified.push(format!(
+                "{}: {result}; expected: {}",
+                bug.name(),
+                reason_missed.unwrap_or("found")
+            ));
         }
     }
     drop(std::panic::take_hook());
-    println!("{count} of {hunted} planted bugs of the core are found");
-    assert!(hunted > 0, "no bug has the name in MODEL_PLANTED");
-    assert!(sound.is_none(), "the sound core fails: {}", sound.unwrap_or_default());
-    assert!(changed.is_empty(), "not as the lists say:\n{}", changed.join("\n"));
+    println!("{found_count} of {tested_count} planted bugs of the core are found");
+    assert!(tested_count > 0, "no bug has the name in MODEL_PLANTED");
+    assert!(control.is_none(), "the core fails without any bug: {}", control.unwrap_or_default());
+    assert!(
+        misclassified.is_empty(),
+        "these bugs are in the wrong list:\n{}",
+        misclassified.join("\n")
+    );
 }

@@ -14,11 +14,11 @@ pub const PROPOSERS: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// Nodes 1 to 3 vote; nodes 4 and 5 propose and learn.
-    Apart,
+    Separate,
     /// Nodes 1 to 3 vote and learn; nodes 1 and 2 propose as well.
-    Together,
-    /// Like `Together`, plus node 4, which initially has no role.
-    Spare,
+    Combined,
+    /// Like `Combined`, plus node 4, which initially has no role.
+    WithSpare,
 }
 
 /// How the members change.
@@ -35,26 +35,26 @@ pub enum Change {
 
 impl Change {
     /// Returns the configuration after the change.
-    pub fn next(self, genesis: &Genesis) -> Configuration {
+    pub fn apply_to(self, genesis: &Genesis) -> Configuration {
         let mut members = genesis.configuration.members().clone();
         let mut quorums = genesis.configuration.quorums();
         match self {
             Change::Acceptor => {
                 for (id, acceptor) in [(3, None), (4, Some(generation(NodeId(4))))] {
-                    members.get_mut(&NodeId(id)).expect("a member").roles.acceptor = acceptor;
+                    members.get_mut(&NodeId(id)).unwrap().roles.acceptor = acceptor;
                 }
             }
             Change::Generation(id) => {
-                let roles = &mut members.get_mut(&NodeId(id)).expect("a member").roles;
+                let roles = &mut members.get_mut(&NodeId(id)).unwrap().roles;
                 roles.acceptor = Some(VoterGeneration(u64::MAX));
             }
             Change::Quorums => {
                 let sizes = QuorumSystem::flexible(ACCEPTORS as u16, 1, ACCEPTORS as u16);
-                quorums = sizes.expect("quorums that intersect");
+                quorums = sizes.expect("the quorums intersect");
             }
         }
         let next = Configuration::new(ConfigurationNumber(2), members, quorums);
-        next.expect("the roles are sound")
+        next.expect("the roles are valid")
     }
 }
 
@@ -62,8 +62,8 @@ impl Layout {
     /// The nodes that propose.
     pub fn proposers(self) -> [NodeId; PROPOSERS as usize] {
         match self {
-            Layout::Apart => [NodeId(4), NodeId(5)],
-            Layout::Together | Layout::Spare => [NodeId(1), NodeId(2)],
+            Layout::Separate => [NodeId(4), NodeId(5)],
+            Layout::Combined | Layout::WithSpare => [NodeId(1), NodeId(2)],
         }
     }
 
@@ -71,21 +71,21 @@ impl Layout {
     /// flight.
     pub fn genesis(self, quorums: QuorumSystem, window: u32) -> Genesis {
         let nodes = match self {
-            Layout::Apart => ACCEPTORS + PROPOSERS,
-            Layout::Together => ACCEPTORS,
-            Layout::Spare => ACCEPTORS + 1,
+            Layout::Separate => ACCEPTORS + PROPOSERS,
+            Layout::Combined => ACCEPTORS,
+            Layout::WithSpare => ACCEPTORS + 1,
         };
         let member = |id: u64| {
-            let place = self.proposers().iter().position(|proposer| *proposer == NodeId(id));
-            let proposer = place.map(|place| ProposerId::new(place as u64 + 1).expect("small"));
+            let index = self.proposers().iter().position(|proposer| *proposer == NodeId(id));
+            let proposer = index.map(|index| ProposerId::new(index as u64 + 1).unwrap());
             let acceptor = (id <= ACCEPTORS).then(|| generation(NodeId(id)));
-            let learner = proposer.is_some() || (self != Layout::Apart && id <= ACCEPTORS);
+            let learner = proposer.is_some() || (self != Layout::Separate && id <= ACCEPTORS);
             let roles = Roles { proposer, acceptor, learner };
             (NodeId(id), Member { name: format!("n{id}"), address: String::new(), roles })
         };
         let members = (1..=nodes).map(member).collect();
         let configuration = Configuration::new(ConfigurationNumber(1), members, quorums);
-        let configuration = configuration.expect("the roles are sound");
+        let configuration = configuration.expect("the roles are valid");
         Genesis { cluster: ClusterId(1), configuration, window }
     }
 }
@@ -98,7 +98,7 @@ pub fn generation(id: NodeId) -> VoterGeneration {
 
 /// Returns the voter generation to record in a node's log. A node without roles also gets a
 /// generation, so that a later configuration can make it an acceptor.
-pub fn voter(genesis: &Genesis, id: NodeId) -> Option<VoterGeneration> {
+pub fn initial_generation(genesis: &Genesis, id: NodeId) -> Option<VoterGeneration> {
     let roles = genesis.configuration.member(id)?.roles;
     roles.acceptor.or_else(|| roles.is_client().then(|| generation(id)))
 }

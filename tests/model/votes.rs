@@ -21,12 +21,15 @@ struct Quorum {
 
 impl Quorum {
     fn of(configuration: &Configuration) -> Quorum {
-        let living = configuration.voters().filter(|(id, life)| *life == generation(*id));
-        let acceptors = living.map(|(id, _)| 1 << id.0).sum();
+        // An acceptor that is configured with another generation than its log has cannot vote.
+        let able_to_vote =
+            configuration.voters().filter(|(id, configured)| *configured == generation(*id));
+        let acceptors = able_to_vote.map(|(id, _)| 1 << id.0).sum();
         Quorum { acceptors, phase2: configuration.quorums().phase2() }
     }
 
-    fn voted(self, voters: u64) -> bool {
+    /// Whether the acceptors in the bit set `voters` form a phase-2 quorum.
+    fn is_reached_by(self, voters: u64) -> bool {
         (voters & self.acceptors).count_ones() as usize >= self.phase2
     }
 }
@@ -52,13 +55,13 @@ impl Quorums {
 pub struct Votes {
     rows: Vec<Row>,
     /// The ballot and the first slot of each `Prepare`.
-    asked: Vec<(Ballot, Slot)>,
+    prepares: Vec<(Ballot, Slot)>,
 }
 
 struct Row {
     slot: Slot,
     ballot: Ballot,
-    /// One bit for each acceptor.
+    /// The acceptors that voted, with one bit for each.
     voters: u64,
     value: Option<Value>,
     /// Whether two different values were proposed for this slot and ballot.
@@ -67,17 +70,17 @@ struct Row {
 
 impl Votes {
     fn row(&mut self, slot: Slot, ballot: Ballot) -> &mut Row {
-        let found = self.rows.iter().position(|row| (row.slot, row.ballot) == (slot, ballot));
-        let at = found.unwrap_or_else(|| {
+        let existing = self.rows.iter().position(|row| (row.slot, row.ballot) == (slot, ballot));
+        let index = existing.unwrap_or_else(|| {
             let (voters, value, contradicted) = (0, None, false);
             self.rows.push(Row { slot, ballot, voters, value, contradicted });
             self.rows.len() - 1
         });
-        &mut self.rows[at]
+        &mut self.rows[index]
     }
 
     /// Records a message that was sent.
-    pub fn count(&mut self, envelope: &Envelope) {
+    pub fn record(&mut self, envelope: &Envelope) {
         match &envelope.message {
             Message::Pledge(Pledge::Accepted { ballot, first, last, .. }) => {
                 for slot in first.0..=last.0 {
@@ -94,52 +97,54 @@ impl Votes {
                 }
             }
             Message::Statement(Statement::Prepare { ballot, first, .. }) => {
-                self.asked.push((*ballot, *first));
+                self.prepares.push((*ballot, *first));
             }
             _ => {}
         }
     }
 
     /// Returns the first slot that uses the new configuration, if that configuration is chosen.
-    pub fn changed(&self, quorums: &Quorums) -> Option<Slot> {
+    pub fn first_slot_after_change(&self, quorums: &Quorums) -> Option<Slot> {
         quorums.next?;
         let is_change = |row: &&Row| {
             let value = row.value.as_ref();
             value.is_some_and(|value| matches!(value.payload, Payload::Configuration(_)))
         };
-        let mut chosen = self.rows.iter().filter(|row| quorums.first.voted(row.voters));
+        let mut chosen = self.rows.iter().filter(|row| quorums.first.is_reached_by(row.voters));
         chosen.find(is_change).map(|row| Slot(row.slot.0 + quorums.window))
     }
 
     /// Returns every value that a quorum voted for. If agreement is violated, a slot appears with
     /// several values.
     pub fn chosen(&self, quorums: &Quorums) -> impl Iterator<Item = (Slot, Ballot, &Value)> {
-        let (first, changed) = (quorums.first, self.changed(quorums).zip(quorums.next));
-        let enough = move |row: &&Row| match changed {
-            Some((from, next)) if row.slot >= from => next.voted(row.voters),
-            _ => first.voted(row.voters),
+        let (first, changed) =
+            (quorums.first, self.first_slot_after_change(quorums).zip(quorums.next));
+        let has_quorum = move |row: &&Row| match changed {
+            Some((from, next)) if row.slot >= from => next.is_reached_by(row.voters),
+            _ => first.is_reached_by(row.voters),
         };
-        let rows = self.rows.iter().filter(enough);
+        let rows = self.rows.iter().filter(has_quorum);
         rows.filter_map(|row| Some((row.slot, row.ballot, row.value.as_ref()?)))
     }
 
     /// Finds a proposal for a slot of the new configuration from a leader that the old
     /// configuration elected.
-    pub fn elsewhere(&self, quorums: &Quorums) -> Option<(Ballot, Slot)> {
-        let from = self.changed(quorums)?;
-        let is_older =
-            |ballot| self.asked.iter().any(|(asked, first)| *asked == ballot && *first < from);
+    pub fn proposal_in_wrong_configuration(&self, quorums: &Quorums) -> Option<(Ballot, Slot)> {
+        let from = self.first_slot_after_change(quorums)?;
+        let was_elected_earlier = |ballot| {
+            self.prepares.iter().any(|(prepared, first)| *prepared == ballot && *first < from)
+        };
         let proposals = self.rows.iter().filter(|row| row.value.is_some() && row.slot >= from);
-        proposals.map(|row| (row.ballot, row.slot)).find(|(ballot, _)| is_older(*ballot))
+        proposals.map(|row| (row.ballot, row.slot)).find(|(ballot, _)| was_elected_earlier(*ballot))
     }
 
     /// Whether two values were proposed under one ballot.
-    pub fn are_contradicted(&self) -> bool {
+    pub fn has_contradiction(&self) -> bool {
         self.rows.iter().any(|row| row.contradicted)
     }
 
     /// Returns whether a proposer has re-proposed another proposer's command under a higher ballot.
-    pub fn takes_up(&self) -> bool {
+    pub fn has_adopted_value(&self) -> bool {
         let commands = || {
             let is_command = |value: &&Value| matches!(value.payload, Payload::Command(_));
             self.rows
@@ -148,18 +153,18 @@ impl Votes {
         };
         commands().any(|(low, value)| {
             let proposer = low.ballot.number.proposer();
-            commands().any(|(high, again)| {
+            commands().any(|(high, later_value)| {
                 high.slot == low.slot
                     && high.ballot > low.ballot
                     && high.ballot.number.proposer() != proposer
-                    && again == value
+                    && later_value == value
             })
         })
     }
 }
 
 /// Returns the message's ballot if the message is a promise or a vote from `node`.
-pub fn pledged(envelope: &Envelope, node: NodeId) -> Option<Ballot> {
+pub fn pledged_ballot(envelope: &Envelope, node: NodeId) -> Option<Ballot> {
     match &envelope.message {
         Message::Pledge(Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) => {
             (envelope.from == node).then_some(*ballot)

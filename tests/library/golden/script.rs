@@ -23,7 +23,7 @@
 //! | `change LEADER NODE …` | proposes that exactly these nodes have all roles |
 //! | `status` | prints one line per node |
 
-use super::cluster::Cluster;
+use super::replicas::TracedReplicas;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use std::fmt::Write as _;
 
@@ -31,15 +31,15 @@ use std::fmt::Write as _;
 const WINDOW: u32 = 16;
 
 /// Runs a scenario and returns its text with the actual output filled in.
-pub fn play(scenario: &str) -> String {
+pub fn run(scenario: &str) -> String {
     let mut text = String::new();
-    let mut cluster = None;
+    let mut replicas = None;
     for line in scenario.lines() {
         if let Some(command) = line.strip_prefix("> ") {
             let _ = writeln!(text, "{line}");
-            let words: Vec<&str> = command.split_whitespace().collect();
-            for told in obey(&mut cluster, &words) {
-                let _ = writeln!(text, "{told}");
+            let args: Vec<&str> = command.split_whitespace().collect();
+            for trace_line in run_command(&mut replicas, &args) {
+                let _ = writeln!(text, "{trace_line}");
             }
         } else if line.starts_with('#') || line.is_empty() {
             let _ = writeln!(text, "{line}");
@@ -48,66 +48,68 @@ pub fn play(scenario: &str) -> String {
     text
 }
 
-fn obey(cluster: &mut Option<Cluster>, words: &[&str]) -> Vec<String> {
-    if let ["nodes", count, rest @ ..] = words {
-        *cluster = Some(founded(number(count), rest));
+/// Runs one command, and returns the lines that it adds to the trace.
+fn run_command(replicas: &mut Option<TracedReplicas>, args: &[&str]) -> Vec<String> {
+    if let ["nodes", count, options @ ..] = args {
+        *replicas = Some(create_replicas(number(count), options));
         return Vec::new();
     }
-    let cluster = cluster.as_mut().expect("a scenario begins with `nodes`");
-    match words {
-        ["campaign", node] => cluster.campaign(node),
-        ["put", node, command] => cluster.propose(node, number(command)),
-        ["read", node, token] => cluster.read(node, number(token)),
-        ["deliver", from, to] => cluster.deliver(from, to),
-        ["lose", from, to] => cluster.lose(from, to),
-        ["sync", node] => cluster.sync(node),
-        ["settle"] => cluster.settle(),
-        ["run", ticks] => cluster.run(number(ticks) as u32),
-        ["tick", node, ticks] => cluster.tick(node, number(ticks) as u32),
-        ["cut", from, to] => cluster.cut(from, to),
-        ["mend"] => cluster.mend(),
-        ["stall", node] => cluster.stall(node, true),
-        ["free", node] => cluster.stall(node, false),
-        ["crash", node] => cluster.crash(node),
-        ["start", node] => cluster.start(node),
-        ["twin", node, new] => cluster.clone_node(node, new),
-        ["suspect", node, peer] => cluster.suspect(node, peer),
-        ["transfer", node, to] => cluster.transfer_leadership(node, to),
-        ["change", leader, nodes @ ..] => cluster.change(leader, nodes),
-        ["wipe", node] => cluster.wipe(node),
-        ["truncate", node, slot] => cluster.truncate(node, number(slot)),
-        ["status"] => cluster.status(),
-        _ => panic!("no such command: {}", words.join(" ")),
+    let replicas = replicas.as_mut().expect("a scenario must begin with `nodes`");
+    match args {
+        ["campaign", node] => replicas.campaign(node),
+        ["put", node, command] => replicas.propose(node, number(command)),
+        ["read", node, token] => replicas.read(node, number(token)),
+        ["deliver", from, to] => replicas.deliver(from, to),
+        ["lose", from, to] => replicas.drop_messages(from, to),
+        ["sync", node] => replicas.sync(node),
+        ["settle"] => replicas.settle(),
+        ["run", ticks] => replicas.run(number(ticks) as u32),
+        ["tick", node, ticks] => replicas.tick(node, number(ticks) as u32),
+        ["cut", from, to] => replicas.cut_link(from, to),
+        ["mend"] => replicas.restore_links(),
+        ["stall", node] => replicas.stall_disk(node),
+        ["free", node] => replicas.resume_disk(node),
+        ["crash", node] => replicas.crash(node),
+        ["start", node] => replicas.start(node),
+        ["twin", node, new] => replicas.clone_node(node, new),
+        ["suspect", node, peer] => replicas.suspect(node, peer),
+        ["transfer", node, to] => replicas.transfer_leadership(node, to),
+        ["change", leader, nodes @ ..] => replicas.change_members(leader, nodes),
+        ["wipe", node] => replicas.wipe(node),
+        ["truncate", node, slot] => replicas.truncate(node, number(slot)),
+        ["status"] => replicas.trace_status(),
+        _ => panic!("unknown command: {}", args.join(" ")),
     }
-    cluster.told()
+    replicas.take_trace()
 }
 
 fn number(text: &str) -> u64 {
-    text.parse().unwrap_or_else(|_| panic!("{text} is no number"))
+    text.parse().unwrap_or_else(|_| panic!("{text} is not a number"))
 }
 
-fn founded(count: u64, mut rest: &[&str]) -> Cluster {
-    let acceptors = u16::try_from(count).expect("a few nodes");
+/// Creates the replicas for the command `nodes`, from its count and options.
+fn create_replicas(count: u64, mut options: &[&str]) -> TracedReplicas {
+    let acceptors = u16::try_from(count).expect("too many nodes");
     let (mut quorums, mut window) = (QuorumSystem::majority(acceptors).unwrap(), WINDOW);
     let mut clients = 0;
     loop {
-        match rest {
-            [] => return Cluster::new(count, clients, quorums, window),
-            ["clients", nodes, more @ ..] => {
+        match options {
+            [] => return TracedReplicas::new(count, clients, quorums, window),
+            ["clients", nodes, rest @ ..] => {
                 clients = number(nodes);
-                rest = more;
+                options = rest;
             }
-            ["quorums", phase1, phase2, more @ ..] => {
-                let size = |text| u16::try_from(number(text)).expect("a few nodes");
+            ["quorums", phase1, phase2, rest @ ..] => {
+                let size = |text| u16::try_from(number(text)).expect("too many nodes");
                 let (phase1, phase2) = (size(phase1), size(phase2));
                 quorums = QuorumSystem::flexible(acceptors, phase1, phase2).unwrap();
-                rest = more;
+                options = rest;
             }
-            ["window", slots, more @ ..] => {
-                window = u32::try_from(number(slots)).expect("a few slots");
-                rest = more;
+            ["window", slots, rest @ ..] => {
+                window = u32::try_from(number(slots)).expect("too many slots");
+                options = rest;
             }
-            _ => panic!("no such words: {}", rest.join(" ")),
+            _ => panic!("unknown options: {}", options.join(" ")),
         }
     }
 }

@@ -1,32 +1,34 @@
-//! The fake `World` and the fake `Peers` of all tests that step a driver by hand.
+//! A fake clock and a fake network, for tests that feed events to a node's `Driver` by hand.
 //!
-//! Clones share their state: the driver gets one, and the test keeps another.
+//! Clones of a fake share their state: the driver gets one clone, and the test keeps another.
 
 use paxos_ssh::internal::node::Peers;
-use paxos_ssh::internal::wire::PeerMessage;
+use paxos_ssh::internal::store::Command;
+use paxos_ssh::internal::wire::{PeerMessage, decode_command};
 use paxos_ssh::node::state::world::World;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::lanes::BulkLane;
+use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::transport::peers::PeerAddress;
 use paxos_ssh::transport::peers::routes::Reach;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Work that a driver gives to another thread.
+/// Background work that a driver would run on another thread.
 pub(crate) type Task = Box<dyn FnOnce() + Send>;
 
-/// A clock that the test advances, and a counter in place of random numbers.
+/// Replaces the clock with one that the test advances, and random numbers with a counter.
 #[derive(Clone, Default)]
 pub(crate) struct FakeWorld {
     now: Arc<Mutex<Duration>>,
     last_random: Arc<Mutex<u64>>,
-    /// Without this queue, a task runs at once.
+    /// The queued background tasks. If this is `None`, each task runs immediately.
     tasks: Option<Arc<Mutex<VecDeque<Task>>>>,
 }
 
 impl FakeWorld {
-    /// A world that keeps tasks until the test takes them.
+    /// Creates a world that queues background tasks until the test takes them.
     pub(crate) fn holding_tasks() -> FakeWorld {
         FakeWorld { tasks: Some(Arc::default()), ..FakeWorld::default() }
     }
@@ -68,7 +70,7 @@ impl World for FakeWorld {
     }
 }
 
-/// One call of [`Peers::send`].
+/// The arguments of one call to [`Peers::send`].
 pub(crate) struct Sent {
     /// Only set by [`FakePeers::for_sender`].
     pub(crate) from: Option<NodeId>,
@@ -76,22 +78,22 @@ pub(crate) struct Sent {
     pub(crate) message: PeerMessage,
 }
 
-/// Records every message, reports included, in the order in which they are sent.
+/// Records every message that a driver sends, in order, without delivering it.
 #[derive(Clone, Default)]
 pub(crate) struct FakePeers {
     sender: Option<NodeId>,
     sent: Arc<Mutex<Vec<Sent>>>,
-    /// The state of the bulk lane, which is the same for all peers.
+    /// The state of the bulk lane (the connection for large messages), reported for every peer.
     pub(crate) lane: Arc<Mutex<Option<BulkLane>>>,
 }
 
 impl FakePeers {
-    /// A clone for one of several drivers that share the record.
+    /// Returns a clone that labels its messages with this sender, for tests with several drivers.
     pub(crate) fn for_sender(&self, id: NodeId) -> FakePeers {
         FakePeers { sender: Some(id), ..self.clone() }
     }
 
-    /// Removes and returns what was sent.
+    /// Removes and returns the messages sent so far.
     pub(crate) fn take(&self) -> Vec<Sent> {
         std::mem::take(&mut self.sent.lock().unwrap())
     }
@@ -100,6 +102,17 @@ impl FakePeers {
     pub(crate) fn take_each(&self) -> Vec<(NodeId, PeerMessage)> {
         let copies = |Sent { to, message, .. }| to.into_iter().map(move |to| (to, message.clone()));
         self.take().into_iter().flat_map(copies).collect()
+    }
+
+    /// Like [`FakePeers::take`], but returns only the client commands forwarded to the leader.
+    pub(crate) fn take_forwarded(&self) -> Vec<Command> {
+        let commands = self.take().into_iter().filter_map(|sent| match sent.message {
+            PeerMessage::Paxos(Message::Statement(Statement::Forward { commands, .. })) => {
+                Some(commands)
+            }
+            _ => None,
+        });
+        commands.flatten().map(|bytes| decode_command(&bytes).unwrap()).collect()
     }
 }
 

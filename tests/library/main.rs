@@ -10,6 +10,7 @@ mod cluster_version_6;
 mod cluster_version_7;
 mod consensus;
 mod docs;
+mod driver_fixture;
 mod fakes;
 mod first_release;
 mod fixtures;

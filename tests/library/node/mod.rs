@@ -1,8 +1,8 @@
 //! Tests of a single node: admission control, costs, snapshots, forwarding and the watchdog.
 
-pub mod admission;
-pub mod cost;
-pub mod node_snapshots;
-pub mod store_host;
-pub mod watchdog;
-pub mod without_store;
+mod admission;
+mod cost;
+mod downstream;
+mod snapshots;
+mod watchdog;
+mod without_store;

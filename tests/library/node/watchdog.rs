@@ -1,5 +1,7 @@
-//! Tests stall detection in a complete node without a network. The status must report a stall even
-//! when the node's main thread is the one that hangs, and must then report the recovery.
+//! Tests the watchdog, which detects threads that are stalled.
+//!
+//! The first test runs a complete node without a network. Its status must report a stall even when
+//! the node's main thread is the one that hangs, and must then report the recovery.
 
 use crate::fakes::FakePeers;
 use bytes::Bytes;
@@ -30,39 +32,20 @@ use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use support::disk::{Faults, SMALL, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
+use support::disk::{Barrier, Faults, SMALL, WAIT_TIMEOUT, beat_of, faulty, genesis, owner};
 
 /// A stall threshold shorter than in production, to keep the tests fast.
-const LIMIT: Duration = Duration::from_millis(100);
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 
-/// Blocks every thread that passes while it is closed.
-#[derive(Default)]
-struct Gate {
-    closed: Mutex<bool>,
-    changed: Condvar,
-}
-
-impl Gate {
-    fn set(&self, closed: bool) {
-        *self.closed.lock().unwrap() = closed;
-        self.changed.notify_all();
-    }
-
-    fn pass(&self) {
-        let closed = self.closed.lock().unwrap();
-        drop(self.changed.wait_while(closed, |closed| *closed).unwrap());
-    }
-}
-
-/// A log whose sync does not return while the gate is closed, which a log must never do.
+/// A log whose sync does not return while the barrier is closed, which a log must never do.
 struct HangingLog {
     log: MemoryLog,
     disk: MemoryDisk,
     inbox: Arc<Inbox>,
-    gate: Arc<Gate>,
+    barrier: Arc<Barrier>,
 }
 
 impl Log for HangingLog {
@@ -71,7 +54,7 @@ impl Log for HangingLog {
     }
 
     fn sync(&mut self) {
-        self.gate.pass();
+        self.barrier.pass();
         self.inbox.push_news(Event::Persisted(self.disk.sync(), Duration::ZERO));
     }
 
@@ -89,9 +72,9 @@ impl Log for HangingLog {
     }
 }
 
-/// The only member of its cluster, with all its threads.
+/// The only member of a cluster, running on its own threads.
 struct Node {
-    gate: Arc<Gate>,
+    barrier: Arc<Barrier>,
     inbox: Arc<Inbox>,
     handle: NodeHandle,
     api: Api<NodeHandle>,
@@ -101,14 +84,14 @@ struct Node {
 
 impl Node {
     fn start() -> Node {
-        let (inbox, gate) = (Arc::new(Inbox::default()), Arc::new(Gate::default()));
+        let (inbox, barrier) = (Arc::new(Inbox::default()), Arc::new(Barrier::default()));
         let disk = MemoryDisk::new();
         let (mut log, _) = disk.open().unwrap();
         log.append(vec![genesis()]);
         disk.sync();
         let (log, recovered) = disk.open().unwrap();
-        let (hanging_inbox, hanging_gate) = (Arc::clone(&inbox), Arc::clone(&gate));
-        let log = HangingLog { log, disk, inbox: hanging_inbox, gate: hanging_gate };
+        let log =
+            HangingLog { log, disk, inbox: Arc::clone(&inbox), barrier: Arc::clone(&barrier) };
         let metrics = Arc::new(Metrics::new("test", "node1"));
         let watchdog = Watchdog::new(metrics.loops.clone());
         let world = SystemWorld::start();
@@ -145,45 +128,52 @@ impl Node {
             world.started(),
         );
         let api = Api::new(handle.clone(), Arc::clone(&metrics), PathBuf::from("/nonexistent"));
-        let beat = watchdog.watch(Watched { limit: LIMIT, ..runner::watched() });
-        let inbox_of_runner = Arc::clone(&inbox);
-        let runner = Runner { driver, inbox: inbox_of_runner, identity, status, metrics, beat };
+        let beat = watchdog.watch(Watched { limit: STALL_THRESHOLD, ..runner::watched() });
+
+        let runner = Runner { driver, inbox: Arc::clone(&inbox), identity, status, metrics, beat };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let thread = Some(std::thread::spawn(move || drop(runtime.block_on(runner.run()))));
         let watcher = watchdog.start().unwrap();
-        Node { gate, inbox, handle, api, thread, _watcher: watcher }
+        Node { barrier, inbox, handle, api, thread, _watcher: watcher }
     }
 
-    async fn ask(&self, command: &str) -> (u32, String) {
+    /// Runs a `paxos` command as an SSH session would. Returns its exit code and standard output.
+    async fn run(&self, command: &str) -> (u32, String) {
         let request = ExecRequest::Exec(command.as_bytes().to_vec());
-        let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
-        let (session, mut far) = ExecSession::detached(Principal::Local, nowhere, request);
+        let client_address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let (session, mut client) =
+            ExecSession::detached(Principal::Local, client_address, request);
         let api = self.api.clone();
         tokio::spawn(async move { api.serve(session).await });
-        let mut out = Vec::new();
-        let all = async {
+        let mut stdout = Vec::new();
+        let read_output = async {
             loop {
-                match far.next().await.expect("a session ends with an exit status") {
-                    OutputEvent::Stdout(bytes) => out.extend_from_slice(&bytes),
+                match client.next().await.expect("a session should end with an exit status") {
+                    OutputEvent::Stdout(bytes) => stdout.extend_from_slice(&bytes),
                     OutputEvent::Stderr(_) => {}
-                    OutputEvent::Exit(exit) => return exit,
+                    OutputEvent::Exit(code) => return code,
                 }
             }
         };
-        let exit = tokio::time::timeout(WAIT_TIMEOUT, all).await.expect("the session hangs");
-        (exit, String::from_utf8(out).unwrap())
+        let code =
+            tokio::time::timeout(WAIT_TIMEOUT, read_output).await.expect("the session hangs");
+        (code, String::from_utf8(stdout).unwrap())
     }
 
-    /// Polls the status until `wanted` returns true.
-    async fn status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> (u32, Value) {
+    /// Polls `paxos status` until `condition` holds. Returns the exit code and the status.
+    async fn wait_for_status(
+        &self,
+        what: &str,
+        condition: impl Fn(&Value) -> bool,
+    ) -> (u32, Value) {
         let started = Instant::now();
         loop {
-            let (exit, text) = self.ask("paxos status -o json").await;
+            let (code, text) = self.run("paxos status -o json").await;
             let status: Value = serde_json::from_str(&text).unwrap();
-            if wanted(&status) {
-                return (exit, status);
+            if condition(&status) {
+                return (code, status);
             }
-            assert!(started.elapsed() < WAIT_TIMEOUT, "{what}: still {status}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "expected that {what}, got {status}");
             tokio::task::yield_now().await;
         }
     }
@@ -191,7 +181,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.gate.set(false);
+        self.barrier.close(false);
         self.inbox.close();
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();
@@ -205,55 +195,67 @@ fn put() -> Operation {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
+async fn a_hung_main_thread_is_reported_until_it_recovers() {
     let node = Node::start();
-    let (exit, well) = node.status("it leads", |status| status["state"] == "leader").await;
+    let (code, healthy) =
+        node.wait_for_status("the node leads", |status| status["state"] == "leader").await;
     assert_eq!(
-        (exit, &well["stalled"], &well["health"]),
+        (code, &healthy["stalled"], &healthy["health"]),
         (0, &Value::Array(vec![]), &"healthy".into())
     );
 
-    node.gate.set(true);
+    // The next write blocks the node's main thread.
+    node.barrier.close(true);
     let (handle, deadline) = (node.handle.clone(), Instant::now() + WAIT_TIMEOUT);
     let writing =
         tokio::spawn(async move { Backend::replicate(&handle, "local", put(), deadline).await });
-    let is_named = |status: &Value| status["stalled"][0]["loop"] == "node";
-    let (exit, ill) = node.status("it is named", is_named).await;
-    assert_eq!((exit, &ill["health"]), (2, &"degraded".into()));
-    assert!(ill["why"].as_str().unwrap().contains("the loop node has been blocked for"), "{ill}");
-    assert!(ill["next"].as_str().unwrap().contains("check the disk"), "{ill}");
-    assert!(ill["stalled"][0]["for_seconds"].as_f64().unwrap() >= LIMIT.as_secs_f64(), "{ill}");
-    assert!(ill["age_seconds"].as_f64().unwrap() >= LIMIT.as_secs_f64() / 2.0, "{ill}");
-    assert_eq!(node.ask("paxos health").await, (0, "degraded\n".to_owned()));
-    let (exit, health) = node.ask("paxos health -o json").await;
-    let health: Value = serde_json::from_str(&health).expect("an object");
-    assert_eq!((exit, &health["stalled"][0]["loop"]), (0, &"node".into()));
+    let is_stalled = |status: &Value| status["stalled"][0]["loop"] == "node";
+    let (code, stalled) = node.wait_for_status("the stall is reported", is_stalled).await;
+    assert_eq!((code, &stalled["health"]), (2, &"degraded".into()));
+    assert!(
+        stalled["why"].as_str().unwrap().contains("the loop node has been blocked for"),
+        "{stalled}"
+    );
+    assert!(stalled["next"].as_str().unwrap().contains("check the disk"), "{stalled}");
+    assert!(
+        stalled["stalled"][0]["for_seconds"].as_f64().unwrap() >= STALL_THRESHOLD.as_secs_f64(),
+        "{stalled}"
+    );
+    assert!(
+        stalled["age_seconds"].as_f64().unwrap() >= STALL_THRESHOLD.as_secs_f64() / 2.0,
+        "{stalled}"
+    );
+    assert_eq!(node.run("paxos health").await, (0, "degraded\n".to_owned()));
+    let (code, health) = node.run("paxos health -o json").await;
+    let health: Value = serde_json::from_str(&health).expect("the output should be JSON");
+    assert_eq!((code, &health["stalled"][0]["loop"]), (0, &"node".into()));
     assert!(
         health["why"].as_str().unwrap().contains("the loop node has been blocked for"),
         "{health}"
     );
-    let (_, page) = node.ask("paxos metrics").await;
+    let (_, metrics) = node.run("paxos metrics").await;
     for line in ["paxos_loop_stalled 1", "paxos_loop_stalls_total{loop=\"node\"} 1"] {
-        assert!(page.lines().any(|shown| shown == line), "{line} is missing in\n{page}");
+        assert!(metrics.lines().any(|actual| actual == line), "{line} is missing in\n{metrics}");
     }
     // A leader's shutdown waits for this transfer, so the transfer must time out.
     let transfer = Backend::transfer(&node.handle, None, Instant::now());
-    let transferred = tokio::time::timeout(WAIT_TIMEOUT, transfer).await.expect("it hangs, too");
+    let transferred =
+        tokio::time::timeout(WAIT_TIMEOUT, transfer).await.expect("the transfer hangs");
     assert!(matches!(transferred, Err(RequestError::UnknownOutcome(_))), "{transferred:?}");
 
-    node.gate.set(false);
-    writing.await.unwrap().expect("what was under way is done");
+    node.barrier.close(false);
+    writing.await.unwrap().expect("the blocked write should succeed");
     // The stall ends at once, and the status is renewed at the next tick.
-    let is_over = |status: &Value| {
+    let has_recovered = |status: &Value| {
         status["stalled"] == Value::Array(vec![])
-            && status["age_seconds"].as_f64() < ill["age_seconds"].as_f64()
+            && status["age_seconds"].as_f64() < stalled["age_seconds"].as_f64()
     };
-    let (exit, again) = node.status("it is over, and the status is new", is_over).await;
-    assert_eq!((exit, &again["health"], &again["why"]), (0, &"healthy".into(), &"".into()));
+    let (code, recovered) = node.wait_for_status("the stall has ended", has_recovered).await;
+    assert_eq!((code, &recovered["health"], &recovered["why"]), (0, &"healthy".into(), &"".into()));
 }
 
-/// A disk whose syncs do not return while the gate is closed.
-struct HangingDisk(Arc<Gate>);
+/// A disk whose syncs do not return while the barrier is closed.
+struct HangingDisk(Arc<Barrier>);
 
 impl Faults for HangingDisk {
     fn sync(&self, file: &dyn Handle) -> io::Result<()> {
@@ -263,30 +265,34 @@ impl Faults for HangingDisk {
 }
 
 #[test]
-fn a_sync_that_does_not_come_back_is_named_and_its_end_is_seen() {
+fn a_hung_disk_sync_is_reported_until_it_returns() {
     let watchdog = Watchdog::default();
     let _watcher = watchdog.start().unwrap();
-    let until = |what: &str, holds: &dyn Fn() -> bool| {
+    let wait_until = |what: &str, condition: &dyn Fn() -> bool| {
         let started = Instant::now();
-        while !holds() {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "{what}: {:?}", watchdog.stalls());
+        while !condition() {
+            assert!(
+                started.elapsed() < WAIT_TIMEOUT,
+                "expected that {what}, got {:?}",
+                watchdog.stalls()
+            );
             std::thread::yield_now();
         }
     };
     let directory = tempfile::tempdir().unwrap();
-    let gate = Arc::new(Gate::default());
-    let files = faulty(Arc::new(HangingDisk(Arc::clone(&gate))));
-    // An idle log writer wakes up only once a second.
+    let barrier = Arc::new(Barrier::default());
+    let files = faulty(Arc::new(HangingDisk(Arc::clone(&barrier))));
+    // The threshold is above one second, because an idle log writer wakes up only once a second.
     let beat = beat_of(&watchdog, Duration::from_millis(1_500));
     let metrics = LogMetrics::default();
     let (mut log, _) =
         open_with(directory.path(), owner(), SMALL, files, metrics, beat, |_| {}).unwrap();
-    gate.set(true);
+    barrier.close(true);
     log.append(vec![genesis()]);
     log.sync();
-    until("the sync is named", &|| !watchdog.stalls().is_empty());
+    wait_until("the stall is reported", &|| !watchdog.stalls().is_empty());
     let stall = watchdog.stalls().remove(0);
     assert_eq!((stall.name.as_str(), stall.work), ("log-writer", Work::Syncing));
-    gate.set(false);
-    until("the stall ends", &|| watchdog.stalls().is_empty());
+    barrier.close(false);
+    wait_until("the stall ends", &|| watchdog.stalls().is_empty());
 }

@@ -1,169 +1,135 @@
 //! Tests a node that stores no data. It forwards writes to the leader, and gets reads and write
-//! outcomes from one learner, its upstream. The test simulates the leader, both learners and the
-//! clock.
+//! outcomes from one learner, its upstream. The test plays the leader and both learners.
+//!
+//! The node numbers its writes within a session, so that the store can detect duplicates. A session
+//! expires after ten idle minutes. A forwarded write is identified by (session, sequence number).
 
+use crate::driver_fixture::{
+    Pending, TestDriver, driver_parts, genesis, identity, new_disk, write_event,
+};
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh::config::TimeoutBounds;
-use paxos_ssh::disk::Log;
-use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
-use paxos_ssh::disk::snapshots::NoSnapshots;
-use paxos_ssh::internal::node::{Event, Lookup, RequestError, Write, caller};
+use paxos_ssh::internal::node::{Event, Lookup};
 use paxos_ssh::internal::store::{Command, Operation, outcome_code};
-use paxos_ssh::internal::wire::{PeerMessage, decode_command};
-use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::observe::report::Identity;
+use paxos_ssh::internal::wire::PeerMessage;
+use paxos_ssh::node::driver::Driver;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::paxos::ballot::{
-    Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
+    Ballot, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };
-use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
+use paxos_ssh::paxos::configuration::{ConfigurationNumber, Roles};
 use paxos_ssh::paxos::message::{Message, Statement};
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::command::{Condition, SessionId};
 use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const LEADER: NodeId = NodeId(1);
+/// The learners.
 const L1: NodeId = NodeId(2);
 const L2: NodeId = NodeId(3);
-const CLIENT: NodeId = NodeId(4);
+/// The node under test.
+const ME: NodeId = NodeId(4);
 
-/// The first session that the log opens, and the next one.
+/// The node's first and second sessions.
 const S1: SessionId = SessionId(10);
 const S2: SessionId = SessionId(20);
 
+/// The session and sequence number of a command that opens a session.
+const OPEN_SESSION: (SessionId, u64) = (SessionId::NONE, 0);
+
 const MINUTE: Duration = Duration::from_secs(60);
 
-type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
+/// The outcome of a successful write.
+const DONE: Outcome = Outcome::Written { revision: 1 };
 
-/// The node under test.
-struct Client {
-    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
+struct Node {
+    driver: TestDriver,
     clock: FakeWorld,
     peers: FakePeers,
     /// The nonce of the node's most recent session.
     nonce: u128,
 }
 
-fn genesis() -> Genesis {
-    let member = |id: NodeId| {
-        let leads = id == LEADER;
-        let roles = Roles {
-            proposer: leads.then(|| ProposerId::new(id.0).unwrap()),
-            acceptor: leads.then_some(VoterGeneration(7)),
-            learner: [L1, L2].contains(&id),
-        };
-        (id, Member { name: format!("n{}", id.0), address: String::new(), roles })
-    };
-    let members = [LEADER, L1, L2, CLIENT].map(member).into_iter().collect();
-    let quorums = QuorumSystem::majority(1).unwrap();
-    let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
-    Genesis { cluster: ClusterId(1), configuration, window: 64 }
-}
-
-impl Client {
+impl Node {
     /// Starts a node that follows the leader and is linked to both learners.
-    fn start() -> Client {
-        Client::start_linked_to(&[L1, L2])
+    fn start() -> Node {
+        Node::start_linked_to(&[L1, L2])
     }
 
     /// Starts a node that follows the leader and is linked to these learners.
-    fn start_linked_to(learners: &[NodeId]) -> Client {
-        let disk = MemoryDisk::new();
-        let (mut log, _) = disk.open().unwrap();
-        log.append(vec![Record::Genesis { genesis: genesis(), generation: None }]);
-        disk.sync();
-        let (log, recovered) = disk.open().unwrap();
-        let (clock, peers) = (FakeWorld::default(), FakePeers::default());
-        let parts = Parts {
-            id: CLIENT,
-            cluster: "test".to_owned(),
-            log,
-            recovered,
-            peers: peers.clone(),
-            world: clock.clone(),
-            bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(2) },
-            metrics: ConsensusMetrics::default(),
-            judge: Box::new(|_, _| None),
-            snapshots: Box::new(NoSnapshots),
-            loaded: None,
-            snapshot_after: u64::MAX,
+    fn start_linked_to(learners: &[NodeId]) -> Node {
+        let roles = |id: NodeId| Roles {
+            proposer: (id == LEADER).then(|| ProposerId::new(id.0).unwrap()),
+            acceptor: (id == LEADER).then_some(VoterGeneration(7)),
+            learner: [L1, L2].contains(&id),
         };
+        let disk = new_disk(genesis(&[LEADER, L1, L2, ME], roles), None);
+        let (clock, peers) = (FakeWorld::default(), FakePeers::default());
+        let mut parts = driver_parts(ME, &disk, &clock, &peers);
+        parts.bounds.max = Duration::from_secs(2);
         let driver = Driver::new(parts).unwrap();
-        let mut client = Client { driver, clock, peers, nonce: 0 };
+        let mut node = Node { driver, clock, peers, nonce: 0 };
         for learner in learners {
-            client.hear(Event::LinkUp(*learner));
+            node.handle(Event::LinkUp(*learner));
         }
-        client.pass(TICK);
-        client
+        node.advance(TICK);
+        node
     }
 
-    fn hear(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         self.driver.step(event);
         self.driver.finish();
     }
 
     /// Advances the clock and delivers a heartbeat from the leader.
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.clock.advance(time);
         let ballot =
             Ballot { number: ProposalNumber::from_raw(LEADER.0), incarnation: Incarnation(5) };
         let (chosen, configuration) = (Slot(0), ConfigurationNumber(1));
         let heartbeat = Statement::Heartbeat { ballot, round: 1, chosen, configuration };
-        self.hear(Event::Peer(LEADER, Message::Statement(heartbeat)));
-        self.hear(Event::Tick);
+        self.handle(Event::Peer(LEADER, Message::Statement(heartbeat)));
+        self.handle(Event::Tick);
     }
 
     /// Advances one tick without a heartbeat.
-    fn pass_in_silence(&mut self) {
+    fn tick_without_heartbeat(&mut self) {
         self.clock.advance(TICK);
-        self.hear(Event::Tick);
+        self.handle(Event::Tick);
     }
 
-    fn put(&mut self, deadline: Duration) -> Answer<Outcome> {
-        let answer: Answer<Outcome> = Arc::default();
-        let told = Arc::clone(&answer);
+    fn begin_put(&mut self, timeout: Duration) -> Pending<Outcome> {
         let operation =
             Operation::put(Bytes::from_static(b"k"), Bytes::from_static(b"v"), Condition::Always);
-        self.hear(Event::Write(Write {
-            caller: caller("alice"),
-            operation,
-            request_id: None,
-            deadline: self.clock.now() + deadline,
-            reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
-        }));
-        answer
+        let (event, pending) = write_event(operation, self.clock.now() + timeout);
+        self.handle(event);
+        pending
     }
 
-    /// Starts a client read.
-    fn look_up(&mut self, token: u64, page: u64, query: Query) -> Answer<Found> {
-        let answer: Answer<Found> = Arc::default();
-        let told = Arc::clone(&answer);
-        let lookup = Lookup {
+    /// Starts a client's read. The pages of one listing share a token.
+    fn begin_read(&mut self, token: u64, page: u64, query: Query) -> Pending<Found> {
+        let (pending, reply) = Pending::new();
+        let deadline = self.clock.now() + MINUTE;
+        self.handle(Event::Lookup(Lookup {
             token,
             linearizable: true,
             page,
             query,
-            deadline: self.clock.now() + MINUTE,
-            reply: Box::new(move |found| *told.lock().unwrap() = Some(found)),
-        };
-        self.hear(Event::Lookup(lookup));
-        answer
+            deadline,
+            reply,
+        }));
+        pending
     }
 
     fn upstream(&self) -> NodeId {
-        self.driver.upstream().expect("it has an upstream")
+        self.driver.upstream().expect("the node should have an upstream")
     }
 
     /// Returns the calls that the node has sent to learners since the last check.
-    fn calls(&mut self) -> Vec<(NodeId, StoreCall)> {
-        let calls = self.sent().into_iter().filter_map(|(to, message)| match message {
+    fn take_calls(&mut self) -> Vec<(NodeId, StoreCall)> {
+        let calls = self.peers.take_each().into_iter().filter_map(|(to, message)| match message {
             PeerMessage::Call(call) => Some((to, call)),
             _ => None,
         });
@@ -171,28 +137,17 @@ impl Client {
     }
 
     /// Advances time while the upstream keeps responding, but reports no outcomes.
-    fn pass_in_vain(&mut self, time: Duration) {
+    fn advance_without_outcomes(&mut self, time: Duration) {
         let end = self.clock.now() + time;
         while self.clock.now() < end {
-            self.pass(5 * TICK);
-            self.host_tells(S1, &[]);
+            self.advance(5 * TICK);
+            self.receive_outcomes(S1, &[]);
         }
     }
 
-    fn sent(&mut self) -> Vec<(NodeId, PeerMessage)> {
-        self.peers.take_each()
-    }
-
     /// Returns the commands that the node has forwarded to the leader since the last check.
-    fn forwarded(&mut self) -> Vec<Command> {
-        let commands = self.sent().into_iter().filter_map(|(_, message)| match message {
-            PeerMessage::Paxos(Message::Statement(Statement::Forward { commands, .. })) => {
-                Some(commands)
-            }
-            _ => None,
-        });
-        let commands: Vec<Command> =
-            commands.flatten().map(|bytes| decode_command(&bytes).unwrap()).collect();
+    fn take_forwarded(&mut self) -> Vec<Command> {
+        let commands = self.peers.take_forwarded();
         for command in &commands {
             if let Operation::OpenSession { nonce } = command.operation {
                 self.nonce = nonce;
@@ -202,285 +157,287 @@ impl Client {
     }
 
     /// Asserts that exactly one command was forwarded, and returns its session and sequence number.
-    fn forwarded_one(&mut self) -> (SessionId, u64) {
-        let commands = self.forwarded();
+    fn take_one_forwarded(&mut self) -> (SessionId, u64) {
+        let commands = self.take_forwarded();
         assert_eq!(commands.len(), 1, "{commands:?}");
         (commands[0].session, commands[0].sequence)
     }
 
-    fn tell(&mut self, from: NodeId, session: SessionId, outcomes: &[(u64, Outcome)]) {
+    /// Delivers a learner's report on `session`, with the outcome of each sequence number.
+    fn receive_outcomes_from(
+        &mut self,
+        from: NodeId,
+        session: SessionId,
+        outcomes: &[(u64, Outcome)],
+    ) {
         let codes = outcomes.iter().map(|(sequence, outcome)| (*sequence, outcome_code(*outcome)));
         let (nonce, outcomes) = (self.nonce, codes.collect());
-        let answer = StoreAnswer::Outcomes { nonce, session, outcomes };
-        self.hear(Event::StoreResponse(from, answer));
+        let response = StoreAnswer::Outcomes { nonce, session, outcomes };
+        self.handle(Event::StoreResponse(from, response));
     }
 
-    /// Delivers write outcomes from the upstream.
-    fn host_tells(&mut self, session: SessionId, outcomes: &[(u64, Outcome)]) {
-        self.tell(self.upstream(), session, outcomes);
+    /// Delivers write outcomes from the upstream. An empty report also tells the node that the
+    /// session is open.
+    fn receive_outcomes(&mut self, session: SessionId, outcomes: &[(u64, Outcome)]) {
+        self.receive_outcomes_from(self.upstream(), session, outcomes);
     }
 
     /// Starts a write and opens `session` for it. The write is left pending.
-    fn put_under(&mut self, session: SessionId, deadline: Duration) -> Answer<Outcome> {
-        let answer = self.put(deadline);
-        assert_eq!(self.forwarded_one(), (SessionId::NONE, 0), "no session was open");
-        self.host_tells(session, &[]);
-        assert_eq!(self.forwarded_one(), (session, 1));
-        answer
+    fn begin_put_in_new_session(
+        &mut self,
+        session: SessionId,
+        timeout: Duration,
+    ) -> Pending<Outcome> {
+        let pending = self.begin_put(timeout);
+        assert_eq!(self.take_one_forwarded(), OPEN_SESSION, "the node should open a session");
+        self.receive_outcomes(session, &[]);
+        assert_eq!(self.take_one_forwarded(), (session, 1));
+        pending
     }
 }
 
-fn told<T: Clone>(answer: &Answer<T>) -> Option<Result<T, RequestError>> {
-    answer.lock().unwrap().clone()
-}
-
-fn is_unknown(answer: &Answer<Outcome>) -> bool {
-    matches!(told(answer), Some(Err(RequestError::UnknownOutcome(_))))
-}
-
-const DONE: Outcome = Outcome::Written { revision: 1 };
-
 #[test]
-fn a_leader_that_speaks_once_a_second_is_there() {
-    let mut client = Client::start();
-    let timing = client.driver.timing();
-    let (cluster, node) = ("test".to_owned(), "n4".to_owned());
-    let identity = Identity { cluster, cluster_id: None, node, id: CLIENT };
+fn one_heartbeat_per_second_keeps_the_leader_alive() {
+    let mut node = Node::start();
+    let timing = node.driver.timing();
+    let identity = identity(ME);
     for _ in 0..20 {
-        client.pass(TICK);
+        node.advance(TICK);
         for _ in 1..100 {
-            client.pass_in_silence();
-            let status = client.driver.node_status(&identity);
+            node.tick_without_heartbeat();
+            let status = node.driver.node_status(&identity);
             assert_eq!(status.health, Health::Healthy, "{}", status.why);
         }
     }
-    assert_eq!(client.driver.timing(), timing, "it waits longer for answers");
-    (0..200).for_each(|_| client.pass_in_silence());
-    assert_eq!(client.driver.node_status(&identity).leader, None);
+    assert_eq!(node.driver.timing(), timing, "the timeouts should not grow");
+    // After two more seconds of silence, the node gives up on the leader.
+    (0..200).for_each(|_| node.tick_without_heartbeat());
+    assert_eq!(node.driver.node_status(&identity).leader, None);
 }
 
 #[test]
-fn a_write_whose_session_ended_may_have_been_executed() {
-    let mut client = Client::start();
-    let first = client.put_under(S1, 20 * MINUTE);
+fn a_write_whose_session_expired_has_an_unknown_outcome() {
+    let mut node = Node::start();
+    let first = node.begin_put_in_new_session(S1, 20 * MINUTE);
     // The write is executed, but its session expires before the outcome arrives. From the node's
     // view this can happen quickly, if its machine was suspended or too many sessions were opened.
-    client.pass(Duration::from_secs(2));
-    assert_eq!(client.forwarded_one(), (S1, 1), "it is not tried again");
-    client.host_tells(S1, &[(1, Outcome::SessionUnknown)]);
-    assert!(is_unknown(&first), "{:?}", told(&first));
+    node.advance(Duration::from_secs(2));
+    assert_eq!(node.take_one_forwarded(), (S1, 1), "the write should be retried");
+    node.receive_outcomes(S1, &[(1, Outcome::SessionUnknown)]);
+    assert!(first.has_unknown_outcome(), "{:?}", first.result());
     // The write must not be retried under a new session.
-    assert_eq!(client.forwarded_one(), (SessionId::NONE, 0));
-    client.host_tells(S2, &[]);
-    client.pass(MINUTE);
-    assert_eq!(client.forwarded(), []);
+    assert_eq!(node.take_one_forwarded(), OPEN_SESSION);
+    node.receive_outcomes(S2, &[]);
+    node.advance(MINUTE);
+    assert_eq!(node.take_forwarded(), []);
 }
 
 #[test]
-fn an_unsent_write_waits_while_its_session_is_in_doubt() {
-    let mut client = Client::start();
-    let first = client.put_under(S1, 20 * MINUTE);
-    client.pass(11 * MINUTE);
-    assert_eq!(client.forwarded_one(), (S1, 1));
-    let second = client.put(MINUTE);
-    assert_eq!(client.forwarded(), [], "it went under a session that may have ended");
-    client.host_tells(S1, &[(1, Outcome::SessionUnknown)]);
-    assert!(is_unknown(&first), "{:?}", told(&first));
-    assert_eq!(client.forwarded_one(), (SessionId::NONE, 0));
-    client.host_tells(S2, &[]);
-    assert_eq!(client.forwarded_one(), (S2, 1));
-    client.host_tells(S2, &[(1, DONE)]);
-    assert_eq!(told(&second), Some(Ok(DONE)));
+fn a_new_write_is_not_sent_in_a_session_that_may_have_expired() {
+    let mut node = Node::start();
+    let first = node.begin_put_in_new_session(S1, 20 * MINUTE);
+    node.advance(11 * MINUTE);
+    assert_eq!(node.take_one_forwarded(), (S1, 1));
+    let second = node.begin_put(MINUTE);
+    assert_eq!(node.take_forwarded(), [], "the second write should wait");
+    node.receive_outcomes(S1, &[(1, Outcome::SessionUnknown)]);
+    assert!(first.has_unknown_outcome(), "{:?}", first.result());
+    assert_eq!(node.take_one_forwarded(), OPEN_SESSION);
+    node.receive_outcomes(S2, &[]);
+    assert_eq!(node.take_one_forwarded(), (S2, 1));
+    node.receive_outcomes(S2, &[(1, DONE)]);
+    assert_eq!(second.result(), Some(Ok(DONE)));
 }
 
 #[test]
 fn a_node_that_was_idle_writes_under_a_new_session() {
-    let mut client = Client::start();
-    let first = client.put_under(S1, MINUTE);
-    client.host_tells(S1, &[(1, DONE)]);
-    assert_eq!(told(&first), Some(Ok(DONE)));
-    client.pass(4 * MINUTE);
-    client.put(MINUTE);
-    assert_eq!(client.forwarded_one(), (S1, 2), "a session is given up too early");
-    client.host_tells(S1, &[(2, DONE)]);
-    client.pass(6 * MINUTE);
-    let last = client.put_under(S2, MINUTE);
-    client.host_tells(S2, &[(1, DONE)]);
-    assert_eq!(told(&last), Some(Ok(DONE)));
+    let mut node = Node::start();
+    let first = node.begin_put_in_new_session(S1, MINUTE);
+    node.receive_outcomes(S1, &[(1, DONE)]);
+    assert_eq!(first.result(), Some(Ok(DONE)));
+    node.advance(4 * MINUTE);
+    node.begin_put(MINUTE);
+    assert_eq!(node.take_one_forwarded(), (S1, 2), "the session should still be used");
+    node.receive_outcomes(S1, &[(2, DONE)]);
+    node.advance(6 * MINUTE);
+    let last = node.begin_put_in_new_session(S2, MINUTE);
+    node.receive_outcomes(S2, &[(1, DONE)]);
+    assert_eq!(last.result(), Some(Ok(DONE)));
 }
 
 #[test]
-fn a_write_of_which_one_copy_was_refused_may_have_been_executed() {
-    let mut client = Client::start();
-    let write = client.put_under(S1, Duration::from_secs(3));
-    client.pass(Duration::from_secs(2));
-    assert_eq!(client.forwarded_one(), (S1, 1), "there is one copy only");
+fn a_write_has_an_unknown_outcome_if_only_one_of_its_copies_was_refused() {
+    let mut node = Node::start();
+    let write = node.begin_put_in_new_session(S1, Duration::from_secs(3));
+    node.advance(Duration::from_secs(2));
+    assert_eq!(node.take_one_forwarded(), (S1, 1), "the write should be sent again");
     // Both learners report that the first copy was rejected. The second copy is still in flight.
-    client.tell(L1, S1, &[(1, Outcome::WindowFull)]);
-    client.tell(L2, S1, &[(1, Outcome::WindowFull)]);
-    client.pass(Duration::from_secs(2));
-    assert!(is_unknown(&write), "{:?}", told(&write));
+    node.receive_outcomes_from(L1, S1, &[(1, Outcome::WindowFull)]);
+    node.receive_outcomes_from(L2, S1, &[(1, Outcome::WindowFull)]);
+    node.advance(Duration::from_secs(2));
+    assert!(write.has_unknown_outcome(), "{:?}", write.result());
 }
 
 #[test]
 fn an_upstream_that_reports_no_outcome_is_replaced() {
-    let mut client = Client::start();
-    let write = client.put_under(S1, MINUTE);
-    let first = client.upstream();
-    client.pass_in_vain(Duration::from_secs(1));
-    assert_eq!(client.upstream(), first, "it is left too early");
-    client.pass_in_vain(Duration::from_secs(3));
-    let next = client.upstream();
-    assert_ne!(next, first, "it is never left");
-    client.host_tells(S1, &[(1, DONE)]);
-    assert_eq!(told(&write), Some(Ok(DONE)));
+    let mut node = Node::start();
+    let write = node.begin_put_in_new_session(S1, MINUTE);
+    let first = node.upstream();
+    node.advance_without_outcomes(Duration::from_secs(1));
+    assert_eq!(node.upstream(), first, "the upstream was replaced too early");
+    node.advance_without_outcomes(Duration::from_secs(3));
+    let next = node.upstream();
+    assert_ne!(next, first, "the upstream should be replaced");
+    node.receive_outcomes(S1, &[(1, DONE)]);
+    assert_eq!(write.result(), Some(Ok(DONE)));
     // The new upstream is kept, because it reports outcomes.
     for sequence in 2..10 {
-        client.put(MINUTE);
-        client.pass_in_vain(Duration::from_secs(1));
-        client.host_tells(S1, &[(sequence, DONE)]);
+        node.begin_put(MINUTE);
+        node.advance_without_outcomes(Duration::from_secs(1));
+        node.receive_outcomes(S1, &[(sequence, DONE)]);
     }
-    assert_eq!(client.upstream(), next);
+    assert_eq!(node.upstream(), next);
 }
 
 #[test]
-fn an_upstream_that_answers_no_reads_is_replaced_though_it_reports_outcomes() {
-    let mut client = Client::start();
-    client.put_under(S1, MINUTE);
-    client.host_tells(S1, &[(1, DONE)]);
-    let first = client.upstream();
-    let read = client.look_up(1, 0, Query::Get { key: Bytes::from_static(b"k") });
+fn an_upstream_that_ignores_reads_is_replaced_although_it_reports_outcomes() {
+    let mut node = Node::start();
+    node.begin_put_in_new_session(S1, MINUTE);
+    node.receive_outcomes(S1, &[(1, DONE)]);
+    let first = node.upstream();
+    let read = node.begin_read(1, 0, Query::Get { key: Bytes::from_static(b"k") });
     for sequence in 2..6 {
-        client.put(MINUTE);
-        client.pass_in_vain(Duration::from_secs(1));
-        client.tell(first, S1, &[(sequence, DONE)]);
+        node.begin_put(MINUTE);
+        node.advance_without_outcomes(Duration::from_secs(1));
+        node.receive_outcomes_from(first, S1, &[(sequence, DONE)]);
     }
-    let next = client.upstream();
-    assert_ne!(next, first, "it is never left");
-    let asked = client.calls().into_iter().find_map(|call| match call {
+    let next = node.upstream();
+    assert_ne!(next, first, "the upstream should be replaced");
+    let token = node.take_calls().into_iter().find_map(|call| match call {
         (to, StoreCall::Read { token, .. }) if to == next => Some(token),
         _ => None,
     });
-    let token = asked.expect("the next one is not asked");
+    let token = token.expect("the read should go to the new upstream");
     let found = Found { revision: 1, records: Vec::new(), ended: true };
-    let answer = StoreAnswer::Found { token, page: 0, found: found.clone() };
-    client.hear(Event::StoreResponse(next, answer));
-    assert_eq!(told(&read), Some(Ok(found)));
+    let response = StoreAnswer::Found { token, page: 0, found: found.clone() };
+    node.handle(Event::StoreResponse(next, response));
+    assert_eq!(read.result(), Some(Ok(found)));
 }
 
 #[test]
 fn an_upstream_is_kept_while_there_is_no_leader_or_no_alternative() {
-    let mut client = Client::start();
-    client.put_under(S1, 20 * MINUTE);
-    let first = client.upstream();
+    let mut node = Node::start();
+    node.begin_put_in_new_session(S1, 20 * MINUTE);
+    let first = node.upstream();
     let other = if first == L1 { L2 } else { L1 };
     let down = |peer| Event::LinkDown { peer, refused: false, error: String::new() };
-    client.hear(down(other));
-    client.pass_in_vain(Duration::from_secs(20));
-    assert_eq!(client.upstream(), first);
+    node.handle(down(other));
+    node.advance_without_outcomes(Duration::from_secs(20));
+    assert_eq!(node.upstream(), first);
     // The leader falls silent, and the other learner comes back.
     for _ in 0..300 {
-        client.pass_in_silence();
-        client.host_tells(S1, &[]);
+        node.tick_without_heartbeat();
+        node.receive_outcomes(S1, &[]);
     }
-    client.hear(Event::LinkUp(other));
+    node.handle(Event::LinkUp(other));
     for _ in 0..1000 {
-        client.pass_in_silence();
-        assert_eq!(client.upstream(), first, "lists that are read there are lost for nothing");
-        client.host_tells(S1, &[]);
+        node.tick_without_heartbeat();
+        assert_eq!(node.upstream(), first, "a switch would needlessly abort listings");
+        node.receive_outcomes(S1, &[]);
     }
 }
 
 #[test]
 fn a_silent_upstream_is_replaced_though_no_other_link_is_known_to_be_up() {
-    let mut client = Client::start_linked_to(&[L1]);
-    client.put_under(S1, 20 * MINUTE);
-    assert_eq!(client.upstream(), L1);
+    let mut node = Node::start_linked_to(&[L1]);
+    node.begin_put_in_new_session(S1, 20 * MINUTE);
+    assert_eq!(node.upstream(), L1);
     // The upstream falls silent, and no event reports a broken link.
-    let end = client.clock.now() + Duration::from_secs(1);
-    while client.upstream() == L1 {
-        assert!(client.clock.now() < end, "it asks a silent host again and again");
-        client.pass(TICK);
+    let end = node.clock.now() + Duration::from_secs(1);
+    while node.upstream() == L1 {
+        assert!(node.clock.now() < end, "the silent upstream was not replaced");
+        node.advance(TICK);
     }
-    assert_eq!(client.upstream(), L2);
+    assert_eq!(node.upstream(), L2);
 }
 
 /// Earlier slow responses have raised the upstream's timeout above the deadline of every request.
 #[test]
 fn a_silent_upstream_is_replaced_though_every_request_times_out_sooner() {
-    let mut client = Client::start();
-    let write = client.put_under(S1, MINUTE);
-    let first = client.upstream();
+    let mut node = Node::start();
+    let write = node.begin_put_in_new_session(S1, MINUTE);
+    let first = node.upstream();
     // Each response is slower, which raises the timeout for the next one.
-    for late in [150, 500] {
-        client.pass(10 * TICK);
-        client.pass(Duration::from_millis(late));
-        client.host_tells(S1, &[]);
+    for delay_ms in [150, 500] {
+        node.advance(10 * TICK);
+        node.advance(Duration::from_millis(delay_ms));
+        node.receive_outcomes(S1, &[]);
     }
-    client.host_tells(S1, &[(1, DONE)]);
-    assert_eq!(told(&write), Some(Ok(DONE)));
-    assert_eq!(client.upstream(), first);
+    node.receive_outcomes(S1, &[(1, DONE)]);
+    assert_eq!(write.result(), Some(Ok(DONE)));
+    assert_eq!(node.upstream(), first);
     for _ in 0..10 {
-        client.pass(Duration::from_secs(1));
-        let write = client.put(Duration::from_millis(500));
-        while told(&write).is_none() {
-            client.pass(TICK);
+        node.advance(Duration::from_secs(1));
+        let write = node.begin_put(Duration::from_millis(500));
+        while write.result().is_none() {
+            node.advance(TICK);
         }
-        if client.upstream() != first {
+        if node.upstream() != first {
             return;
         }
     }
-    panic!("it asks a silent host again and again");
+    panic!("the silent upstream was not replaced");
 }
 
 #[test]
-fn a_list_that_was_read_to_its_end_is_released() {
-    let mut client = Client::start();
+fn a_listing_is_closed_after_its_last_page() {
+    let mut node = Node::start();
     let query = |after| Query::List { prefix: Bytes::new(), after, limit: 1, keys_only: false };
     let mut token = None;
     for page in 0..3 {
-        let read = client.look_up(1, page, query(None));
-        let calls = client.calls();
+        let read = node.begin_read(1, page, query(None));
+        let calls = node.take_calls();
         token = calls.iter().find_map(|(_, call)| match call {
             StoreCall::Read { token, .. } => Some(*token),
             _ => None,
         });
-        let left = calls.iter().any(|(_, call)| matches!(call, StoreCall::Leave { .. }));
-        assert!(!left, "page {page} is not the last one");
+        let is_closed = calls.iter().any(|(_, call)| matches!(call, StoreCall::Leave { .. }));
+        assert!(!is_closed, "page {page} is not the last one");
         let found = Found { revision: 1, records: Vec::new(), ended: page == 2 };
-        let token = token.expect("the host is asked");
-        client.hear(Event::StoreResponse(
-            client.upstream(),
+        let token = token.expect("the read should go to the upstream");
+        node.handle(Event::StoreResponse(
+            node.upstream(),
             StoreAnswer::Found { token, page, found },
         ));
-        assert!(matches!(told(&read), Some(Ok(_))));
+        assert!(matches!(read.result(), Some(Ok(_))));
     }
-    let left = StoreCall::Leave { token: token.unwrap() };
-    assert_eq!(client.calls(), [(client.upstream(), left)]);
+    let close = StoreCall::Leave { token: token.unwrap() };
+    assert_eq!(node.take_calls(), [(node.upstream(), close)]);
 }
 
 #[test]
-fn the_view_of_a_list_that_is_read_slowly_is_kept() {
-    let mut client = Client::start();
+fn a_paused_listing_is_kept_alive_until_its_client_leaves() {
+    let mut node = Node::start();
     let query = Query::List { prefix: Bytes::new(), after: None, limit: 1, keys_only: false };
-    client.look_up(1, 0, query);
-    let token = client.calls().into_iter().find_map(|(_, call)| match call {
+    node.begin_read(1, 0, query);
+    let token = node.take_calls().into_iter().find_map(|(_, call)| match call {
         StoreCall::Read { token, .. } => Some(token),
         _ => None,
     });
-    let token = token.expect("the host is asked");
+    let token = token.expect("the read should go to the upstream");
     let found = Found { revision: 1, records: Vec::new(), ended: false };
-    client.hear(Event::StoreResponse(
-        client.upstream(),
+    node.handle(Event::StoreResponse(
+        node.upstream(),
         StoreAnswer::Found { token, page: 0, found },
     ));
-    let kept = |seconds: u64, client: &mut Client| {
+    // Advances time, and counts the keep-alives that the node sends for the listing.
+    let keep_alives_during = |seconds: u64, node: &mut Node| {
         for _ in 0..seconds {
-            client.pass(Duration::from_secs(1));
+            node.advance(Duration::from_secs(1));
         }
-        client.calls().iter().filter(|(_, call)| *call == StoreCall::Keep { token }).count()
+        node.take_calls().iter().filter(|(_, call)| *call == StoreCall::Keep { token }).count()
     };
-    assert_eq!(kept(60, &mut client), 6);
-    client.hear(Event::Leave(1));
-    assert_eq!(kept(60, &mut client), 0, "its client has gone");
+    assert_eq!(keep_alives_during(60, &mut node), 6);
+    node.handle(Event::Leave(1));
+    assert_eq!(keep_alives_during(60, &mut node), 0, "the client has left");
 }

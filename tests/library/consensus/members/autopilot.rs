@@ -1,58 +1,56 @@
-//! The autopilot: a learner takes the place of an acceptor that died.
+//! Tests the autopilot, with which the leader replaces a dead acceptor (a voter) by promoting a
+//! learner (a node that stores data but does not vote).
 
-use super::{Answer, Cluster, LEARNER, add, name, promote};
+use super::{DriverCluster, LEARNER, add, name, other_nodes, promote};
+use crate::driver_fixture::{Pending, identity};
 use paxos_ssh::config::autopilot::{AutopilotMode, AutopilotSettings};
 use paxos_ssh::internal::node::{Event, Recall};
 use paxos_ssh::node::observe::recorder::Recalled;
-use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::AutopilotStatus;
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::node::state::world::TICK;
+use paxos_ssh::paxos::ballot::{NodeId, VoterGeneration};
 use paxos_ssh::paxos::members::change::RoleSet;
 use paxos_ssh::wire::show::event::What;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// How many ticks an acceptor may be silent before it is considered dead.
 const DEAD_AFTER: usize = 100;
 
-impl Cluster {
-    /// Three acceptors, and node 4, a learner that has caught up.
-    fn with_learner() -> Cluster {
-        let mut cluster = Cluster::new();
-        cluster.join(4, Some(44));
-        cluster.make(1, add(4));
-        cluster.make(1, promote(4, LEARNER));
+impl DriverCluster {
+    /// Creates a cluster of three acceptors plus node 4, a learner that has caught up.
+    fn with_learner() -> DriverCluster {
+        let mut cluster = DriverCluster::new();
+        cluster.start_new(4, Some(VoterGeneration(44)));
+        cluster.change(1, add(4));
+        cluster.change(1, promote(4, LEARNER));
         cluster.wait_until_caught_up(4);
-        cluster.pass(50);
+        cluster.advance_ticks(50);
         cluster
     }
 
     /// Sets the autopilot mode on all nodes.
-    fn pilot(&mut self, mode: AutopilotMode) {
-        let dead_after = Duration::from_millis(10 * DEAD_AFTER as u64);
+    fn set_autopilot(&mut self, mode: AutopilotMode) {
+        let dead_after = TICK * DEAD_AFTER as u32;
         let settings = AutopilotSettings { mode, dead_after, zones: BTreeMap::new() };
         for id in self.processes.keys().copied().collect::<Vec<_>>() {
-            self.event(id, Event::Autopilot(settings.clone()));
+            self.handle(id, Event::Autopilot(settings.clone()));
         }
     }
 
-    fn decision(&self, id: u64) -> Option<AutopilotStatus> {
-        let (cluster, node) = ("test".to_owned(), name(id));
-        let identity = Identity { cluster, cluster_id: None, node, id: NodeId(id) };
-        self.processes[&id].driver.node_status(&identity).autopilot
+    fn autopilot_status(&self, id: u64) -> Option<AutopilotStatus> {
+        self.processes[&id].driver.node_status(&identity(NodeId(id))).autopilot
     }
 
-    /// How many replacements a node recorded.
-    fn recorded(&mut self, id: u64) -> usize {
-        let answer: Answer<Recalled> = Answer::default();
-        let told = std::sync::Arc::clone(&answer);
-        let reply = Box::new(move |recalled| *told.lock().unwrap() = Some(recalled));
-        self.event(id, Event::Recall(Recall { since: 0, reply }));
-        let recalled = answer.lock().unwrap().take().unwrap().unwrap();
+    /// Returns the number of autopilot events in a node's event history.
+    fn autopilot_events(&mut self, id: u64) -> usize {
+        let (pending, reply) = Pending::<Recalled>::new();
+        self.handle(id, Event::Recall(Recall { since: 0, reply }));
+        let recalled = pending.take().unwrap();
         recalled.events.iter().filter(|event| event.what == What::Autopilot).count()
     }
 
-    fn configuration(&mut self) -> u64 {
+    /// Returns the number of the newest configuration, which grows with each membership change.
+    fn configuration_number(&mut self) -> u64 {
         let leader = self.leader();
         let replica = self.processes[&leader].driver.replica().unwrap();
         replica.configurations().newest().number.0
@@ -61,62 +59,65 @@ impl Cluster {
 
 #[test]
 fn a_dead_acceptor_is_replaced_and_comes_back_as_a_learner() {
-    let mut cluster = Cluster::with_learner();
+    let mut cluster = DriverCluster::with_learner();
     let leader = cluster.leader();
-    let dead = leader % 3 + 1;
-    cluster.pass(2 * DEAD_AFTER);
-    assert_eq!(cluster.decision(leader), None, "it is off");
-    cluster.pilot(AutopilotMode::DryRun);
-    let before = cluster.configuration();
+    let [dead, _] = other_nodes(leader);
+    cluster.advance_ticks(2 * DEAD_AFTER);
+    assert_eq!(cluster.autopilot_status(leader), None, "the autopilot is off by default");
+
+    // A dry run reports the replacement, but does not make it.
+    cluster.set_autopilot(AutopilotMode::DryRun);
+    let before = cluster.configuration_number();
     cluster.stop(dead);
     for _ in 0..5 {
-        cluster.pass(DEAD_AFTER);
+        cluster.advance_ticks(DEAD_AFTER);
         cluster.put(leader);
     }
-    assert_eq!((cluster.leader(), cluster.configuration()), (leader, before));
-    let decision = cluster.decision(leader).unwrap().decision;
+    assert_eq!((cluster.leader(), cluster.configuration_number()), (leader, before));
+    let decision = cluster.autopilot_status(leader).unwrap().decision;
     let expected = format!("n4 would replace {}", name(dead));
     assert!(decision.starts_with(&expected), "{decision}");
-    assert_eq!(cluster.recorded(leader), 1);
+    assert_eq!(cluster.autopilot_events(leader), 1);
 
-    cluster.pilot(AutopilotMode::On);
+    // The real replacement takes two membership changes: a promotion and a demotion.
+    cluster.set_autopilot(AutopilotMode::On);
     cluster.wait_for("the learner votes, and the dead node does not", |cluster| {
         let replica = cluster.processes[&leader].driver.replica()?;
         let newest = replica.configurations().newest();
         let acceptors: Vec<u64> = newest.acceptors().map(|id| id.0).collect();
         (acceptors.len() == 3 && acceptors.contains(&4)).then_some(())
     });
-    assert_eq!(cluster.configuration(), before + 2);
+    assert_eq!(cluster.configuration_number(), before + 2);
     assert_eq!(cluster.roles(4), Some(RoleSet::ALL));
     assert_eq!(cluster.roles(dead), Some(LEARNER));
-    assert_eq!(cluster.recorded(leader), 2, "one more, of two changes");
+    assert_eq!(cluster.autopilot_events(leader), 2, "both changes are recorded as one event");
     cluster.put(4);
 
     // The node catches up after its restart, but does not become a voter again.
     cluster.start(dead);
     cluster.wait_until_caught_up(dead);
     cluster.put(dead);
-    cluster.pass(2 * DEAD_AFTER);
-    assert_eq!((cluster.roles(dead), cluster.configuration()), (Some(LEARNER), before + 2));
+    cluster.advance_ticks(2 * DEAD_AFTER);
+    assert_eq!((cluster.roles(dead), cluster.configuration_number()), (Some(LEARNER), before + 2));
     let leader = cluster.leader();
-    let status = cluster.decision(leader).unwrap();
+    let status = cluster.autopilot_status(leader).unwrap();
     assert_eq!(status.decision, "all acceptors are responding");
 }
 
 /// A learner with a full disk could not vote either, so promoting it would cost the quorum.
 #[test]
-fn a_learner_takes_over_only_when_its_disk_has_room() {
-    let mut cluster = Cluster::with_learner();
+fn a_learner_with_a_full_disk_is_not_promoted() {
+    let mut cluster = DriverCluster::with_learner();
     let leader = cluster.leader();
-    let (dead, before) = (leader % 3 + 1, cluster.configuration());
-    cluster.event(4, Event::DiskFull(true));
-    cluster.pilot(AutopilotMode::On);
+    let (dead, before) = (other_nodes(leader)[0], cluster.configuration_number());
+    cluster.handle(4, Event::DiskFull(true));
+    cluster.set_autopilot(AutopilotMode::On);
     cluster.stop(dead);
-    cluster.pass(3 * DEAD_AFTER);
-    let decision = cluster.decision(leader).unwrap().decision;
+    cluster.advance_ticks(3 * DEAD_AFTER);
+    let decision = cluster.autopilot_status(leader).unwrap().decision;
     assert!(decision.contains("delayed: the disk of n4 is full"), "{decision}");
-    assert_eq!(cluster.configuration(), before);
-    cluster.event(4, Event::DiskFull(false));
+    assert_eq!(cluster.configuration_number(), before);
+    cluster.handle(4, Event::DiskFull(false));
     cluster.wait_for("the learner votes, and the dead node does not", |cluster| {
         let replica = cluster.processes[&leader].driver.replica()?;
         (replica.configurations().newest().number.0 == before + 2).then_some(())
@@ -126,35 +127,35 @@ fn a_learner_takes_over_only_when_its_disk_has_room() {
 
 /// Nodes that start one after the other, as after a power cut, are not dead.
 #[test]
-fn time_without_a_quorum_does_not_count() {
-    let mut cluster = Cluster::with_learner();
-    cluster.pilot(AutopilotMode::On);
-    let before = cluster.configuration();
+fn time_without_a_quorum_does_not_count_as_silence() {
+    let mut cluster = DriverCluster::with_learner();
+    cluster.set_autopilot(AutopilotMode::On);
+    let before = cluster.configuration_number();
     cluster.stop(2);
     cluster.stop(3);
-    cluster.pass(10 * DEAD_AFTER);
+    cluster.advance_ticks(10 * DEAD_AFTER);
     cluster.start(2);
-    cluster.pilot(AutopilotMode::On);
+    cluster.set_autopilot(AutopilotMode::On);
     let _elected = cluster.leader();
-    cluster.pass(DEAD_AFTER / 2);
-    assert_eq!(cluster.configuration(), before);
+    cluster.advance_ticks(DEAD_AFTER / 2);
+    assert_eq!(cluster.configuration_number(), before);
     cluster.start(3);
-    cluster.pass(2 * DEAD_AFTER);
-    assert_eq!((cluster.configuration(), cluster.roles(3)), (before, Some(RoleSet::ALL)));
+    cluster.advance_ticks(2 * DEAD_AFTER);
+    assert_eq!((cluster.configuration_number(), cluster.roles(3)), (before, Some(RoleSet::ALL)));
 }
 
 #[test]
 fn an_acceptor_that_returns_in_time_keeps_its_vote() {
-    let mut cluster = Cluster::with_learner();
-    cluster.pilot(AutopilotMode::On);
+    let mut cluster = DriverCluster::with_learner();
+    cluster.set_autopilot(AutopilotMode::On);
     let leader = cluster.leader();
-    let (away, before) = (leader % 3 + 1, cluster.configuration());
+    let (restarted, before) = (other_nodes(leader)[0], cluster.configuration_number());
     for _ in 0..3 {
-        cluster.stop(away);
-        cluster.pass(DEAD_AFTER * 3 / 4);
-        cluster.start(away);
-        cluster.pass(DEAD_AFTER / 2);
+        cluster.stop(restarted);
+        cluster.advance_ticks(DEAD_AFTER * 3 / 4);
+        cluster.start(restarted);
+        cluster.advance_ticks(DEAD_AFTER / 2);
     }
-    assert_eq!(cluster.configuration(), before);
-    assert_eq!(cluster.roles(away), Some(RoleSet::ALL));
+    assert_eq!(cluster.configuration_number(), before);
+    assert_eq!(cluster.roles(restarted), Some(RoleSet::ALL));
 }

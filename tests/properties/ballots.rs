@@ -1,7 +1,9 @@
-//! Property tests of ballots: they are ordered like pairs of numbers, and no ballot is issued
-//! twice.
+//! Property tests of Paxos ballots: their order, and that no ballot is issued twice.
+//!
+//! A ballot is a pair of a proposal number and an incarnation, which identifies one run of the
+//! proposer. The proposal number is `counter * 100 + proposer id`.
 
-use super::replicas::{Process, configuration};
+use crate::replica_harness::{ReplicaHarness, configuration};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::ConfigurationNumber;
 use paxos_ssh::paxos::message::Statement;
@@ -14,43 +16,44 @@ use std::collections::BTreeSet;
 const NODES: u64 = 4;
 
 /// Generates numbers that are often equal, adjacent, or close to `u64::MAX`.
-fn raw() -> impl Strategy<Value = u64> {
+fn raw_number() -> impl Strategy<Value = u64> {
     prop_oneof![0..500u64, any::<u64>(), (0..500u64).prop_map(|below| u64::MAX - below)]
 }
 
 /// Generates an increase of the ballot counter, often close to the largest allowed jump.
-fn step() -> impl Strategy<Value = u64> {
-    prop_oneof![raw(), COUNTER_JUMP_MAX - 2..=COUNTER_JUMP_MAX + 2]
+fn counter_jump() -> impl Strategy<Value = u64> {
+    prop_oneof![raw_number(), COUNTER_JUMP_MAX - 2..=COUNTER_JUMP_MAX + 2]
 }
 
-fn pair() -> impl Strategy<Value = (u64, u64)> {
-    (raw(), raw())
+fn raw_ballot() -> impl Strategy<Value = (u64, u64)> {
+    (raw_number(), raw_number())
 }
 
 fn ballot((number, incarnation): (u64, u64)) -> Ballot {
     Ballot { number: ProposalNumber::from_raw(number), incarnation: Incarnation(incarnation) }
 }
 
-/// One step of a generated test.
+/// One step of a generated test. Nodes are identified by their ids.
 #[derive(Debug, Clone)]
-enum Deed {
+enum Action {
+    /// The node starts an election.
     Campaign(u64),
-    /// The second node receives the latest ballot that the first node issued.
-    Hears(u64, u64),
-    /// The second node receives a made-up ballot from the first node. The third field is its
-    /// counter.
-    Told(u64, u64, u64),
-    /// The process restarts with an empty log.
+    /// `to` receives a `Prepare` with the latest ballot that `from` issued.
+    Deliver { from: u64, to: u64 },
+    /// `to` receives a `Prepare` with a made-up ballot of `from`.
+    Inject { from: u64, to: u64, counter: u64 },
+    /// The node restarts with an empty log.
     Restart(u64),
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn action() -> impl Strategy<Value = Action> {
     let node = || 1..=NODES;
     prop_oneof![
-        3 => node().prop_map(Deed::Campaign),
-        3 => (node(), node()).prop_map(|(of, by)| Deed::Hears(of, by)),
-        1 => (node(), node(), 0..1000u64).prop_map(|(of, by, counter)| Deed::Told(of, by, counter)),
-        1 => node().prop_map(Deed::Restart),
+        3 => node().prop_map(Action::Campaign),
+        3 => (node(), node()).prop_map(|(from, to)| Action::Deliver { from, to }),
+        1 => (node(), node(), 0..1000u64)
+            .prop_map(|(from, to, counter)| Action::Inject { from, to, counter }),
+        1 => node().prop_map(Action::Restart),
     ]
 }
 
@@ -62,7 +65,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn the_order_is_that_of_pairs(a in pair(), b in pair(), c in pair()) {
+    fn ballots_are_ordered_by_number_and_then_by_incarnation(
+        a in raw_ballot(), b in raw_ballot(), c in raw_ballot(),
+    ) {
         prop_assert_eq!(ballot(a).cmp(&ballot(b)), a.cmp(&b));
         prop_assert_eq!(ballot(a) == ballot(b), a == b);
         prop_assert!(ballot(a) >= Ballot::ZERO);
@@ -72,12 +77,14 @@ proptest! {
     }
 
     #[test]
-    fn the_next_number_is_what_counting_up_finds(from in raw(), id in 0..100u64) {
+    fn the_next_number_is_the_smallest_higher_number_of_that_proposer(
+        from in raw_number(), id in 0..100u64,
+    ) {
         let number = ProposalNumber::from_raw(from);
-        let counted = (1..=100u64).filter_map(|step| from.checked_add(step));
-        let counted = counted.into_iter().find(|number| number % PROPOSERS_PER_COUNTER == id);
+        let candidates = (1..=100u64).filter_map(|step| from.checked_add(step));
+        let expected = candidates.into_iter().find(|raw| raw % PROPOSERS_PER_COUNTER == id);
         let next = number.next_for(ProposerId::new(id).unwrap());
-        prop_assert_eq!(next.map(ProposalNumber::value).ok(), counted);
+        prop_assert_eq!(next.map(ProposalNumber::value).ok(), expected);
         if let Ok(next) = next {
             prop_assert_eq!(u64::from(next.proposer().value()), id);
             prop_assert!(next.counter() - number.counter() <= 1);
@@ -87,9 +94,11 @@ proptest! {
     }
 
     #[test]
-    fn what_is_far_ahead_is_implausible(seen in pair(), step in step()) {
+    fn a_ballot_whose_counter_jumps_too_far_is_implausible(
+        seen in raw_ballot(), jump in counter_jump(),
+    ) {
         let (seen_counter, bound) = (seen.0 / 100, COUNTER_JUMP_MAX);
-        let counter = seen_counter.saturating_add(step).min(u64::MAX / 100);
+        let counter = seen_counter.saturating_add(jump).min(u64::MAX / 100);
         let other = ballot((counter * 100, 0));
         prop_assert_eq!(other.is_plausible_after(ballot(seen)), counter - seen_counter <= bound);
     }
@@ -99,43 +108,42 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     /// For any sequence of campaigns, messages and restarts with an empty log, each new ballot is
-    /// unique and higher than every ballot that its process has seen.
+    /// unique and higher than every ballot that its replica has seen.
     #[test]
-    fn no_ballot_is_issued_twice(deeds in vec(deed(), 1..60)) {
+    fn no_ballot_is_issued_twice(actions in vec(action(), 1..60)) {
         let nodes: Vec<u64> = (1..=NODES).collect();
         let configuration = configuration(&nodes, &nodes, QuorumSystem::majority(4).unwrap());
         let mut incarnation = 0;
         let mut start = |id: u64| {
             incarnation += 1;
-            Process::start(id, incarnation, &configuration)
+            ReplicaHarness::start(id, incarnation, &configuration)
         };
-        let mut processes: Vec<Process> = nodes.iter().map(|id| start(*id)).collect();
+        let mut replicas: Vec<ReplicaHarness> = nodes.iter().map(|id| start(*id)).collect();
         let mut issued = BTreeSet::new();
-        for deed in deeds {
-            match deed {
-                Deed::Campaign(id) => {
-                    let process = &mut processes[id as usize - 1];
-                    let seen = process.ballot();
-                    process.campaign();
-                    let new = process.ballot();
+        for action in actions {
+            match action {
+                Action::Campaign(id) => {
+                    let replica = &mut replicas[id as usize - 1];
+                    let seen = replica.ballot();
+                    replica.campaign();
+                    let new = replica.ballot();
                     prop_assert!(new > seen, "{:?} after {:?}", new, seen);
                     prop_assert_eq!(u64::from(new.number.proposer().value()), id);
                     prop_assert!(issued.insert(new), "{:?} is issued twice", new);
-                    prop_assert_eq!(process.issued.last(), Some(&new));
+                    prop_assert_eq!(replica.prepared_ballots.last(), Some(&new));
                 }
-                Deed::Hears(of, by) => {
-                    let Some(ballot) = processes[of as usize - 1].issued.last().copied() else {
-                        continue;
-                    };
-                    processes[by as usize - 1].hear(of, prepare(ballot));
-                    prop_assert!(processes[by as usize - 1].ballot() >= ballot);
+                Action::Deliver { from, to } => {
+                    let latest = replicas[from as usize - 1].prepared_ballots.last();
+                    let Some(&ballot) = latest else { continue };
+                    replicas[to as usize - 1].receive(from, prepare(ballot));
+                    prop_assert!(replicas[to as usize - 1].ballot() >= ballot);
                 }
-                Deed::Told(of, by, counter) => {
-                    let ballot = ballot((counter * 100 + of, u64::MAX));
-                    processes[by as usize - 1].hear(of, prepare(ballot));
-                    prop_assert!(processes[by as usize - 1].ballot() >= ballot);
+                Action::Inject { from, to, counter } => {
+                    let ballot = ballot((counter * 100 + from, u64::MAX));
+                    replicas[to as usize - 1].receive(from, prepare(ballot));
+                    prop_assert!(replicas[to as usize - 1].ballot() >= ballot);
                 }
-                Deed::Restart(id) => processes[id as usize - 1] = start(id),
+                Action::Restart(id) => replicas[id as usize - 1] = start(id),
             }
         }
     }

@@ -1,5 +1,6 @@
-//! Property tests of the codecs that the unit tests in `src/protocol/wire` do not cover: values
-//! survive a round trip, and truncated input is rejected.
+//! Property tests of the encodings that the unit tests in `src/protocol/wire` do not cover: the
+//! genesis (the initial membership of a cluster), the `Hello` handshake, error messages,
+//! permissions, address lists and timeouts.
 
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::*;
@@ -22,45 +23,47 @@ use std::time::Duration;
 
 /// Generates strings, including some that have a special meaning in YAML, JSON or shells.
 fn text() -> impl Strategy<Value = String> {
-    let odd =
+    let special =
         ["", "~", "null", "no", "1e3", "0x10", " a", "a: b", "#a", "'", "\"", "\\", "é\u{85}"];
     prop_oneof![
         3 => "\\PC{0,12}",
-        1 => prop::sample::select(odd.to_vec()).prop_map(str::to_owned),
+        1 => prop::sample::select(special.to_vec()).prop_map(str::to_owned),
         1 => "[\\n\\r\\t\\x00-\\x1fa]{0,6}",
     ]
 }
 
 prop_compose! {
+    /// Generates a valid genesis file with up to six members.
     fn genesis()(
         cluster in any::<u128>(),
         window in 1u32..=1 << 20,
         members in vec((any::<u64>(), text(), any::<u64>(), any::<(bool, bool, bool)>()), 1..7),
-        first in any::<u64>(),
+        first_generation in any::<u64>(),
         generation in option::of(any::<u64>()),
         (phase1, phase2) in any::<(u16, u16)>(),
         restored in option::of((any::<u64>(), any::<u64>(), any::<u16>(), text())),
     ) -> GenesisFile {
-        let mut all = BTreeMap::new();
-        for (index, (id, address, life, roles)) in members.into_iter().enumerate() {
+        let mut nodes = BTreeMap::new();
+        for (index, (id, address, voter, roles)) in members.into_iter().enumerate() {
             let (proposes, votes, learns) = roles;
             let roles = Roles {
                 proposer: proposes.then(|| ProposerId::new(index as u64).unwrap()),
-                acceptor: votes.then_some(VoterGeneration(life)),
+                acceptor: votes.then_some(VoterGeneration(voter)),
                 learner: learns,
             };
-            all.insert(NodeId(id), Member { name: format!("{address}{index}"), address, roles });
+            nodes.insert(NodeId(id), Member { name: format!("{address}{index}"), address, roles });
         }
         // The first node has all roles, so that the cluster is valid.
         let proposer = ProposerId::new(99).ok();
-        let acceptor = Some(VoterGeneration(first));
-        all.values_mut().next().unwrap().roles = Roles { proposer, acceptor, learner: true };
-        let acceptors = all.values().filter(|m| m.roles.acceptor.is_some()).count() as u16;
+        let acceptor = Some(VoterGeneration(first_generation));
+        nodes.values_mut().next().unwrap().roles = Roles { proposer, acceptor, learner: true };
+        let acceptors = nodes.values().filter(|m| m.roles.acceptor.is_some()).count() as u16;
+        // Reduce the random sizes to quorums that intersect.
         let phase1 = 1 + phase1 % acceptors;
-        let least = acceptors - phase1 + 1;
-        let quorums =
-            QuorumSystem::flexible(acceptors, phase1, least + phase2 % (acceptors - least + 1));
-        let configuration = Configuration::new(ConfigurationNumber(1), all, quorums.unwrap());
+        let phase2_min = acceptors - phase1 + 1;
+        let phase2 = phase2_min + phase2 % (acceptors - phase2_min + 1);
+        let quorums = QuorumSystem::flexible(acceptors, phase1, phase2);
+        let configuration = Configuration::new(ConfigurationNumber(1), nodes, quorums.unwrap());
         let configuration = configuration.unwrap();
         let genesis = Genesis { cluster: ClusterId(cluster), configuration, window };
         let restored = restored.map(|(slot, time, cluster_version, digest)| {
@@ -70,110 +73,113 @@ prop_compose! {
     }
 }
 
-fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+fn encode_with(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut out = Vec::new();
     write(&mut out);
     Bytes::from(out)
 }
 
-/// Returns whether `decode` rejects every proper prefix of `whole`.
-fn refuses_parts<T, E>(whole: &Bytes, decode: impl Fn(&Bytes) -> Result<T, E>) -> bool {
-    (0..whole.len()).all(|end| decode(&whole.slice(..end)).is_err())
+/// Returns whether `decode` rejects every proper prefix of `encoded`.
+fn rejects_every_prefix<T, E>(encoded: &Bytes, decode: impl Fn(&Bytes) -> Result<T, E>) -> bool {
+    (0..encoded.len()).all(|end| decode(&encoded.slice(..end)).is_err())
 }
 
-/// Returns whether two addresses of the same family share their first `bits` bits.
-fn same_start(a: &[u8], b: &[u8], bits: usize) -> bool {
-    (0..bits).all(|bit| (a[bit / 8] ^ b[bit / 8]) >> (7 - bit % 8) & 1 == 0)
+/// Returns whether two addresses of the same family share their first `prefix_bits` bits.
+fn share_prefix(a: &[u8], b: &[u8], prefix_bits: usize) -> bool {
+    (0..prefix_bits).all(|bit| (a[bit / 8] ^ b[bit / 8]) >> (7 - bit % 8) & 1 == 0)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn a_genesis_comes_back_through_its_file(file in genesis()) {
+    fn a_genesis_file_round_trips(file in genesis()) {
         let text = encode_genesis(&file).unwrap();
         prop_assert_eq!(decode_genesis(&text), Ok(file), "{}", text);
     }
 
     #[test]
-    fn a_genesis_record_comes_back_and_its_parts_do_not(file in genesis()) {
+    fn a_genesis_record_round_trips_and_is_rejected_if_truncated(file in genesis()) {
         let GenesisFile { genesis, generation, .. } = file;
         let record = Record::Genesis { genesis, generation };
-        let whole = written(|out| encode_record(&record, out));
-        prop_assert_eq!(decode_record(&whole), Ok(record));
-        prop_assert!(refuses_parts(&whole, decode_record));
+        let encoded = encode_with(|out| encode_record(&record, out));
+        prop_assert_eq!(decode_record(&encoded), Ok(record));
+        prop_assert!(rejects_every_prefix(&encoded, decode_record));
     }
 
     #[test]
-    fn a_hello_comes_back_and_its_parts_do_not(
+    fn a_hello_round_trips_and_is_rejected_if_truncated(
         protocol in any::<(u16, u16)>(), cluster in text(), node: u64, software in text(),
     ) {
         let hello = Hello { protocol, cluster, node, software };
-        let whole = encode_hello(&hello);
-        prop_assert!(refuses_parts(&whole, |part| decode_hello(part)));
-        prop_assert_eq!(decode_hello(&whole), Ok(hello));
+        let encoded = encode_hello(&hello);
+        prop_assert!(rejects_every_prefix(&encoded, |part| decode_hello(part)));
+        prop_assert_eq!(decode_hello(&encoded), Ok(hello));
     }
 
     #[test]
-    fn a_failure_is_found_behind_whatever_was_said_before(
+    fn a_failure_is_parsed_after_any_earlier_output(
         before in text(), code in prop::sample::select(Code::GENERAL.to_vec()),
         message in "\\PC{0,20}", hint in "[!-~]{1,20}",
     ) {
         let failure = Failure::new(code, message, hint);
-        let said = format!("{before}\n{}", failure.to_text());
-        prop_assert_eq!(Failure::from_text(&said), Some(failure));
+        let stderr = format!("{before}\n{}", failure.to_text());
+        prop_assert_eq!(Failure::from_text(&stderr), Some(failure));
     }
 
     #[test]
-    fn rights_are_what_their_words_say(
-        words in vec(("(admin|read|write)", option::of("[a-z/:]{1,6}")), 1..4),
+    fn permissions_round_trip_and_cover_exactly_their_prefixes(
+        grants in vec(("(admin|read|write)", option::of("[a-z/:]{1,6}")), 1..4),
         key in "[a-z/:]{1,8}",
     ) {
-        let spelt: Vec<String> = words.iter().map(|(verb, prefix)| match prefix {
-            Some(prefix) if verb != "admin" => format!("{verb}:{prefix}"),
-            _ => verb.clone(),
+        let permissions: Vec<String> = grants.iter().map(|(level, prefix)| match prefix {
+            Some(prefix) if level != "admin" => format!("{level}:{prefix}"),
+            _ => level.clone(),
         }).collect();
-        let rights: Rights = spelt.join(",").parse().unwrap();
+        let rights: Rights = permissions.join(",").parse().unwrap();
         prop_assert_eq!(&rights.to_string().parse::<Rights>().unwrap(), &rights);
-        let covers = |wanted: &[&str]| spelt.iter().any(|word| {
-            let (verb, prefix) = word.split_once(':').unwrap_or((word, ""));
+        // The model: whether a permission of one of these levels covers the key. `read:/a` covers
+        // `/a` and `/a/b`, but not `/ab`. `read:/a/` does not cover `/a`.
+        let covers = |levels: &[&str]| permissions.iter().any(|permission| {
+            let (level, prefix) = permission.split_once(':').unwrap_or((permission, ""));
             let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
-            let below = key.strip_prefix(prefix).is_some_and(|rest| {
-                rest.starts_with('/') || (rest.is_empty() && !word.ends_with('/'))
+            let is_under_prefix = key.strip_prefix(prefix).is_some_and(|rest| {
+                rest.starts_with('/') || (rest.is_empty() && !permission.ends_with('/'))
             });
-            wanted.contains(&verb) && (!word.contains(':') || below)
+            levels.contains(&level) && (!permission.contains(':') || is_under_prefix)
         });
-        prop_assert_eq!(rights.admin(), spelt.contains(&"admin".to_owned()));
+        prop_assert_eq!(rights.admin(), permissions.contains(&"admin".to_owned()));
         prop_assert_eq!(rights.may_write(key.as_bytes()), covers(&["admin", "write"]));
         prop_assert_eq!(rights.may_read(key.as_bytes()), covers(&["admin", "write", "read"]));
     }
 
     #[test]
-    fn a_block_of_addresses_holds_those_that_begin_alike(
-        network in any::<[u8; 16]>(), flip in 0..128usize, bits in 0..=128usize, four: bool,
+    fn a_cidr_block_contains_exactly_the_addresses_with_its_prefix(
+        network in any::<[u8; 16]>(), flipped_bit in 0..128usize, prefix_bits in 0..=128usize,
+        is_ipv4: bool,
     ) {
-        let (bytes, width) = if four { (&network[..4], 32) } else { (&network[..], 128) };
-        let (flip, bits) = (flip % width, bits % (width + 1));
+        let (bytes, width) = if is_ipv4 { (&network[..4], 32) } else { (&network[..], 128) };
+        let (flipped_bit, prefix_bits) = (flipped_bit % width, prefix_bits % (width + 1));
         let mut other = bytes.to_vec();
-        other[flip / 8] ^= 1 << (7 - flip % 8);
-        let address = |bytes: &[u8]| match four {
+        other[flipped_bit / 8] ^= 1 << (7 - flipped_bit % 8);
+        let address = |bytes: &[u8]| match is_ipv4 {
             true => IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).unwrap())),
             false => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).unwrap())),
         };
-        let (network, near) = (address(bytes), address(&other));
+        let (network, neighbour) = (address(bytes), address(&other));
         // Skip IPv4-mapped IPv6 addresses, because they are matched as IPv4 addresses.
-        prop_assume!(network.to_canonical() == network && near.to_canonical() == near);
-        let list: AddressList = format!("{network}/{bits}").parse().unwrap();
+        prop_assume!(network.to_canonical() == network && neighbour.to_canonical() == neighbour);
+        let list: AddressList = format!("{network}/{prefix_bits}").parse().unwrap();
         prop_assert!(list.contains(network));
-        prop_assert_eq!(list.contains(near), same_start(bytes, &other, bits));
+        prop_assert_eq!(list.contains(neighbour), share_prefix(bytes, &other, prefix_bits));
     }
 
     #[test]
-    fn timeouts_are_read_as_they_are_written(nanos in 1..=3_600_000_000_000u64) {
-        let span = Duration::from_nanos(nanos);
-        let written = humantime::format_duration(span).to_string();
-        prop_assert_eq!(parse_timeout(written.as_bytes()), Ok(span));
-        let written = format!("{nanos}ns");
-        prop_assert_eq!(parse_timeout(written.as_bytes()), Ok(span));
+    fn timeouts_round_trip(nanos in 1..=3_600_000_000_000u64) {
+        let timeout = Duration::from_nanos(nanos);
+        let text_form = humantime::format_duration(timeout).to_string();
+        prop_assert_eq!(parse_timeout(text_form.as_bytes()), Ok(timeout));
+        let text_form = format!("{nanos}ns");
+        prop_assert_eq!(parse_timeout(text_form.as_bytes()), Ok(timeout));
     }
 }

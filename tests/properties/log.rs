@@ -5,8 +5,8 @@
 //! The real log is compacted and its old segments are deleted, while the list is never compacted.
 //! The two must still agree, except for values that a snapshot covers.
 
-use super::power_disk::PowerDisk;
-use super::replicas;
+use crate::power_cut_disk::PowerCutDisk;
+use crate::replica_harness;
 use bytes::Bytes;
 use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
@@ -28,20 +28,31 @@ use std::sync::Arc;
 /// The smallest allowed segment size, so that the tests often cross segment boundaries.
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 8 * 1024 };
 
+/// The random numbers from which the model builds a record.
+#[derive(Debug, Clone)]
+struct RecordSeed {
+    /// Selects the type of the record, and how far its ballot is above the promised ballot.
+    kind: u8,
+    /// Selects the slot and the payload.
+    number: u8,
+    /// The size of the value.
+    bytes: usize,
+}
+
 /// One step of a generated test.
 #[derive(Debug, Clone)]
-enum Deed {
-    /// Appends records that are built from these random numbers.
-    Append(Vec<(u8, u8, usize)>),
+enum Action {
+    /// Appends records that are built from these seeds.
+    Append(Vec<RecordSeed>),
     /// Runs the writer for this many steps.
-    Steps(u8),
+    RunWriter(u8),
     /// Runs the writer until it is idle.
-    Settle,
+    RunWriterUntilIdle,
     /// Prepares the next segment, if the writer requests that.
-    Prepare,
+    PrepareSegment,
     /// Deletes up to this many old segments.
-    Delete(u8),
-    /// The process is killed; the files stay as they are.
+    DeleteSegments(u8),
+    /// Kills the process. The files stay as they are.
     Kill,
     /// Cuts the power. The random numbers decide which unsynced writes survive.
     PowerCut(Vec<u16>),
@@ -49,17 +60,18 @@ enum Deed {
     Read,
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
-    let record = (any::<u8>(), any::<u8>(), prop_oneof![3 => 0..40usize, 2 => 0..2500usize]);
+fn action() -> impl Strategy<Value = Action> {
+    let record = (any::<u8>(), any::<u8>(), prop_oneof![3 => 0..40usize, 2 => 0..2500usize])
+        .prop_map(|(kind, number, bytes)| RecordSeed { kind, number, bytes });
     prop_oneof![
-        8 => vec(record, 1..6).prop_map(Deed::Append),
-        4 => (1..8u8).prop_map(Deed::Steps),
-        3 => Just(Deed::Settle),
-        1 => Just(Deed::Prepare),
-        2 => (1..4u8).prop_map(Deed::Delete),
-        2 => Just(Deed::Kill),
-        2 => vec(any::<u16>(), 0..12).prop_map(Deed::PowerCut),
-        1 => Just(Deed::Read),
+        8 => vec(record, 1..6).prop_map(Action::Append),
+        4 => (1..8u8).prop_map(Action::RunWriter),
+        3 => Just(Action::RunWriterUntilIdle),
+        1 => Just(Action::PrepareSegment),
+        2 => (1..4u8).prop_map(Action::DeleteSegments),
+        2 => Just(Action::Kill),
+        2 => vec(any::<u16>(), 0..12).prop_map(Action::PowerCut),
+        1 => Just(Action::Read),
     ]
 }
 
@@ -79,7 +91,7 @@ impl Model {
     }
 
     /// Truncates the model to the `count` records that recovery found.
-    fn keep(&mut self, count: usize) {
+    fn truncate(&mut self, count: usize) {
         self.records.truncate(count);
         self.durable = count;
         self.state = Recovered::default();
@@ -88,29 +100,32 @@ impl Model {
         }
     }
 
-    fn members(number: u64) -> Configuration {
+    fn configuration(number: u64) -> Configuration {
         let quorums = QuorumSystem::majority(1).unwrap();
-        let mut configuration = replicas::configuration(&[1], &[1], quorums);
+        let mut configuration = replica_harness::configuration(&[1], &[1], quorums);
         configuration.number = ConfigurationNumber(number);
         configuration
     }
 
     /// Builds a record that is valid after the existing records.
-    fn next(&self, (kind, number, bytes): (u8, u8, usize)) -> Record<Bytes> {
-        let (state, draw) = (&self.state, u64::from(number));
+    fn next_record(&self, RecordSeed { kind, number, bytes }: RecordSeed) -> Record<Bytes> {
+        let (state, variant) = (&self.state, u64::from(number));
         if state.genesis.is_none() {
-            let genesis =
-                Genesis { cluster: ClusterId(5), configuration: Model::members(1), window: 100 };
-            return Record::Genesis { genesis, generation: Some(replicas::generation(1)) };
+            let genesis = Genesis {
+                cluster: ClusterId(5),
+                configuration: Model::configuration(1),
+                window: 100,
+            };
+            return Record::Genesis { genesis, generation: Some(replica_harness::generation(1)) };
         }
-        let slot = Slot((state.chosen.0 + draw % 5).max(1));
+        let slot = Slot((state.chosen.0 + variant % 5).max(1));
         // Generate no configuration for a slot that already has a learned value. The real Paxos
         // core logs the learned value again before it marks the slot as chosen, so such a
         // configuration is never the slot's last record.
         let is_command = !number.is_multiple_of(8) || state.learned.contains_key(&slot);
         let payload = match is_command {
             true => Payload::Command(Bytes::from(vec![number; bytes])),
-            false => Payload::Configuration(Model::members(draw)),
+            false => Payload::Configuration(Model::configuration(variant)),
         };
         let entry = Arc::new(Entry { stamp: ClusterTime(u64::from(kind)), payload });
         let higher = state.promised.number.value() + u64::from(kind >> 5);
@@ -120,20 +135,20 @@ impl Model {
             2..=5 => Record::Accepted(Vote { slot, ballot, entry }),
             6..=8 => Record::Learned { slot, entry },
             9..=12 => {
-                let known = |slot: Slot| {
+                let has_value = |slot: Slot| {
                     state.votes.contains_key(&slot) || state.learned.contains_key(&slot)
                 };
                 let mut last = state.chosen;
-                while known(last.next()) {
+                while has_value(last.next()) {
                     last = last.next();
                 }
                 Record::Chosen(last)
             }
-            13 | 14 => Record::TruncationPoint(Slot((state.chosen.0 + 1 - draw % 2).max(1))),
-            _ if draw < 16 => Record::Fenced,
+            13 | 14 => Record::TruncationPoint(Slot((state.chosen.0 + 1 - variant % 2).max(1))),
+            _ if variant < 16 => Record::Fenced,
             _ => {
-                let configurations = vec![(Slot(1), Model::members(draw))];
-                let slot = Slot(state.chosen.0 + 1 + draw % 3);
+                let configurations = vec![(Slot(1), Model::configuration(variant))];
+                let slot = Slot(state.chosen.0 + 1 + variant % 3);
                 Record::Installed(SnapshotPoint { slot, configurations })
             }
         }
@@ -141,7 +156,7 @@ impl Model {
 
     /// Returns the chosen values that no snapshot covers. A slot's value is its learned value or,
     /// failing that, the last value accepted before the slot was marked as chosen.
-    fn chosen(&self) -> BTreeMap<Slot, Arc<Entry<Bytes>>> {
+    fn chosen_values(&self) -> BTreeMap<Slot, Arc<Entry<Bytes>>> {
         let (mut votes, mut learned) = (BTreeMap::new(), BTreeMap::new());
         let (mut chosen, mut end) = (BTreeMap::new(), Slot(0));
         for record in &self.records {
@@ -168,16 +183,16 @@ impl Model {
 }
 
 /// Clears the fields that are set only if old segments were deleted.
-fn uncut(recovered: &Recovered<Bytes>) -> Recovered<Bytes> {
+fn ignoring_truncation(recovered: &Recovered<Bytes>) -> Recovered<Bytes> {
     Recovered { is_cut: false, missing: None, ..recovered.clone() }
 }
 
-fn open(disk: &PowerDisk) -> (DiskLog, Writer, Recovered<Bytes>) {
+fn open(disk: &PowerCutDisk) -> (DiskLog, Writer, Recovered<Bytes>) {
     let owner = LogOwner { cluster_name: "test".into(), node: NodeId(1) };
     let beat = Watchdog::default().watch(watched());
     let (storage, metrics) = (Arc::new(disk.clone()), LogMetrics::default());
     open_stepped(Path::new("log"), owner, SETTINGS, storage, metrics, beat)
-        .unwrap_or_else(|error| panic!("nothing was damaged: {error}"))
+        .unwrap_or_else(|error| panic!("the undamaged log does not open: {error}"))
 }
 
 /// Runs the writer for one step. Returns false if the writer was idle.
@@ -186,13 +201,14 @@ fn step(writer: &mut Writer, model: &mut Model) -> bool {
         Step::Idle => return false,
         Step::Durable(position) => model.durable = position.0 as usize,
         Step::Written | Step::SegmentFull | Step::Rotated => {}
-        Step::NoRoom => panic!("there is room"),
+        Step::NoRoom => panic!("the writer reports a full disk"),
     }
     true
 }
 
+/// Checks that every chosen value can be read, and that the slots just outside that range cannot.
 fn check_reads(log: &mut DiskLog, model: &Model) -> Result<(), TestCaseError> {
-    let mut chosen = model.chosen().into_iter().peekable();
+    let mut chosen = model.chosen_values().into_iter().peekable();
     while let Some((first, _)) = chosen.peek() {
         let read = log.read(*first, Slot(u64::MAX), 1000).unwrap();
         prop_assert!(!read.is_empty());
@@ -209,14 +225,19 @@ fn check_reads(log: &mut DiskLog, model: &Model) -> Result<(), TestCaseError> {
 }
 
 /// Reopens the log after a crash, and checks that it holds a prefix of the model's records.
-fn reopen(disk: &PowerDisk, model: &mut Model) -> Result<(DiskLog, Writer), TestCaseError> {
+fn reopen(disk: &PowerCutDisk, model: &mut Model) -> Result<(DiskLog, Writer), TestCaseError> {
     let (mut log, writer, recovered) = open(disk);
     let count = recovered.end.0 as usize;
-    prop_assert!(model.durable <= count, "{} of {}", count, model.durable);
+    prop_assert!(
+        model.durable <= count,
+        "only {} of {} durable records remain",
+        count,
+        model.durable
+    );
     prop_assert!(count <= model.records.len());
     // From now on, all recovered records count as durable.
-    model.keep(count);
-    prop_assert_eq!(uncut(&recovered), model.state.clone());
+    model.truncate(count);
+    prop_assert_eq!(ignoring_truncation(&recovered), model.state.clone());
     check_reads(&mut log, model)?;
     Ok((log, writer))
 }
@@ -225,53 +246,53 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
-    fn what_was_durable_comes_back_and_nothing_else(
-        deeds in vec(deed(), 1..60),
+    fn recovery_returns_a_prefix_that_includes_every_durable_record(
+        actions in vec(action(), 1..60),
         allows_sparse: bool,
     ) {
-        let disk = PowerDisk::default();
+        let disk = PowerCutDisk::default();
         let mut model = Model::default();
         let (mut log, mut writer, _) = open(&disk);
-        for deed in deeds {
+        for action in actions {
             if allows_sparse {
                 log.allow_sparse_segments();
             }
-            match deed {
-                Deed::Append(draws) => {
+            match action {
+                Action::Append(seeds) => {
                     let mut records = Vec::new();
-                    for draw in draws {
-                        let record = model.next(draw);
+                    for seed in seeds {
+                        let record = model.next_record(seed);
                         model.push(record.clone());
                         records.push(record);
                     }
                     log.append(records);
                     log.sync();
                 }
-                Deed::Steps(count) => {
+                Action::RunWriter(count) => {
                     for _ in 0..count {
                         step(&mut writer, &mut model);
                     }
                 }
-                Deed::Settle => {
+                Action::RunWriterUntilIdle => {
                     while step(&mut writer, &mut model) {}
                     prop_assert_eq!(model.durable, model.records.len());
                 }
-                Deed::Prepare => {
+                Action::PrepareSegment => {
                     if let Some(prepare) = writer.preparation() {
                         writer.provide(prepare().unwrap());
                     }
                 }
-                Deed::Delete(most) => {
+                Action::DeleteSegments(count) => {
                     if let Some(mut removal) = writer.removal() {
-                        (0..most).for_each(|_| _ = removal.step().unwrap());
+                        (0..count).for_each(|_| _ = removal.step().unwrap());
                     }
                 }
-                Deed::Read => check_reads(&mut log, &model)?,
-                Deed::Kill | Deed::PowerCut(_) => {
+                Action::Read => check_reads(&mut log, &model)?,
+                Action::Kill | Action::PowerCut(_) => {
                     drop(log);
-                    if let Deed::PowerCut(draws) = deed {
-                        let mut draws = draws.into_iter();
-                        disk.cut_power(|| draws.next().unwrap_or(0));
+                    if let Action::PowerCut(numbers) = action {
+                        let mut numbers = numbers.into_iter();
+                        disk.cut_power(|| numbers.next().unwrap_or(0));
                     }
                     (log, writer) = reopen(&disk, &mut model)?;
                 }
@@ -281,27 +302,33 @@ proptest! {
     }
 }
 
-/// How often the log is crashed and reopened. The crash point advances by one write or deletion
-/// step each time.
-const LIVES: u64 = 300;
+/// How often the log is crashed and reopened. Each crash comes one write or deletion step later
+/// than the previous crash, in a cycle of 23.
+const CRASHES: u64 = 300;
 
 #[test]
-fn a_repeatedly_truncated_log_agrees_with_its_whole_history() {
-    let disk = PowerDisk::default();
+fn a_repeatedly_truncated_log_matches_its_full_history() {
+    let disk = PowerCutDisk::default();
     let mut model = Model::default();
     let (mut log, mut writer, _) = open(&disk);
+    // A linear congruential generator with a fixed seed.
     let mut seed = 1u64;
-    let mut draw = move || {
+    let mut random = move || {
         seed = seed.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
         (seed >> 33) as u16
     };
-    let (mut most, mut deleted) = (0, 0);
-    for life in 0..LIVES {
-        let mut steps = life % 23;
+    let (mut files_max, mut deleted) = (0, 0);
+    for crash in 0..CRASHES {
+        // Run this many write and deletion steps. Append more records whenever the writer is idle.
+        let mut steps = crash % 23;
         while steps > 0 {
             if !step(&mut writer, &mut model) {
                 for _ in 0..4 {
-                    let record = model.next((draw() as u8, draw() as u8, draw() as usize % 900));
+                    let record = model.next_record(RecordSeed {
+                        kind: random() as u8,
+                        number: random() as u8,
+                        bytes: random() as usize % 900,
+                    });
                     model.push(record.clone());
                     log.append(vec![record]);
                 }
@@ -314,12 +341,13 @@ fn a_repeatedly_truncated_log_agrees_with_its_whole_history() {
             }
         }
         drop(log);
-        if life % 2 == 0 {
-            disk.cut_power(&mut draw);
+        // Alternate between power cuts and kills.
+        if crash % 2 == 0 {
+            disk.cut_power(&mut random);
         }
         (log, writer) = reopen(&disk, &mut model).unwrap();
-        most = most.max(disk.files());
+        files_max = files_max.max(disk.file_count());
     }
     assert!(model.state.chosen > Slot(500) && deleted > 100, "{deleted} segments were deleted");
-    assert!(most < 30, "there were {most} files");
+    assert!(files_max < 30, "there were {files_max} files");
 }

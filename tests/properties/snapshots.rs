@@ -1,6 +1,9 @@
 //! Checks that a snapshot that was reported as complete survives kills and power cuts.
+//!
+//! The snapshot worker runs without a thread, so that a crash can be placed between any two of its
+//! steps.
 
-use crate::power_disk::PowerDisk;
+use crate::power_cut_disk::PowerCutDisk;
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::files::Storage;
@@ -24,29 +27,30 @@ use std::time::Duration;
 
 /// One step of a generated test.
 #[derive(Debug, Clone)]
-enum Deed {
+enum Action {
     /// Changes the store and requests a snapshot.
-    Take,
+    RequestSnapshot,
     /// Runs the snapshot worker for this many steps.
-    Steps(usize),
+    RunWorker(usize),
     /// Allows the deletion of snapshots older than the last one reported as complete.
-    Keep,
+    ReleaseOldSnapshots,
     /// Kills and restarts the process.
     Kill,
     /// Cuts the power. The random numbers decide which unsynced writes survive.
     PowerCut(Vec<u16>),
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        4 => Just(Deed::Take),
-        6 => (1_usize..12).prop_map(Deed::Steps),
-        2 => Just(Deed::Keep),
-        1 => Just(Deed::Kill),
-        3 => vec(any::<u16>(), 0..20).prop_map(Deed::PowerCut),
+        4 => Just(Action::RequestSnapshot),
+        6 => (1_usize..12).prop_map(Action::RunWorker),
+        2 => Just(Action::ReleaseOldSnapshots),
+        1 => Just(Action::Kill),
+        3 => vec(any::<u16>(), 0..20).prop_map(Action::PowerCut),
     ]
 }
 
+/// Returns the membership of a cluster with one node.
 fn configuration() -> Configuration {
     let proposer = Some(ProposerId::new(1).unwrap());
     let roles = Roles { proposer, acceptor: Some(VoterGeneration(1)), learner: true };
@@ -55,23 +59,24 @@ fn configuration() -> Configuration {
     Configuration::new(ConfigurationNumber(1), members, QuorumSystem::majority(1).unwrap()).unwrap()
 }
 
-struct Client {
+/// A store with one open session, at the first cluster version that supports snapshots.
+struct StoreFixture {
     store: Store<MemoryEngine>,
     session: SessionId,
     sequence: u64,
 }
 
-impl Client {
-    fn new() -> Client {
+impl StoreFixture {
+    fn new() -> StoreFixture {
         let store = Store::new(MemoryEngine::new());
-        let mut client = Client { store, session: SessionId::NONE, sequence: 0 };
-        client.run(Operation::OpenSession { nonce: 1 });
-        client.session = SessionId(1);
-        (2..=BUNDLES_VERSION).for_each(|to| client.run(Operation::RaiseVersion { to }));
-        client
+        let mut fixture = StoreFixture { store, session: SessionId::NONE, sequence: 0 };
+        fixture.apply(Operation::OpenSession { nonce: 1 });
+        fixture.session = SessionId(1);
+        (2..=BUNDLES_VERSION).for_each(|to| fixture.apply(Operation::RaiseVersion { to }));
+        fixture
     }
 
-    fn run(&mut self, operation: Operation) {
+    fn apply(&mut self, operation: Operation) {
         self.sequence += 1;
         let command = Command {
             session: self.session,
@@ -86,9 +91,9 @@ impl Client {
         apply(&mut self.store, slot, ClusterTime(slot.0), Some(command));
     }
 
-    fn snapshot(&mut self) -> Snapshot {
+    fn write_and_snapshot(&mut self) -> Snapshot {
         let value = Bytes::from(self.sequence.to_string());
-        self.run(Operation::put(value.clone(), value, Condition::Always));
+        self.apply(Operation::put(value.clone(), value, Condition::Always));
         let configurations = vec![(Slot(1), configuration())];
         let head = SnapshotHead {
             cluster: ClusterId(1),
@@ -102,56 +107,58 @@ impl Client {
     }
 }
 
-fn open(disk: &PowerDisk) -> (DiskSnapshots, SnapshotWorker) {
-    open_stepped(Path::new("store"), ClusterId(1), true, Arc::new(disk.clone())).unwrap()
+fn open(disk: &PowerCutDisk) -> (DiskSnapshots, SnapshotWorker) {
+    let keeps_store = true;
+    open_stepped(Path::new("store"), ClusterId(1), keeps_store, Arc::new(disk.clone())).unwrap()
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_snapshot_that_was_reported_is_there_after_a_crash(deeds in vec(deed(), 1..60)) {
-        let disk = PowerDisk::default();
-        let mut client = Client::new();
+    fn a_completed_snapshot_survives_a_crash(actions in vec(action(), 1..60)) {
+        let disk = PowerCutDisk::default();
+        let mut fixture = StoreFixture::new();
         // The store's digest at each slot where a snapshot was requested.
         let mut digests = BTreeMap::new();
-        let mut reported = Slot(0);
+        let mut last_reported = Slot(0);
         let (mut snapshots, mut worker) = open(&disk);
-        for deed in deeds {
-            match deed {
-                Deed::Take => {
-                    snapshots.take(client.snapshot());
-                    digests.insert(client.store.applied(), client.store.digest());
+        for action in actions {
+            match action {
+                Action::RequestSnapshot => {
+                    snapshots.take(fixture.write_and_snapshot());
+                    digests.insert(fixture.store.applied(), fixture.store.digest());
                 }
-                Deed::Steps(count) => {
+                Action::RunWorker(count) => {
                     for _ in 0..count {
                         match worker.step(Duration::ZERO) {
-                            Some(SnapshotEvent::Taken { slot, .. }) => reported = slot,
+                            Some(SnapshotEvent::Taken { slot, .. }) => last_reported = slot,
                             None => {}
-                            Some(other) => panic!("nothing fails here: {other:?}"),
+                            Some(other) => panic!("unexpected event: {other:?}"),
                         }
                     }
                 }
-                Deed::Keep => snapshots.keep_from(reported),
-                Deed::Kill | Deed::PowerCut(_) => {
+                Action::ReleaseOldSnapshots => snapshots.keep_from(last_reported),
+                Action::Kill | Action::PowerCut(_) => {
                     drop((snapshots, worker));
-                    if let Deed::PowerCut(draws) = deed {
-                        let mut draws = draws.into_iter();
-                        disk.cut_power(|| draws.next().unwrap_or(0));
+                    if let Action::PowerCut(numbers) = action {
+                        let mut numbers = numbers.into_iter();
+                        disk.cut_power(|| numbers.next().unwrap_or(0));
                     }
                     (snapshots, worker) = open(&disk);
+                    // Reopening removes the partly written files.
                     let names = disk.list(Path::new("store")).unwrap();
-                    let is_whole = |name: &std::ffi::OsString| {
+                    let is_complete = |name: &std::ffi::OsString| {
                         name.to_string_lossy().ends_with(".snapshot")
                     };
-                    prop_assert!(names.iter().all(is_whole), "{:?}", names);
+                    prop_assert!(names.iter().all(is_complete), "{:?}", names);
                     let loaded = snapshots.load_newest(Slot(u64::MAX)).unwrap();
                     let Some(loaded) = loaded else {
-                        prop_assert_eq!(reported, Slot(0));
+                        prop_assert_eq!(last_reported, Slot(0));
                         continue;
                     };
                     let slot = loaded.head.point.slot;
-                    prop_assert!(slot >= reported, "{} of {}", slot, reported);
+                    prop_assert!(slot >= last_reported, "slot {} < {}", slot, last_reported);
                     prop_assert_eq!(loaded.store.unwrap().digest(), digests[&slot]);
                 }
             }

@@ -1,6 +1,9 @@
 //! Tests the messages with which a node that stores no data queries a node that does: their
 //! encoding must not change, and no input may cause a panic. The round-trip tests are in
 //! `src/protocol/wire/properties`.
+//!
+//! An encoding is one byte for the format version (1), one byte for the kind of message, and then
+//! the fields in MessagePack.
 
 use bytes::Bytes;
 use paxos_ssh::internal::store::outcome_code;
@@ -37,11 +40,14 @@ fn hex(message: &PeerMessage) -> String {
 }
 
 #[test]
-fn layouts_are_fixed() {
+fn encodings_never_change() {
     let nonce = 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10;
     let session = SessionId(7);
-    let ask = StoreCall::AskOutcomes { nonce, session, sequences: vec![3, 4] };
-    assert_eq!(hex(&PeerMessage::Call(ask)), "012094cf0102030405060708cf090a0b0c0d0e0f1007920304");
+    let request = StoreCall::AskOutcomes { nonce, session, sequences: vec![3, 4] };
+    assert_eq!(
+        hex(&PeerMessage::Call(request)),
+        "012094cf0102030405060708cf090a0b0c0d0e0f1007920304"
+    );
     let read = StoreCall::Read {
         token: 5,
         page: 2,
@@ -53,37 +59,41 @@ fn layouts_are_fixed() {
     assert_eq!(hex(&PeerMessage::Call(StoreCall::Leave { token: 5 })), "012205");
     assert_eq!(hex(&PeerMessage::Call(StoreCall::Keep { token: 5 })), "012605");
     let outcomes = vec![(3, outcome_code(Outcome::Written { revision: 8 }))];
-    let told = StoreAnswer::Outcomes { nonce, session, outcomes };
+    let response = StoreAnswer::Outcomes { nonce, session, outcomes };
     assert_eq!(
-        hex(&PeerMessage::Answer(told)),
+        hex(&PeerMessage::Answer(response)),
         "012394cf0102030405060708cf090a0b0c0d0e0f1007919203920208"
     );
     let unreadable = StoreAnswer::Unreadable { token: 5, page: 2, busy: true, why: "no".into() };
     assert_eq!(hex(&PeerMessage::Answer(unreadable)), "0125940502c3a26e6f");
     let ballot = Ballot { number: ProposalNumber::from_raw(101), incarnation: Incarnation(9) };
-    let seen = HighestPledge { generation: VoterGeneration(8), ballot, last: Slot(300) };
-    assert_eq!(hex(&PeerMessage::RollbackCheck(seen)), "01309308926509cd012c");
+    let pledge = HighestPledge { generation: VoterGeneration(8), ballot, last: Slot(300) };
+    assert_eq!(hex(&PeerMessage::RollbackCheck(pledge)), "01309308926509cd012c");
 }
 
 #[test]
-fn another_version_or_kind_is_refused_and_the_protocol_passes() {
-    let refused = |input: &'static [u8]| decode_peer(&Bytes::from_static(input)).unwrap_err();
-    assert!(matches!(refused(&[2, 32, 0x90]), DecodeError::Version { found: 2, .. }));
-    assert!(matches!(refused(&[1, 31, 0x90]), DecodeError::Kind { found: 31, .. }));
-    assert!(matches!(refused(&[1]), DecodeError::Short { .. }));
+fn an_unknown_version_or_kind_and_a_short_input_are_rejected() {
+    let error = |input: &'static [u8]| decode_peer(&Bytes::from_static(input)).unwrap_err();
+    assert!(matches!(error(&[2, 32, 0x90]), DecodeError::Version { found: 2, .. }));
+    assert!(matches!(error(&[1, 31, 0x90]), DecodeError::Kind { found: 31, .. }));
+    assert!(matches!(error(&[1]), DecodeError::Short { .. }));
+}
+
+#[test]
+fn paxos_messages_round_trip_through_the_same_codec() {
     let request_pre_votes =
         PeerMessage::Paxos(Message::Statement(Statement::PreVoteRequest { round: 4 }));
     assert_eq!(decode_peer(&encoded(&request_pre_votes)), Ok(request_pre_votes));
 }
 
 #[test]
-fn a_question_for_too_many_outcomes_is_refused() {
-    let ask = |count: usize| {
+fn a_request_for_too_many_outcomes_is_rejected() {
+    let request = |count: usize| {
         let sequences = vec![7; count];
         PeerMessage::Call(StoreCall::AskOutcomes { nonce: 1, session: SessionId(7), sequences })
     };
-    let most = ask(SEQUENCES_MAX);
-    assert_eq!(decode_peer(&encoded(&most)), Ok(most));
-    let refused = decode_peer(&encoded(&ask(SEQUENCES_MAX + 1)));
-    assert!(matches!(refused, Err(DecodeError::Malformed { .. })), "{refused:?}");
+    let largest = request(SEQUENCES_MAX);
+    assert_eq!(decode_peer(&encoded(&largest)), Ok(largest));
+    let error = decode_peer(&encoded(&request(SEQUENCES_MAX + 1)));
+    assert!(matches!(error, Err(DecodeError::Malformed { .. })), "{error:?}");
 }

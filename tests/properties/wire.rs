@@ -1,5 +1,8 @@
 //! Pins the exact encoding of messages, log records and commands, and tests their decoders with
 //! malformed input. The round-trip tests are in `src/protocol/wire/properties`.
+//!
+//! An encoding is one byte for the format version (1), one byte for the kind of message, and then
+//! the fields in MessagePack.
 
 use bytes::Bytes;
 use paxos_ssh::internal::store::{Command, Operation};
@@ -16,6 +19,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// MessagePack markers. The last two are followed by a 32-bit length.
+const ARRAY_OF_ONE: u8 = 0x91;
+const ARRAY_32: u8 = 0xdd;
+const BINARY_32: u8 = 0xc6;
 
 fn record_bytes(record: &Record<Bytes>) -> Bytes {
     let mut out = Vec::new();
@@ -38,7 +46,7 @@ proptest! {
 }
 
 #[test]
-fn values_are_slices_of_the_input() {
+fn decoding_does_not_copy_values() {
     let value = Bytes::from(vec![7u8; 1000]);
     let entry = Arc::new(Entry { stamp: ClusterTime(1), payload: Payload::Command(value.clone()) });
     let fetched = Statement::Fetched {
@@ -51,37 +59,38 @@ fn values_are_slices_of_the_input() {
     let input = encode_message(&fetched.into());
     let Message::Statement(Statement::Fetched { entries, .. }) = decode_message(&input).unwrap()
     else {
-        panic!("another message came back");
+        panic!("the decoded message is not `Fetched`");
     };
     let Payload::Command(decoded) = &entries[0].payload else {
-        panic!("another payload came back");
+        panic!("the decoded payload is not a command");
     };
     assert_eq!(*decoded, value);
     assert!(input.as_ptr_range().contains(&decoded.as_ptr()), "the value was copied");
 }
 
 #[test]
-fn nesting_bombs_are_refused() {
+fn deeply_nested_arrays_are_rejected() {
     for kind in 0..16 {
         let mut input = vec![1, kind];
-        input.extend(std::iter::repeat_n(0x91, 1 << 20));
+        input.extend(std::iter::repeat_n(ARRAY_OF_ONE, 1 << 20));
         assert!(decode_message(&Bytes::from(input)).is_err());
     }
 }
 
 /// The decoder must not allocate memory for a list just because it claims four billion items.
 #[test]
-fn claimed_lengths_are_not_trusted() {
-    let mut input = vec![1, 15, 0x94, 1, 0xdd, 0xff, 0xff, 0xff, 0xff];
+fn a_length_beyond_the_input_is_rejected() {
+    // The start of a `Fetched` message (kind 15), up to the length of its list of entries.
+    let mut input = vec![1, 15, 0x94, 1, ARRAY_32, 0xff, 0xff, 0xff, 0xff];
     assert!(decode_message(&Bytes::from(input.clone())).is_err());
-    input[4] = 0xc6;
+    input[4] = BINARY_32;
     assert!(decode_message(&Bytes::from(input)).is_err());
 }
 
 /// Compares every encoding with its expected bytes. Never edit those bytes: a change of encoding
 /// needs a new format version.
 #[test]
-fn layouts_are_fixed() {
+fn encodings_never_change() {
     for (name, encoded, golden) in golden_cases() {
         assert_eq!(hex(&encoded), golden, "{name}");
     }
@@ -113,6 +122,7 @@ fn golden_configuration() -> Configuration {
     Configuration::new(ConfigurationNumber(3), members, quorums).unwrap()
 }
 
+/// Returns the name, the actual encoding and the expected encoding (in hex) of each case.
 fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
     let ballot = golden_ballot();
     let generation = VoterGeneration(9);
@@ -130,8 +140,8 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
     let genesis =
         Genesis { cluster: ClusterId(0x0f0e), configuration: golden_configuration(), window: 256 };
     let record = |record: Record<Bytes>| record_bytes(&record);
-    let says = |statement: Statement<Bytes>| encode_message(&statement.into());
-    let pledges = |pledge: Pledge<Bytes>| encode_message(&pledge.into());
+    let statement_bytes = |statement: Statement<Bytes>| encode_message(&statement.into());
+    let pledge_bytes = |pledge: Pledge<Bytes>| encode_message(&pledge.into());
     let (configuration, slot) = (ConfigurationNumber(3), Slot);
     let command = |operation, request_id: Option<&str>| {
         encode_command(&Command {
@@ -168,7 +178,7 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
         ("record fenced", record(Record::Fenced), "0106c0"),
         (
             "promise",
-            pledges(Pledge::Promise {
+            pledge_bytes(Pledge::Promise {
                 ballot,
                 generation,
                 first_unchosen: slot(2),
@@ -181,17 +191,17 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
         ),
         (
             "accepted",
-            pledges(Pledge::Accepted { ballot, generation, first: slot(1), last: slot(2) }),
+            pledge_bytes(Pledge::Accepted { ballot, generation, first: slot(1), last: slot(2) }),
             "0101949265cf0102030405060708090102",
         ),
         (
             "prepare",
-            says(Statement::Prepare { ballot, configuration, first: slot(2) }),
+            statement_bytes(Statement::Prepare { ballot, configuration, first: slot(2) }),
             "0102939265cf01020304050607080302",
         ),
         (
             "accept",
-            says(Statement::Accept {
+            statement_bytes(Statement::Accept {
                 ballot,
                 configuration,
                 first: slot(2),
@@ -204,22 +214,27 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
         ),
         (
             "refused",
-            says(Statement::Refused { ballot, promised: ballot, hears: None }),
+            statement_bytes(Statement::Refused { ballot, promised: ballot, hears: None }),
             "0104939265cf01020304050607089265cf0102030405060708c0",
         ),
         (
             "chosen",
-            says(Statement::Chosen { ballot, chosen: slot(3) }),
+            statement_bytes(Statement::Chosen { ballot, chosen: slot(3) }),
             "0105929265cf010203040506070803",
         ),
         (
             "heartbeat",
-            says(Statement::Heartbeat { ballot, round: 4, chosen: slot(3), configuration }),
+            statement_bytes(Statement::Heartbeat {
+                ballot,
+                round: 4,
+                chosen: slot(3),
+                configuration,
+            }),
             "0106949265cf0102030405060708040303",
         ),
         (
             "heartbeat ack",
-            says(Statement::HeartbeatAck {
+            statement_bytes(Statement::HeartbeatAck {
                 ballot,
                 round: 4,
                 generation: Some(generation),
@@ -231,10 +246,10 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
             "0107979265cf010203040506070804099265cf01020304050607089265cf010203040506\
              07080203",
         ),
-        ("inquire", says(Statement::PreVoteRequest { round: 4 }), "010804"),
+        ("pre-vote request", statement_bytes(Statement::PreVoteRequest { round: 4 }), "010804"),
         (
-            "report",
-            says(Statement::PreVoteAnswer {
+            "pre-vote response",
+            statement_bytes(Statement::PreVoteAnswer {
                 round: 4,
                 generation: None,
                 promised: ballot,
@@ -243,26 +258,30 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
             }),
             "01099504c09265cf0102030405060708c003",
         ),
-        ("hand over", says(Statement::TransferLeadership { ballot }), "010a9265cf0102030405060708"),
+        (
+            "transfer leadership",
+            statement_bytes(Statement::TransferLeadership { ballot }),
+            "010a9265cf0102030405060708",
+        ),
         (
             "forward",
-            says(Statement::Forward { commands: vec!["abc".into()], hops: 1 }),
+            statement_bytes(Statement::Forward { commands: vec!["abc".into()], hops: 1 }),
             "010b9291c40361626301",
         ),
         (
             "read index request",
-            says(Statement::ReadIndexRequest { origin: NodeId(2), token: 77, hops: 0 }),
+            statement_bytes(Statement::ReadIndexRequest { origin: NodeId(2), token: 77, hops: 0 }),
             "010c93024d00",
         ),
         (
             "read index",
-            says(Statement::ReadIndex { origin: NodeId(2), token: 77, index: slot(6) }),
+            statement_bytes(Statement::ReadIndex { origin: NodeId(2), token: 77, index: slot(6) }),
             "010d93024d06",
         ),
-        ("fetch", says(Statement::Fetch { first: slot(2) }), "010e02"),
+        ("fetch", statement_bytes(Statement::Fetch { first: slot(2) }), "010e02"),
         (
             "fetched",
-            says(Statement::Fetched {
+            statement_bytes(Statement::Fetched {
                 first: slot(2),
                 entries: vec![value()],
                 chosen: slot(3),

@@ -1,5 +1,5 @@
-//! A test harness that feeds messages to a single replica. Its log records become durable
-//! immediately.
+//! A test harness that feeds messages to a single Paxos replica. The messages that the replica
+//! sends are discarded, and its log records become durable immediately.
 
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
@@ -34,17 +34,21 @@ pub(crate) fn configuration(
     Configuration::new(ConfigurationNumber(1), members, quorums).unwrap()
 }
 
-/// One process of a node.
-pub(crate) struct Process {
+/// One run of a node, from its start until it restarts.
+pub(crate) struct ReplicaHarness {
     replica: Replica<u64>,
     effects: Effects<u64>,
-    /// The ballots for which this process has sent `Prepare`.
-    pub(crate) issued: Vec<Ballot>,
+    /// The ballots for which this replica has sent `Prepare`.
+    pub(crate) prepared_ballots: Vec<Ballot>,
 }
 
-impl Process {
-    /// Starts a process with an empty log.
-    pub(crate) fn start(id: u64, incarnation: u64, configuration: &Configuration) -> Process {
+impl ReplicaHarness {
+    /// Starts a replica with an empty log. `incarnation` distinguishes the runs of one node.
+    pub(crate) fn start(
+        id: u64,
+        incarnation: u64,
+        configuration: &Configuration,
+    ) -> ReplicaHarness {
         let configuration = configuration.clone();
         let genesis = Genesis { cluster: ClusterId(1), window: 64, configuration };
         let mut recovered = Recovered::default();
@@ -53,16 +57,21 @@ impl Process {
         let (id, incarnation) = (NodeId(id), Incarnation(incarnation));
         let effects = Effects::new(recovered.end);
         let start = Start { id, incarnation, seed: 1, timing: TIMING, recovered };
-        Process { replica: Replica::new(start).unwrap(), effects, issued: Vec::new() }
+        ReplicaHarness {
+            replica: Replica::new(start).unwrap(),
+            effects,
+            prepared_ballots: Vec::new(),
+        }
     }
 
-    fn settle(&mut self) {
+    /// Consumes the replica's output until it produces no more log records.
+    fn process_effects(&mut self) {
         loop {
             for outgoing in self.effects.take_statements() {
                 if let Statement::Prepare { ballot, .. } = outgoing.statement
-                    && !self.issued.contains(&ballot)
+                    && !self.prepared_ballots.contains(&ballot)
                 {
-                    self.issued.push(ballot);
+                    self.prepared_ballots.push(ballot);
                 }
             }
             self.effects.take_pledges();
@@ -74,27 +83,29 @@ impl Process {
         }
     }
 
+    /// Starts an election.
     pub(crate) fn campaign(&mut self) {
         self.replica.campaign(&mut self.effects);
-        self.settle();
+        self.process_effects();
     }
 
-    pub(crate) fn hear(&mut self, from: u64, message: impl Into<Message<u64>>) {
+    pub(crate) fn receive(&mut self, from: u64, message: impl Into<Message<u64>>) {
         self.replica.step(NodeId(from), message.into(), &mut self.effects);
-        self.settle();
+        self.process_effects();
         self.replica.flush(&mut self.effects);
-        self.settle();
+        self.process_effects();
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.replica.status().leading.is_some()
     }
 
+    /// Returns the slot up to which the replica knows that all values are chosen.
     pub(crate) fn chosen(&self) -> Slot {
         self.replica.status().chosen
     }
 
-    /// Returns the highest ballot that the process knows.
+    /// Returns the highest ballot that the replica knows.
     pub(crate) fn ballot(&self) -> Ballot {
         self.replica.status().ballot
     }

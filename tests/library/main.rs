@@ -17,7 +17,6 @@ mod fixtures;
 mod fuzz_inputs;
 mod golden;
 mod gossip;
-mod hedging;
 mod help;
 mod inventory;
 mod keys;

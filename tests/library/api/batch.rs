@@ -1,0 +1,197 @@
+//! Tests `paxos batch`, which reads one request per line from standard input and prints one JSON
+//! response per line. With `--window N`, up to N requests run concurrently.
+
+use super::{EXIT_INTERRUPTED, run_with_input, start_command, wait_for_exit};
+use paxos_ssh::transport::server::session::OutputEvent;
+use serde_json::{Value, json};
+use std::time::Duration;
+use support::fake_node::FakeNode;
+
+#[tokio::test]
+async fn every_request_gets_a_response_in_order() {
+    let node = FakeNode::new();
+    let input =
+        b"put k v\n\n# a comment\n@r get k\n  get missing\nget\n@s put k 'two words'\nget k\n\
+          put k -\nleader\nlist --keys-only";
+    let output = run_with_input(&node, "paxos batch", input).await;
+    assert_eq!((output.exit, output.stderr.as_str()), (0, ""));
+    let responses = output.json_lines();
+    // A response has the id that follows `@`, or else the number of its line.
+    let ids: Vec<&Value> = responses.iter().map(|response| &response["id"]).collect();
+    assert_eq!(json!(ids), json!([1, "r", 5, 6, "s", 8, 9, 10, 11]));
+    assert_eq!(responses[0], json!({"id": 1, "ok": true, "key": "k", "revision": 1}));
+    assert_eq!(responses[1]["value"], "v");
+    assert_eq!(responses[2]["error"]["code"], "not_found");
+    assert_eq!(responses[3]["error"]["code"], "usage");
+    assert_eq!(responses[5]["value"], "two words");
+    assert_eq!(responses[6]["error"]["code"], "usage");
+    assert_eq!(responses[7], json!({"id": 10, "ok": true, "leader": "node1", "node_id": "1"}));
+    assert_eq!(responses[8]["items"][0]["key"], "k");
+}
+
+/// Covers the encodings that editors, PowerShell and Windows produce.
+#[tokio::test]
+async fn encodings_and_line_endings_do_not_change_the_result() {
+    let text = "# Städte\nput a Köln\n\nput b 2\nget a\n";
+    let clean = run_with_input(&FakeNode::new(), "paxos batch", text.as_bytes()).await;
+    assert!(clean.text().contains("Köln"), "{}", clean.text());
+    let with_bom = format!("\u{feff}{text}");
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let files = [
+        with_bom.as_bytes().to_vec(),
+        text.replace('\n', "\r\n").into_bytes(),
+        text.replace('\n', " \t\r\n").into_bytes(),
+        text.replace("put", "PUT").into_bytes(),
+        text.replace("\n\n", "\n \u{a0}\n").into_bytes(),
+        text.trim_end().as_bytes().to_vec(),
+        utf16(&with_bom),
+        utf16(&with_bom.replace('\n', "\r\n")),
+        utf16(text),
+    ];
+    for file in files {
+        let output = run_with_input(&FakeNode::new(), "paxos batch", &file).await;
+        assert_eq!((output.exit, output.text()), (0, clean.text()), "{file:02X?}");
+    }
+}
+
+/// A byte-order mark declares the input to be text, so a byte that is not UTF-8 is an error.
+/// Without the mark, or with `--raw`, such bytes are stored as they are.
+#[tokio::test]
+async fn invalid_utf8_is_rejected_only_after_a_byte_order_mark() {
+    let input = b"\xEF\xBB\xBF# St\xE4dte\r\nput a 1\r\nput b K\xF6ln\r\nget a\r\n";
+    let output = run_with_input(&FakeNode::new(), "paxos batch", input).await;
+    let responses = output.json_lines();
+    assert_eq!(responses.len(), 3, "a comment may contain any bytes");
+    assert_eq!(responses[1]["error"]["code"], "usage");
+    let message = responses[1]["error"]["message"].as_str().unwrap();
+    assert!(message.starts_with("line 3 is not UTF-8: byte 8 of the line is 0xF6"), "{message}");
+    assert!(message.contains("byte-order mark"), "{message}");
+    assert_eq!((&responses[0]["ok"], &responses[2]["ok"]), (&json!(true), &json!(true)));
+    for bytes in [&b"put a 1\nput b \xF6\xFF\n"[..], b"put a 1\r\nput b \xF6\xFF\r\n"] {
+        let node = FakeNode::new();
+        let output = run_with_input(&node, "paxos batch", bytes).await;
+        assert!(
+            output.json_lines().iter().all(|response| response["ok"] == json!(true)),
+            "{}",
+            output.text()
+        );
+        assert_eq!(node.value(b"b").as_deref(), Some(&b"\xF6\xFF"[..]));
+    }
+    let raw = run_with_input(&FakeNode::new(), "paxos batch --raw", input).await;
+    assert!(
+        raw.json_lines().iter().all(|response| response["ok"] == json!(true)),
+        "{}",
+        raw.text()
+    );
+}
+
+#[tokio::test]
+async fn carriage_returns_without_line_feeds_are_rejected_with_a_hint() {
+    for input in [&b"put a 1\rput b 2\r"[..], b"# two requests\rput a 1\rput b 2\r"] {
+        let output = run_with_input(&FakeNode::new(), "paxos batch", input).await;
+        let hint = output.json_lines()[0]["error"]["hint"].as_str().unwrap().to_owned();
+        assert!(hint.contains("line endings"), "{hint}");
+    }
+}
+
+#[tokio::test]
+async fn a_window_runs_requests_concurrently_and_keeps_the_responses_in_order() {
+    let node = FakeNode::new();
+    let (mut client, _server) = start_command(&node, "paxos batch --window 3");
+    // The fake node blocks a write to the key `held` until it gets a permit.
+    client.push(b"put held 1\nput b 2\nput c 3\nput d 4\n").await;
+    client.end();
+    while node.value(b"c").is_none() {
+        tokio::task::yield_now().await;
+    }
+    for _ in 0..20 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(node.value(b"d"), None, "more requests ran than the window allows");
+    node.gate.add_permits(1);
+    let output = wait_for_exit(&mut client).await;
+    let keys: Vec<Value> =
+        output.json_lines().iter().map(|response| response["key"].clone()).collect();
+    assert_eq!(keys, ["held", "b", "c", "d"]);
+    assert_eq!(node.peak_running(), 3);
+}
+
+#[tokio::test]
+async fn without_a_window_requests_run_one_at_a_time() {
+    let node = FakeNode::new();
+    let input: String = (1..=200).map(|n| format!("put k {n} --if-revision {}\n", n - 1)).collect();
+    let output = run_with_input(&node, "paxos batch", input.as_bytes()).await;
+    assert!(output.json_lines().iter().all(|response| response["ok"] == json!(true)));
+    assert_eq!(node.peak_running(), 1);
+}
+
+/// In interactive use, each response must arrive before the next line is sent.
+#[tokio::test]
+async fn responses_arrive_while_the_input_is_open() {
+    let node = FakeNode::new();
+    let (mut client, _server) = start_command(&node, "paxos batch --window 16");
+    for number in 1..=3 {
+        client.push(format!("put k {number}\n").as_bytes()).await;
+        let response = tokio::time::timeout(Duration::from_secs(10), client.next()).await.unwrap();
+        let Some(OutputEvent::Stdout(bytes)) = response else { panic!("{response:?}") };
+        let response: Value = serde_json::from_slice(&bytes).unwrap();
+        assert_eq!(response["revision"], number);
+    }
+    client.interrupt();
+    assert_eq!(wait_for_exit(&mut client).await.exit, EXIT_INTERRUPTED);
+}
+
+#[tokio::test]
+async fn an_oversized_line_gets_an_error_and_the_batch_continues() {
+    let node = FakeNode::new();
+    let mut input = b"put a 1\n@long put b ".to_vec();
+    input.resize(input.len() + (3 << 20), b'x');
+    input.extend_from_slice(b"\nput c 3\n");
+    input.resize(input.len() + (3 << 20), b'y');
+    let output = run_with_input(&node, "paxos batch", &input).await;
+    let responses = output.json_lines();
+    assert_eq!(responses.len(), 4);
+    assert_eq!(
+        (&responses[1]["id"], &responses[1]["error"]["code"]),
+        (&json!("long"), &json!("too_large"))
+    );
+    assert_eq!((&responses[2]["id"], &responses[2]["ok"]), (&json!(3), &json!(true)));
+    assert_eq!(
+        (&responses[3]["id"], &responses[3]["error"]["code"]),
+        (&json!(4), &json!("too_large"))
+    );
+}
+
+#[tokio::test]
+async fn a_slow_reader_gets_every_response_of_a_long_batch() {
+    let node = FakeNode::new();
+    let (mut client, server) = start_command(&node, "paxos batch --window 64");
+    let input: String = (0..20_000).map(|n| format!("put k{n} {n}\n")).collect();
+    let (input_stream, mut output_stream) = client.streams();
+    let send = async {
+        input_stream.push(input.as_bytes()).await;
+        input_stream.end();
+    };
+    let receive = async {
+        let mut stdout = Vec::new();
+        loop {
+            for _ in 0..20 {
+                tokio::task::yield_now().await;
+            }
+            match output_stream.next().await.unwrap() {
+                OutputEvent::Stdout(bytes) => stdout.extend_from_slice(&bytes),
+                OutputEvent::Stderr(bytes) => panic!("{bytes:?}"),
+                OutputEvent::Exit(exit) => return (exit, stdout),
+            }
+        }
+    };
+    let ((), (exit, stdout)) = tokio::join!(send, receive);
+    let responses: Vec<Value> = stdout
+        .split(|&byte| byte == b'\n')
+        .filter(|line| !line.is_empty())
+        .map(|line| serde_json::from_slice(line).unwrap())
+        .collect();
+    assert_eq!((exit, responses.len()), (0, 20_000));
+    assert!(responses.iter().enumerate().all(|(n, response)| response["id"] == json!(n + 1)));
+    server.await.unwrap();
+}

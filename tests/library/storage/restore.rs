@@ -1,7 +1,11 @@
 //! Tests how a node initialises its log from a backup, including crashes, damaged backups and wrong
 //! backups.
+//!
+//! For a restore, a node's data directory gets the backup and a *genesis file*, which holds the
+//! initial membership of the new cluster and the digest of the backup. At its first start, the node
+//! turns the backup into a snapshot, writes the first records of its log, and deletes both files.
 
-use crate::storage::disk::directory;
+use super::temp_dir;
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::files::{Kernel, Storage};
@@ -14,7 +18,7 @@ use paxos_ssh::disk::{Log, LogEvent};
 use paxos_ssh::internal::node::failure_code;
 use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::node::start::genesis::{FoundingError, GENESIS_FILE, found};
-use paxos_ssh::paxos::ballot::{ClusterId, NodeId, Slot};
+use paxos_ssh::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
@@ -30,10 +34,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use support::disk::{SMALL, WAIT_TIMEOUT, beat_of, genesis, owner};
 
-const ME: NodeId = NodeId(1);
+const NODE: NodeId = NodeId(1);
 
-/// A store of another cluster, at its first version.
-fn old_store() -> Store<MemoryEngine> {
+/// Returns the store of the old cluster, at cluster version 1. Its four slots open a session and
+/// write three times.
+fn backed_up_store() -> Store<MemoryEngine> {
     let mut store = Store::new(MemoryEngine::new());
     let mut session = SessionId::NONE;
     let put = |key: &'static [u8]| {
@@ -51,7 +56,7 @@ fn old_store() -> Store<MemoryEngine> {
             request_id: Some(slot.to_string()),
             operation,
         };
-        let time = paxos_ssh::paxos::ballot::ClusterTime(slot);
+        let time = ClusterTime(slot);
         if let Some(Outcome::SessionOpened(id)) = apply(&mut store, Slot(slot), time, Some(command))
         {
             session = id;
@@ -60,15 +65,15 @@ fn old_store() -> Store<MemoryEngine> {
     store
 }
 
-fn founder() -> GenesisFile {
+fn genesis_file() -> GenesisFile {
     let Record::Genesis { genesis, generation } = genesis() else { unreachable!() };
     GenesisFile { genesis, generation, restored: None }
 }
 
 /// Writes a backup, and a genesis file that refers to it, into a node's directory.
-fn hand_over(directory: &Path) -> Restored {
-    let store = old_store();
-    let configurations = vec![(Slot(1), founder().genesis.configuration)];
+fn write_backup(directory: &Path) -> Restored {
+    let store = backed_up_store();
+    let configurations = vec![(Slot(1), genesis_file().genesis.configuration)];
     let head = SnapshotHead {
         cluster: ClusterId(77),
         point: SnapshotPoint { slot: store.applied(), configurations },
@@ -83,24 +88,25 @@ fn hand_over(directory: &Path) -> Restored {
     fs::write(&path, parts.concat()).unwrap();
     let digest = digest_text(check(&path).unwrap().digest);
     let restored = Restored { slot: 4, time: 4, cluster_version: 3, digest };
-    give_genesis(directory, &restored);
+    write_genesis(directory, &restored);
     restored
 }
 
-fn give_genesis(directory: &Path, restored: &Restored) {
-    let file = GenesisFile { restored: Some(restored.clone()), ..founder() };
+fn write_genesis(directory: &Path, restored: &Restored) {
+    let file = GenesisFile { restored: Some(restored.clone()), ..genesis_file() };
     fs::write(directory.join(GENESIS_FILE), encode_genesis(&file).unwrap()).unwrap();
 }
 
-/// Opens the node's log and initialises it.
-fn begin(directory: &Path) -> (Recovered<Bytes>, Result<(), FoundingError>) {
-    let (mut log, mut recovered, events) = open(directory);
+/// Opens the node's log and initialises it, as a starting node does. Returns the state of the log,
+/// and the result of the initialisation.
+fn initialise(directory: &Path) -> (Recovered<Bytes>, Result<(), FoundingError>) {
+    let (mut log, mut recovered, events) = open_log(directory);
     let disk: Arc<dyn Storage> = Arc::new(Kernel);
-    let begun = found((directory, ME), &mut log, &mut recovered, &events, &disk);
-    (recovered, begun)
+    let result = found((directory, NODE), &mut log, &mut recovered, &events, &disk);
+    (recovered, result)
 }
 
-fn open(directory: &Path) -> (DiskLog, Recovered<Bytes>, Receiver<LogEvent>) {
+fn open_log(directory: &Path) -> (DiskLog, Recovered<Bytes>, Receiver<LogEvent>) {
     let (sender, events) = sync_channel(8);
     let beat = beat_of(&Watchdog::default(), WAIT_TIMEOUT);
     let on_event = move |event| _ = sender.try_send(event);
@@ -111,30 +117,32 @@ fn open(directory: &Path) -> (DiskLog, Recovered<Bytes>, Receiver<LogEvent>) {
 }
 
 /// Loads the snapshot that the node would start from.
-fn load(directory: &Path) -> Loaded {
-    let (path, cluster) = (directory.join("store"), founder().genesis.cluster);
-    let (snapshots, _worker) = open_stepped(&path, cluster, true, Arc::new(Kernel)).unwrap();
+fn load_snapshot(directory: &Path) -> Loaded {
+    let (path, cluster) = (directory.join("store"), genesis_file().genesis.cluster);
+    let keeps_store = true;
+    let (snapshots, _worker) = open_stepped(&path, cluster, keeps_store, Arc::new(Kernel)).unwrap();
     snapshots.load_newest(Slot(4)).unwrap().expect("there is a snapshot")
 }
 
 #[test]
-fn a_node_begins_with_the_keys_of_a_backup_and_nothing_else_of_it() {
-    let directory = directory();
-    let here = directory.path();
-    hand_over(here);
-    let (recovered, begun) = begin(here);
-    begun.unwrap();
+fn a_restore_keeps_the_keys_of_the_backup_and_drops_its_sessions() {
+    let directory = temp_dir();
+    let data_dir = directory.path();
+    write_backup(data_dir);
+    let (recovered, result) = initialise(data_dir);
+    result.unwrap();
     assert_eq!((recovered.chosen, recovered.truncation_point), (Slot(4), Slot(5)));
-    assert!(!here.join(GENESIS_FILE).exists() && !here.join(BACKUP_FILE).exists());
-    let (again, nothing_to_do) = begin(here);
-    nothing_to_do.unwrap();
-    assert_eq!(again, recovered, "the log says the same when it is read back");
+    assert!(!data_dir.join(GENESIS_FILE).exists() && !data_dir.join(BACKUP_FILE).exists());
+    let (reopened, result) = initialise(data_dir);
+    result.unwrap();
+    assert_eq!(reopened, recovered, "a second start recovers the same state");
 
-    let mut store = load(here).store.unwrap();
+    let mut store = load_snapshot(data_dir).store.unwrap();
     let view = store.view();
-    let (old, found) = (old_store().view(), |key: &[u8]| view.get(key));
-    assert_eq!((found(b"a"), found(b"b")), (old.get(b"a"), old.get(b"b")));
+    let old = backed_up_store().view();
+    assert_eq!((view.get(b"a"), view.get(b"b")), (old.get(b"a"), old.get(b"b")));
     assert_eq!((store.revision(), store.cluster_version(), view.sessions()), (3, 3, 0));
+    // The old cluster's session does not exist in the restored store.
     let command = Command {
         session: SessionId(1),
         sequence: 9,
@@ -150,40 +158,40 @@ fn a_node_begins_with_the_keys_of_a_backup_and_nothing_else_of_it() {
 }
 
 #[test]
-fn a_crash_between_the_first_two_records_leaves_no_node_that_begins_with_nothing() {
-    let directory = directory();
-    hand_over(directory.path());
-    let (mut log, recovered, events) = open(directory.path());
+fn a_restore_resumes_after_a_crash_that_left_only_the_genesis_record() {
+    let directory = temp_dir();
+    write_backup(directory.path());
+    let (mut log, recovered, events) = open_log(directory.path());
     assert!(recovered.genesis.is_none());
     log.append(vec![genesis()]);
     log.sync();
     events.recv_timeout(WAIT_TIMEOUT).unwrap();
     drop(log);
-    let (recovered, begun) = begin(directory.path());
-    begun.unwrap();
+    let (recovered, result) = initialise(directory.path());
+    result.unwrap();
     assert_eq!(recovered.chosen, Slot(4));
-    assert_eq!(load(directory.path()).store.unwrap().revision(), 3);
+    assert_eq!(load_snapshot(directory.path()).store.unwrap().revision(), 3);
 }
 
 #[test]
-fn a_backup_that_is_damaged_or_another_one_is_refused() {
-    let directory = directory();
-    let here = directory.path();
-    let restored = hand_over(here);
-    let refuses = |code: Code| {
-        let (recovered, begun) = begin(here);
-        assert!(recovered.genesis.is_none(), "the log began");
-        assert_eq!(failure_code(&begun.unwrap_err()), code);
+fn a_wrong_truncated_or_missing_backup_is_rejected() {
+    let directory = temp_dir();
+    let data_dir = directory.path();
+    let restored = write_backup(data_dir);
+    let assert_rejected = |code: Code| {
+        let (recovered, result) = initialise(data_dir);
+        assert!(recovered.genesis.is_none(), "the log was initialised despite the error");
+        assert_eq!(failure_code(&result.unwrap_err()), code);
     };
-    give_genesis(here, &Restored { digest: "0".repeat(16), ..restored.clone() });
-    refuses(Code::Corrupt);
-    give_genesis(here, &restored);
-    let path = here.join(BACKUP_FILE);
-    let whole = fs::read(&path).unwrap();
-    fs::write(&path, &whole[..whole.len() - 1]).unwrap();
-    refuses(Code::Corrupt);
+    write_genesis(data_dir, &Restored { digest: "0".repeat(16), ..restored.clone() });
+    assert_rejected(Code::Corrupt);
+    write_genesis(data_dir, &restored);
+    let path = data_dir.join(BACKUP_FILE);
+    let original = fs::read(&path).unwrap();
+    fs::write(&path, &original[..original.len() - 1]).unwrap();
+    assert_rejected(Code::Corrupt);
     fs::remove_file(&path).unwrap();
-    refuses(Code::BadSettings);
-    fs::write(&path, &whole).unwrap();
-    begin(here).1.unwrap();
+    assert_rejected(Code::BadSettings);
+    fs::write(&path, &original).unwrap();
+    initialise(data_dir).1.unwrap();
 }

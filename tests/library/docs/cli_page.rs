@@ -1,8 +1,10 @@
-//! Generates `docs/reference/cli.md` from the code. The `paxos` commands come from its grammar, the
-//! `paxos-ctl` commands from clap, the exit codes from their table, and the JSON fields from the
-//! doc comments of the serialised types.
+//! Generates `docs/reference/cli.md` from the code, and checks that the committed page is up to
+//! date. Set `UPDATE_GOLDEN=1` to rewrite it.
+//!
+//! The `paxos` commands come from its grammar, the `paxos-ctl` commands from clap, the exit codes
+//! from their table, and the JSON fields from the doc comments of the serialised types.
 
-use super::fields;
+use super::{CLI_PAGE, assert_up_to_date, json_fields};
 use clap::{Arg, ArgAction, Command};
 use paxos_ssh::internal::wire::{ClientRequest, check_words, render_leader, render_response};
 use paxos_ssh::store::request::{Consistency, Request, Response, Scan};
@@ -72,97 +74,103 @@ there. If a compaction overtakes a running `list`, keys that have changed since 
 lack the field.
 ";
 
-/// The whole page.
-pub fn page(controller: &Command) -> String {
+/// Returns the whole page. `controller` is the grammar of `paxos-ctl`.
+fn generate(controller: &Command) -> String {
     let mut page = String::from(INTRODUCTION);
     page.push_str(PAXOS);
-    paxos(&mut page);
+    write_paxos(&mut page);
     page.push_str(CONTROLLER);
-    paxos_ctl(&mut page, controller);
+    write_paxos_ctl(&mut page, controller);
     page.push_str(EXIT_CODES);
-    exit_codes(&mut page);
-    json(&mut page);
+    write_exit_codes(&mut page);
+    write_json(&mut page);
     page
 }
 
 /// Appends a table row, escaping the characters that would break it.
-fn row(page: &mut String, cells: &[&str]) {
+fn write_row(page: &mut String, cells: &[&str]) {
     for cell in cells {
         let _ = write!(page, "| {} ", cell.trim().replace('|', "\\|").replace('\n', " "));
     }
     page.push_str("|\n");
 }
 
-fn head(page: &mut String, names: &[&str]) {
-    row(page, names);
+fn write_table_header(page: &mut String, names: &[&str]) {
+    write_row(page, names);
     page.push_str(&"|---".repeat(names.len()));
     page.push_str("|\n");
 }
 
 /// Appends a command's row to the overview. If the command has flags, the row links to them.
-fn command_row(page: &mut String, command: &str, usage: &str, summary: &str, has_flags: bool) {
+fn write_command_row(
+    page: &mut String,
+    command: &str,
+    usage: &str,
+    summary: &str,
+    has_flags: bool,
+) {
     let link = has_flags.then(|| format!("[flags](#flags-of-{})", command.replace(' ', "-")));
-    row(page, &[usage, summary, &link.unwrap_or_default()]);
+    write_row(page, &[usage, summary, &link.unwrap_or_default()]);
 }
 
 /// Starts the section that describes the flags of `owner`.
-fn flags_head(page: &mut String, owner: &str) {
+fn write_flags_header(page: &mut String, owner: &str) {
     let _ = write!(page, "\n### Flags of {owner}\n\n");
-    head(page, &["flag", "meaning"]);
+    write_table_header(page, &["flag", "meaning"]);
 }
 
 fn assert_described(flag: &str, owner: &str, description: &str) {
     assert!(!description.trim().is_empty(), "the flag {flag} of {owner} has no description");
 }
 
-fn paxos(page: &mut String) {
-    head(page, &["command", "what it does", "flags"]);
+fn write_paxos(page: &mut String) {
+    write_table_header(page, &["command", "what it does", "flags"]);
     for spec in VERBS {
         let forms: Vec<String> = forms(spec).iter().map(|form| format!("`{form}`")).collect();
         let name = format!("paxos {}", spec.name);
-        command_row(page, &name, &forms.join("<br>"), spec.summary, !spec.flags.is_empty());
+        write_command_row(page, &name, &forms.join("<br>"), spec.summary, !spec.flags.is_empty());
     }
-    flags(page, "every `paxos` command", COMMON_FLAGS);
+    write_paxos_flags(page, "every `paxos` command", COMMON_FLAGS);
     for spec in VERBS.iter().filter(|spec| !spec.flags.is_empty()) {
-        flags(page, &format!("`paxos {}`", spec.name), spec.flags);
+        write_paxos_flags(page, &format!("`paxos {}`", spec.name), spec.flags);
     }
-    options(page, "`paxos sidecar`", &paxos_ssh::cli::sidecar::grammar());
+    write_clap_flags(page, "`paxos sidecar`", &paxos_ssh::cli::sidecar::grammar());
 }
 
-fn flags(page: &mut String, owner: &str, specs: &[FlagSpec]) {
-    flags_head(page, owner);
+fn write_paxos_flags(page: &mut String, owner: &str, specs: &[FlagSpec]) {
+    write_flags_header(page, owner);
     for spec in specs {
         assert_described(spec.long, owner, spec.summary);
         let short = spec.short.map(|short| format!("{short}, ")).unwrap_or_default();
         let value = spec.value.map(|value| format!(" {value}")).unwrap_or_default();
-        row(page, &[&format!("`{short}{}{value}`", spec.long), spec.summary]);
+        write_row(page, &[&format!("`{short}{}{value}`", spec.long), spec.summary]);
     }
 }
 
-/// `controller` must not have been built yet, because building copies the global flags into every
-/// subcommand.
-fn paxos_ctl(page: &mut String, controller: &Command) {
-    let has_flags = |command: &Command| shown_flags(command).next().is_some();
+/// Appends the commands and flags of `paxos-ctl`. clap must not have built `controller` yet,
+/// because building copies the global flags into every subcommand.
+fn write_paxos_ctl(page: &mut String, controller: &Command) {
+    let has_flags = |command: &Command| visible_flags(command).next().is_some();
     let mut commands = Vec::new();
     subcommands(controller, "paxos-ctl", &mut commands);
-    head(page, &["command", "what it does", "flags"]);
+    write_table_header(page, &["command", "what it does", "flags"]);
     for (name, command) in commands.iter().filter(|(_, command)| !command.has_subcommands()) {
         let operands: String = command.get_positionals().map(operand).collect();
         let usage = format!("`{name}{operands}`");
-        command_row(page, name, &usage, &text(command.get_about()), has_flags(command));
+        write_command_row(page, name, &usage, &text(command.get_about()), has_flags(command));
     }
-    options(page, "every `paxos-ctl` command", controller);
+    write_clap_flags(page, "every `paxos-ctl` command", controller);
     for (name, command) in commands.iter().filter(|(_, command)| has_flags(command)) {
-        options(page, &format!("`{name}`"), command);
+        write_clap_flags(page, &format!("`{name}`"), command);
     }
 }
 
 /// Collects all visible subcommands recursively, with their full names.
-fn subcommands<'c>(command: &'c Command, name: &str, found: &mut Vec<(String, &'c Command)>) {
+fn subcommands<'c>(command: &'c Command, name: &str, commands: &mut Vec<(String, &'c Command)>) {
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         let name = format!("{name} {}", inner.get_name());
-        found.push((name.clone(), inner));
-        subcommands(inner, &name, found);
+        commands.push((name.clone(), inner));
+        subcommands(inner, &name, commands);
     }
 }
 
@@ -179,21 +187,21 @@ fn value_names(arg: &Arg) -> String {
 fn operand(arg: &Arg) -> String {
     let names = value_names(arg);
     // `INVENTORY` is declared as repeatable, but stands for a single file.
-    let several = matches!(arg.get_action(), ArgAction::Append) && names != "INVENTORY";
+    let is_repeatable = matches!(arg.get_action(), ArgAction::Append) && names != "INVENTORY";
     match arg.is_last_set() {
         true => format!(" -- {names} …"),
-        false if several => format!(" {names} …"),
+        false if is_repeatable => format!(" {names} …"),
         false => format!(" {names}"),
     }
 }
 
-fn shown_flags(command: &Command) -> impl Iterator<Item = &Arg> {
+fn visible_flags(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set())
 }
 
-fn options(page: &mut String, owner: &str, command: &Command) {
-    flags_head(page, owner);
-    for arg in shown_flags(command) {
+fn write_clap_flags(page: &mut String, owner: &str, command: &Command) {
+    write_flags_header(page, owner);
+    for arg in visible_flags(command) {
         let short = arg.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
         let long = arg.get_long().unwrap_or_default();
         let mut name = format!("{short}--{long}");
@@ -216,11 +224,11 @@ fn options(page: &mut String, owner: &str, command: &Command) {
         if let Some(variable) = arg.get_env() {
             let _ = write!(meaning, " (or `{}`)", variable.to_string_lossy());
         }
-        row(page, &[&format!("`{name}`"), &meaning]);
+        write_row(page, &[&format!("`{name}`"), &meaning]);
     }
 }
 
-/// What a code means for a caller. A new code does not compile before it has a line here.
+/// Explains an error code to a caller. Panics for a code that has no explanation yet.
 fn meaning(code: Code) -> &'static str {
     match code {
         Code::Internal => "anything else, such as an unreachable host; a failed check (`verify`)",
@@ -248,7 +256,7 @@ fn meaning(code: Code) -> &'static str {
     }
 }
 
-fn exit_codes(page: &mut String) {
+fn write_exit_codes(page: &mut String) {
     let mut rows: BTreeMap<u8, Vec<(String, &str)>> = BTreeMap::new();
     rows.insert(0, vec![(String::new(), "done; healthy")]);
     rows.insert(
@@ -261,7 +269,7 @@ fn exit_codes(page: &mut String) {
     }
     for (exit, codes) in rows {
         for (name, meaning) in codes {
-            row(page, &[&exit.to_string(), &name, meaning]);
+            write_row(page, &[&exit.to_string(), &name, meaning]);
         }
     }
     page.push_str(
@@ -272,7 +280,7 @@ fn exit_codes(page: &mut String) {
     );
 }
 
-fn json(page: &mut String) {
+fn write_json(page: &mut String) {
     page.push_str(
         "\n## JSON\n\n`-o json` prints one object on a line. `ok` says whether the request \
          succeeded; if not, `error` has the code, a message and a hint. Some errors also have a \
@@ -292,18 +300,18 @@ fn json(page: &mut String) {
     let put = ClientRequest::put("k".into(), "v".into()).request;
     let get = ClientRequest::get("k".into(), Consistency::Linearizable).request;
     let listed = Response::Listed(Page { revision: 7, items: vec![record.clone()], more: false });
-    let answers = [
+    let examples = [
         ("paxos put k v -o json", json(put, Response::Written { revision: 7 })),
         ("paxos get k -o json", json(get, Response::Value(record.into()))),
         ("paxos list -o json", json(Request::List(Scan::default()), listed)),
         ("paxos leader -o json", render_leader("node1", 1, Format::Json)),
     ];
-    for (command, answer) in answers {
-        let _ = write!(page, "$ {command}\n{}", utf8(&answer));
+    for (command, output) in examples {
+        let _ = write!(page, "$ {command}\n{}", utf8(&output));
     }
-    let refused = check_words(&[b"get".to_vec()]).expect_err("get requires a key");
-    let refused = render_failure(&refused, Format::Json);
-    let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&refused));
+    let failure = check_words(&[b"get".to_vec()]).expect_err("get requires a key");
+    let failure = render_failure(&failure, Format::Json);
+    let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&failure));
     page.push_str(LEASE_FIELD);
     for (title, file, name) in [
         ("paxos status", "src/protocol/wire/show/report.rs", "StatusReport"),
@@ -314,7 +322,7 @@ fn json(page: &mut String) {
         ("paxos-ctl bench", "src/controller/tools/bench/report.rs", "BenchReport"),
     ] {
         let _ = write!(page, "\n### `{title} -o json`\n\n");
-        for field in fields::of(file, name) {
+        for field in json_fields::of_struct(file, name) {
             let _ = writeln!(page, "- `{}` ({}): {}", field.name, field.kind, field.meaning.trim());
         }
     }
@@ -323,4 +331,9 @@ fn json(page: &mut String) {
 
 fn utf8(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).expect("JSON is text")
+}
+
+#[test]
+fn the_command_reference_matches_the_code() {
+    assert_up_to_date(CLI_PAGE, &generate(&paxos_ssh::cli::ctl::grammar()));
 }

@@ -16,11 +16,11 @@ use paxos_ssh::wire::words::request::{
 };
 
 /// Formats a number with thousands separators, such as 1,048,576.
-fn grouped(number: usize) -> String {
+fn with_separators(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -29,12 +29,13 @@ fn grouped(number: usize) -> String {
 }
 
 #[test]
-fn the_page_has_the_limits_of_the_code() {
+fn the_documented_limits_match_the_code() {
     let page = read("docs/reference/limits.md");
-    let login = Settings::default();
-    for (what, limits) in [
+    let ssh = Settings::default();
+    for (row_name, limits) in [
         ("key", vec![KEY_BYTES_MAX]),
         // The public constant is the limit of old cluster versions.
+        // The current limit is 1.5 times that.
         ("value", vec![VALUE_BYTES_MAX * 3 / 2]),
         (
             "compares of a transaction",
@@ -48,11 +49,11 @@ fn the_page_has_the_limits_of_the_code() {
         ("page of a `list` in a batch", vec![LIST_ANSWER_BYTES_MAX]),
         ("`logs --lines`", vec![LOG_LINES_MAX]),
         ("`--timeout`", vec![TIMEOUT_MAX.as_secs() as usize / 3600]),
-        ("connections", vec![login.connections_max]),
-        ("logins at once", vec![login.unauthenticated_max, login.unauthenticated_per_source_max]),
-        ("time for a login", vec![login.login_grace.as_secs() as usize]),
-        ("keys tried in a login", vec![login.auth_attempts_max]),
-        ("sessions at once on one connection", vec![login.channels_max]),
+        ("connections", vec![ssh.connections_max]),
+        ("logins at once", vec![ssh.unauthenticated_max, ssh.unauthenticated_per_source_max]),
+        ("time for a login", vec![ssh.login_grace.as_secs() as usize]),
+        ("keys tried in a login", vec![ssh.auth_attempts_max]),
+        ("sessions at once on one connection", vec![ssh.channels_max]),
         ("programs on the local socket", vec![CONNECTIONS_MAX]),
         ("members", vec![MEMBERS_MAX]),
         ("proposers", vec![PROPOSERS_PER_COUNTER as usize]),
@@ -60,19 +61,23 @@ fn the_page_has_the_limits_of_the_code() {
         ("keys and values in one file", vec![yaml::NODES_MAX]),
         ("nesting of lists and mappings", vec![yaml::DEPTH_MAX]),
     ] {
-        let start = format!("| {what} | ");
+        // The second cell of the row must contain each limit as a separate word.
+        let start = format!("| {row_name} | ");
         let row = page.lines().find(|line| line.starts_with(&start));
         let cell = row.and_then(|row| row.split(" | ").nth(1)).unwrap_or_default();
         for limit in limits {
             let words = cell.split([' ', ';']).map(|word| word.trim_end_matches(','));
-            assert!(words.into_iter().any(|word| word == grouped(limit)), "{what}: {limit}");
+            assert!(
+                words.into_iter().any(|word| word == with_separators(limit)),
+                "{row_name}: {limit}"
+            );
         }
     }
 }
 
 #[test]
-fn a_refusal_names_the_limit() {
-    let refused = |line: &str| {
+fn the_error_for_an_exceeded_limit_states_the_limit() {
+    let error_for = |line: &str| {
         let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         let failure = check_words(&words).unwrap_err();
         format!("{} {}", failure.message, failure.hint)
@@ -84,8 +89,9 @@ fn a_refusal_names_the_limit() {
         ("batch --window 1025".to_owned(), BATCH_WINDOW_MAX),
         ("list --limit 1000001".to_owned(), LIST_LIMIT_MAX as usize),
         ("logs --lines 32769".to_owned(), LOG_LINES_MAX),
+        // The limit is one hour.
         ("status --timeout 2h".to_owned(), 1),
     ] {
-        assert!(refused(&line).contains(&limit.to_string()), "{limit}: {}", refused(&line));
+        assert!(error_for(&line).contains(&limit.to_string()), "{limit}: {}", error_for(&line));
     }
 }

@@ -1,5 +1,7 @@
-//! `docs/reference/settings.md`, written from the definitions of the settings.
+//! Generates `docs/reference/settings.md` from the definitions of a node's settings, and checks
+//! that the committed page is up to date. Set `UPDATE_GOLDEN=1` to rewrite it.
 
+use super::assert_up_to_date;
 use paxos_ssh::config::DEFINITIONS;
 use paxos_ssh::config::definitions::{Definition, Otherwise, VARIABLE_PREFIX};
 use std::fmt::Write as _;
@@ -68,8 +70,8 @@ can come too rarely for a moment, so that the leader changes.
 reload would change.
 ";
 
-/// The whole page.
-pub fn page() -> String {
+/// Returns the whole page.
+fn generate() -> String {
     let mut page = String::from(INTRODUCTION);
     page.push_str("\n## All settings\n\n");
     page.push_str("| setting | default | a new value holds | meaning |\n|---|---|---|---|\n");
@@ -81,6 +83,7 @@ pub fn page() -> String {
     page
 }
 
+/// Formats a setting's row in the table.
 fn row(definition: &Definition) -> String {
     let default = match definition.otherwise {
         Otherwise::Is(text) => format!("`{text}`"),
@@ -89,14 +92,19 @@ fn row(definition: &Definition) -> String {
     };
     let mut meaning = definition.meaning.to_owned();
     match definition.kind.bounds() {
-        Some((least, most, _)) => _ = write!(meaning, " From {least} to {most}."),
+        Some((min, max, _)) => _ = write!(meaning, " From {min} to {max}."),
         None => _ = write!(meaning, " Takes {}.", definition.kind.wanted().replace('|', "\\|")),
     }
-    let holds = match definition.reloads {
+    let takes_effect = match definition.reloads {
         _ if definition.is_only_compared() => "never: the log decides",
         true if definition.is_for_new_connections() => "for new connections",
         true => "at once",
         false => "after a restart",
     };
-    format!("| `{}` | {default} | {holds} | {meaning} |", definition.key)
+    format!("| `{}` | {default} | {takes_effect} | {meaning} |", definition.key)
+}
+
+#[test]
+fn the_settings_reference_matches_the_code() {
+    assert_up_to_date("docs/reference/settings.md", &generate());
 }

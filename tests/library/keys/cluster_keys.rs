@@ -1,9 +1,13 @@
-//! Tests the cluster's keys directory: it is created once, its creation resumes after an
-//! interruption, and it is never confused with another cluster's.
+//! Tests the directory in which `paxos-ctl` keeps a cluster's keys, and the certificates that it
+//! issues from there.
+//!
+//! The directory holds a root key, three CAs (for hosts, peers and operators), and the *trust
+//! bundle*, a list of those CAs that the root key signs. The `ensure_…` methods of `Issuer` return
+//! whether they had to issue a new certificate.
 
 use paxos_ssh::controller::host::wait::poll_until;
 use paxos_ssh::controller::keys::issuer::Issuer;
-use paxos_ssh::controller::keys::signers::nobody;
+use paxos_ssh::controller::keys::signers::nobody as no_passphrase_prompt;
 use paxos_ssh::controller::keys::{ClusterKeys, KeysError, OPERATOR, SshTarget};
 use paxos_ssh::internal::controller::{PlainKey, credentials, people_line};
 use paxos_ssh::paxos::ballot::NodeId;
@@ -24,15 +28,15 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-fn issuer(directory: &Path) -> Issuer {
-    Issuer::open_or_init(directory, "local", nobody).unwrap()
+fn open_issuer(directory: &Path) -> Issuer {
+    Issuer::open_or_init(directory, "local", no_passphrase_prompt).unwrap()
 }
 
-fn node_key() -> String {
+fn new_public_key() -> String {
     certify::public_line(certify::new_key("").unwrap().public_key())
 }
 
-fn grant(name: &str) -> PersonGrant {
+fn read_grant(name: &str) -> PersonGrant {
     PersonGrant {
         name: name.to_owned(),
         rights: "read".parse().unwrap(),
@@ -46,12 +50,12 @@ fn target(name: &str, port: u16) -> SshTarget {
 }
 
 /// Returns the path and contents of every file under `directory`.
-fn snapshot(directory: &Path) -> BTreeSet<(String, Vec<u8>)> {
+fn all_files(directory: &Path) -> BTreeSet<(String, Vec<u8>)> {
     let mut files = BTreeSet::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            files.extend(snapshot(&path));
+            files.extend(all_files(&path));
         } else {
             files.insert((path.display().to_string(), fs::read(&path).unwrap()));
         }
@@ -60,99 +64,99 @@ fn snapshot(directory: &Path) -> BTreeSet<(String, Vec<u8>)> {
 }
 
 #[test]
-fn keys_are_made_once() {
+fn opening_the_directory_again_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path().join("keys/local");
     assert!(ClusterKeys::open(&directory, "local").unwrap().is_none());
-    assert!(!directory.exists(), "reading makes nothing");
-    let line = node_key();
-    let first = issuer(&directory);
+    assert!(!directory.exists(), "opening for reading creates nothing");
+    let public_key = new_public_key();
+    let first = open_issuer(&directory);
     assert!(first.ensure_operator(now()).unwrap());
-    assert!(first.ensure_node("node1", NodeId(1), &line, now()).unwrap());
+    assert!(first.ensure_node("node1", NodeId(1), &public_key, now()).unwrap());
     let cluster_id = first.keys().cluster_id();
     first.write_ssh_config(&[target("node1", 7101)]).unwrap();
     drop(first);
-    let before = snapshot(&directory);
+    let before = all_files(&directory);
 
-    let again = issuer(&directory);
+    let again = open_issuer(&directory);
     assert!(!again.ensure_operator(now()).unwrap());
-    assert!(!again.ensure_node("node1", NodeId(1), &line, now()).unwrap());
+    assert!(!again.ensure_node("node1", NodeId(1), &public_key, now()).unwrap());
     again.write_ssh_config(&[target("node1", 7101)]).unwrap();
     assert_eq!(again.keys().cluster_id(), cluster_id);
-    assert_eq!(snapshot(&directory), before);
+    assert_eq!(all_files(&directory), before);
 }
 
 #[test]
-fn private_files_are_the_owners_alone() {
+fn private_keys_are_accessible_only_to_their_owner() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path().join("local");
-    issuer(&directory).ensure_operator(now()).unwrap();
+    open_issuer(&directory).ensure_operator(now()).unwrap();
     assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
-    let mut private = 0;
-    for (path, text) in snapshot(&directory) {
+    let mut private_keys = 0;
+    for (path, text) in all_files(&directory) {
         if String::from_utf8_lossy(&text).contains("PRIVATE KEY") {
             let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
             assert_eq!(mode, 0o600, "{path}");
-            private += 1;
+            private_keys += 1;
         }
     }
-    assert_eq!(private, 5, "root, three CAs, the operator");
+    assert_eq!(private_keys, 5, "the root, three CAs and the operator have keys");
 }
 
 #[test]
-fn an_exposed_key_is_refused_and_named() {
+fn a_private_key_that_others_can_read_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
-    let maker = issuer(directory.path());
-    maker.ensure_operator(now()).unwrap();
+    let issuer = open_issuer(directory.path());
+    issuer.ensure_operator(now()).unwrap();
     let expose = |name: &str| {
         let path = directory.path().join(name);
         fs::set_permissions(path, PermissionsExt::from_mode(0o644)).unwrap();
     };
     expose("peer-authority");
-    let error = maker.ensure_node("node1", NodeId(1), &node_key(), now()).unwrap_err();
+    let error = issuer.ensure_node("node1", NodeId(1), &new_public_key(), now()).unwrap_err();
     assert!(matches!(&error, KeysError::Load(TrustError::Exposed { .. })), "{error}");
     assert!(error.to_string().contains("chmod 600"), "{error}");
     assert_eq!(Failure::from(error).code, Code::BadSettings);
     expose("people/operator");
-    assert!(matches!(maker.keys().person(OPERATOR), Err(KeysError::Load(_))));
-    assert!(matches!(maker.ensure_operator(now()), Err(KeysError::Load(_))));
+    assert!(matches!(issuer.keys().person(OPERATOR), Err(KeysError::Load(_))));
+    assert!(matches!(issuer.ensure_operator(now()), Err(KeysError::Load(_))));
 }
 
 #[test]
 fn an_interrupted_initialisation_is_resumed() {
     let directory = tempfile::tempdir().unwrap();
     let root = {
-        issuer(directory.path());
+        open_issuer(directory.path());
         fs::read(directory.path().join("root")).unwrap()
     };
     // Simulate a crash before the trust bundle was written, when nothing refers to the keys yet.
     for name in ["bundle", "known_hosts", "peer-authority", "peer-authority.pub"] {
         fs::remove_file(directory.path().join(name)).unwrap();
     }
-    let maker = issuer(directory.path());
+    let issuer = open_issuer(directory.path());
     assert_eq!(fs::read(directory.path().join("root")).unwrap(), root);
-    assert!(maker.ensure_node("node1", NodeId(1), &node_key(), now()).unwrap());
+    assert!(issuer.ensure_node("node1", NodeId(1), &new_public_key(), now()).unwrap());
 }
 
 #[test]
-fn keys_in_use_that_lost_their_bundle_are_not_recreated() {
+fn initialised_keys_whose_bundle_is_missing_are_not_recreated() {
     let directory = tempfile::tempdir().unwrap();
-    issuer(directory.path());
+    open_issuer(directory.path());
     fs::remove_file(directory.path().join("bundle")).unwrap();
     let opened = ClusterKeys::open(directory.path(), "local");
     assert!(matches!(opened, Err(KeysError::Incomplete { .. })));
-    let opened = Issuer::open_or_init(directory.path(), "local", nobody);
+    let opened = Issuer::open_or_init(directory.path(), "local", no_passphrase_prompt);
     assert!(matches!(opened, Err(KeysError::Incomplete { .. })));
 }
 
 #[test]
-fn keys_of_another_cluster_are_refused() {
+fn the_keys_of_another_cluster_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
-    issuer(directory.path());
+    open_issuer(directory.path());
     let opened = ClusterKeys::open(directory.path(), "other");
     assert!(matches!(opened, Err(KeysError::OtherCluster { .. })));
     assert!(matches!(
-        Issuer::open_or_init(directory.path(), "other", nobody),
+        Issuer::open_or_init(directory.path(), "other", no_passphrase_prompt),
         Err(KeysError::OtherCluster { .. })
     ));
     let missing = ClusterKeys::open_existing(&directory.path().join("none"), "local");
@@ -160,61 +164,66 @@ fn keys_of_another_cluster_are_refused() {
 }
 
 #[test]
-fn a_ca_that_the_bundle_does_not_name_signs_nothing() {
+fn a_ca_that_is_not_in_the_bundle_cannot_sign() {
     let directory = tempfile::tempdir().unwrap();
-    let maker = issuer(directory.path());
-    let stranger = certify::new_key("").unwrap();
+    let issuer = open_issuer(directory.path());
+    let unknown_key = certify::new_key("").unwrap();
     let path = directory.path().join("operator-authority");
-    certify::write_private_key(&path, &stranger).unwrap();
-    assert!(matches!(maker.ensure_operator(now()), Err(KeysError::NoSigner { .. })));
+    certify::write_private_key(&path, &unknown_key).unwrap();
+    assert!(matches!(issuer.ensure_operator(now()), Err(KeysError::NoSigner { .. })));
 }
 
 #[test]
-fn two_controllers_do_not_work_at_once() {
+fn an_open_issuer_locks_the_directory() {
     let directory = tempfile::tempdir().unwrap();
-    let first = issuer(directory.path());
-    let second = Issuer::open_or_init(directory.path(), "local", nobody);
+    let first = open_issuer(directory.path());
+    let second = Issuer::open_or_init(directory.path(), "local", no_passphrase_prompt);
     assert!(matches!(&second, Err(KeysError::Busy { .. })));
     assert_eq!(Failure::from(second.unwrap_err()).code, Code::Busy);
-    assert!(ClusterKeys::open(directory.path(), "local").unwrap().is_some(), "reading is free");
+    assert!(
+        ClusterKeys::open(directory.path(), "local").unwrap().is_some(),
+        "reading needs no lock"
+    );
     drop(first);
     // A child process that another test is starting keeps a copy of the lock until its `exec`.
-    let look = || Ok::<_, ()>(Issuer::open_or_init(directory.path(), "local", nobody).ok());
-    let freed = poll_until(Duration::from_secs(10), Duration::from_millis(1), look);
-    assert!(matches!(freed, Ok(Some(_))), "the lock outlives its holder");
+    let try_open =
+        || Ok::<_, ()>(Issuer::open_or_init(directory.path(), "local", no_passphrase_prompt).ok());
+    let reopened = poll_until(Duration::from_secs(10), Duration::from_millis(1), try_open);
+    assert!(matches!(reopened, Ok(Some(_))), "the lock was not released");
 }
 
 #[test]
-fn a_node_takes_what_it_is_given() {
+fn a_node_can_authenticate_peers_and_users_with_the_files_issued_to_it() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = tempfile::tempdir().unwrap();
-    let maker = issuer(directory.path());
+    let issuer = open_issuer(directory.path());
     for (name, id) in [("node1", 1), ("node2", 2)] {
         fs::create_dir(nodes.path().join(name)).unwrap();
         let public =
             node_key::ensure(&Confined::open(&nodes.path().join(name)).unwrap(), name).unwrap();
-        let line = certify::public_line(&public);
-        maker.ensure_node(name, NodeId(id), &line, now()).unwrap();
+        let public_key = certify::public_line(&public);
+        issuer.ensure_node(name, NodeId(id), &public_key, now()).unwrap();
     }
+    // Install the files of node1, with a plain key (one without a certificate) for bob.
     let bob = certify::new_key("").unwrap();
     let key = certify::public_line(bob.public_key());
     let plain = PlainKey { name: "bob".to_owned(), rights: "read".to_owned(), key };
     let node1 = nodes.path().join("node1");
     fs::write(node1.join("people"), people_line(&plain).unwrap() + "\n").unwrap();
-    for file in credentials(maker.keys(), "node1").unwrap() {
+    for file in credentials(issuer.keys(), "node1").unwrap() {
         fs::write(node1.join(file.name), &file.text).unwrap();
     }
     let keys = NodeKeys::load(&node1).unwrap();
     let trust = Trust::load(&node1).unwrap();
-    let here = "127.0.0.1".parse().unwrap();
-    let judged = trust.accept_certificate(&keys.peer_certificate, here, now());
-    assert_eq!(judged, Ok(Principal::Node { id: NodeId(1) }));
+    let source = "127.0.0.1".parse().unwrap();
+    let principal = trust.accept_certificate(&keys.peer_certificate, source, now());
+    assert_eq!(principal, Ok(Principal::Node { id: NodeId(1) }));
     trust.accept_host(&keys.host_certificate, "node1.local.paxos", now()).unwrap();
-    assert!(trust.accept_key(bob.public_key(), here, now()).is_ok());
-    maker.ensure_operator(now()).unwrap();
-    let (_, operator) = maker.keys().person(OPERATOR).unwrap();
-    let judged = trust.accept_certificate(&operator, here, now()).unwrap();
-    assert!(matches!(judged, Principal::Person { rights, .. } if rights.admin()));
+    assert!(trust.accept_key(bob.public_key(), source, now()).is_ok());
+    issuer.ensure_operator(now()).unwrap();
+    let (_, operator) = issuer.keys().person(OPERATOR).unwrap();
+    let principal = trust.accept_certificate(&operator, source, now()).unwrap();
+    assert!(matches!(principal, Principal::Person { rights, .. } if rights.admin()));
     let members = fs::read_to_string(node1.join(identity::MEMBERS)).unwrap();
     assert_eq!(members.lines().count(), 2);
     // Lifetimes differ, so that the certificates do not all expire in the same hour.
@@ -224,66 +233,78 @@ fn a_node_takes_what_it_is_given() {
 }
 
 #[test]
-fn certificates_are_replaced_in_time_and_when_the_key_changes() {
+fn certificates_are_reissued_before_they_expire_and_when_the_key_changes() {
     let directory = tempfile::tempdir().unwrap();
-    let maker = issuer(directory.path());
-    let line = node_key();
-    let ensure = |id, line: &str, when| maker.ensure_node("node1", NodeId(id), line, when).unwrap();
-    assert!(ensure(1, &line, now()));
-    assert!(!ensure(1, &line, now() + 50 * DAY));
-    assert!(ensure(1, &line, now() + 61 * DAY), "less than 30 days are left");
-    assert!(ensure(1, &node_key(), now()), "the node has another key");
-    assert!(ensure(2, &node_key(), now()), "it is another node");
-    assert!(maker.ensure_operator(now()).unwrap());
-    assert!(!maker.ensure_operator(now() + 22 * DAY).unwrap());
-    assert!(maker.ensure_operator(now() + 24 * DAY).unwrap());
+    let issuer = open_issuer(directory.path());
+    let public_key = new_public_key();
+    let ensure = |id, public_key: &str, when| {
+        issuer.ensure_node("node1", NodeId(id), public_key, when).unwrap()
+    };
+    assert!(ensure(1, &public_key, now()));
+    assert!(!ensure(1, &public_key, now() + 50 * DAY));
+    assert!(ensure(1, &public_key, now() + 61 * DAY), "less than 30 days are left");
+    assert!(ensure(1, &new_public_key(), now()), "the node has another key");
+    assert!(ensure(2, &new_public_key(), now()), "the node has another id");
+    // The operator's certificate has a shorter lifetime.
+    assert!(issuer.ensure_operator(now()).unwrap());
+    assert!(!issuer.ensure_operator(now() + 22 * DAY).unwrap());
+    assert!(issuer.ensure_operator(now() + 24 * DAY).unwrap());
 }
 
 #[test]
 fn operator_certificates_match_the_request_and_serials_never_repeat() {
     let directory = tempfile::tempdir().unwrap();
-    let maker = issuer(directory.path());
-    let hours = Duration::from_secs(8 * 3600);
-    let alice = maker.issue(&grant("alice"), hours, None, now()).unwrap();
-    let again = maker.issue(&grant("alice"), hours, None, now()).unwrap();
+    let issuer = open_issuer(directory.path());
+    let lifetime = Duration::from_secs(8 * 3600);
+    let alice = issuer.issue(&read_grant("alice"), lifetime, None, now()).unwrap();
+    let again = issuer.issue(&read_grant("alice"), lifetime, None, now()).unwrap();
     assert_ne!(alice.serial, again.serial);
     assert_eq!(again.key_id, format!("alice@local/{}", again.serial));
-    let (key, certificate) = maker.keys().person("alice").unwrap();
-    assert_eq!(certificate.public_key(), key.public_key().key_data(), "the key stayed");
+    let (key, certificate) = issuer.keys().person("alice").unwrap();
+    assert_eq!(certificate.public_key(), key.public_key().key_data(), "the key was reused");
     assert_eq!(certificate.serial(), again.serial);
 
     // If the user supplies a public key, no private key is stored.
-    let own = node_key();
-    let bob = maker.issue(&grant("bob"), hours, Some(&own), now()).unwrap();
+    let own_key = new_public_key();
+    let bob = issuer.issue(&read_grant("bob"), lifetime, Some(&own_key), now()).unwrap();
     assert_eq!(bob.key, None);
     assert!(!directory.path().join("people/bob").exists());
-    let noted = fs::read_to_string(directory.path().join("issued")).unwrap();
-    let ids: Vec<_> = noted.lines().map(|line| line.split(' ').nth(1).unwrap()).collect();
+    let issue_log = fs::read_to_string(directory.path().join("issued")).unwrap();
+    let ids: Vec<_> =
+        issue_log.lines().map(|public_key| public_key.split(' ').nth(1).unwrap()).collect();
     assert_eq!(ids, [alice.key_id, again.key_id, bob.key_id]);
-
-    for name in ["../root", "node:local:1", "a/b", ""] {
-        let refused = maker.issue(&grant(name), hours, None, now());
-        assert!(matches!(refused, Err(KeysError::Issue(IssueError::Name(_)))), "{name:?}");
-    }
-    for lifetime in [Duration::ZERO, 400 * DAY] {
-        let refused = maker.issue(&grant("alice"), lifetime, None, now());
-        assert!(matches!(refused, Err(KeysError::Lifetime(_))));
-    }
-    let refused = maker.issue(&grant("alice"), hours, Some("ssh-rsa nonsense"), now());
-    assert!(matches!(refused, Err(KeysError::Malformed { .. })));
 }
 
 #[test]
-fn plain_keys_that_say_more_than_they_should_are_refused() {
-    let key = node_key();
-    let two = format!("{}\neve admin {}", key.trim(), node_key());
+fn an_invalid_name_lifetime_or_public_key_gets_no_certificate() {
+    let directory = tempfile::tempdir().unwrap();
+    let issuer = open_issuer(directory.path());
+    let lifetime = Duration::from_secs(8 * 3600);
+    for name in ["../root", "node:local:1", "a/b", ""] {
+        let result = issuer.issue(&read_grant(name), lifetime, None, now());
+        assert!(matches!(result, Err(KeysError::Issue(IssueError::Name(_)))), "{name:?}");
+    }
+    for invalid in [Duration::ZERO, 400 * DAY] {
+        let result = issuer.issue(&read_grant("alice"), invalid, None, now());
+        assert!(matches!(result, Err(KeysError::Lifetime(_))));
+    }
+    let result = issuer.issue(&read_grant("alice"), lifetime, Some("ssh-rsa nonsense"), now());
+    assert!(matches!(result, Err(KeysError::Malformed { .. })));
+}
+
+/// A plain key is a public key without a certificate. Each takes one line in a node's `people`
+/// file, so no field may be able to inject another field or line.
+#[test]
+fn a_plain_key_with_an_invalid_name_permission_or_key_is_rejected() {
+    let key = new_public_key();
+    let two_lines = format!("{}\neve admin {}", key.trim(), new_public_key());
     for (name, rights, key) in [
         ("bob", "root", key.as_str()),
         ("bob", "read admin", &key),
         ("node:local:1", "admin", &key),
         ("#bob", "admin", &key),
         ("bob", "read", "no key"),
-        ("bob", "read", &two),
+        ("bob", "read", &two_lines),
     ] {
         let plain =
             PlainKey { name: name.to_owned(), rights: rights.to_owned(), key: key.to_owned() };

@@ -1,6 +1,6 @@
-//! Tests a member with an expired certificate over real connections. It is admitted and counted in
-//! a metric, unless the cluster enforces expiry. russh itself rejects the certificate, so the node
-//! logs in with its plain key.
+//! Tests a member with an expired certificate over real connections. The member is admitted and
+//! counted in a metric, unless the cluster enforces expiry. The SSH library rejects an expired
+//! certificate, so the member logs in with its plain key instead.
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -29,23 +29,24 @@ use tokio_util::sync::CancellationToken;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Far longer than a local link takes to come up, but short enough that a failure is reported soon.
+/// Far longer than a local link takes to come up.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An upper bound on link-up events: two links to one peer, plus some reconnections.
 const LINKS_MAX: usize = 16;
 
-struct Cluster {
+/// A cluster's host CA and peer CA.
+struct Authorities {
     host: PrivateKey,
     peer: PrivateKey,
     /// The validity period of all certificates that this fixture signs.
     validity: Validity,
 }
 
-/// Hands the links that came up to the test.
-struct Events(mpsc::Sender<NodeId>);
+/// Reports to the test each peer whose link comes up.
+struct LinkEvents(mpsc::Sender<NodeId>);
 
-impl PeerEvents for Events {
+impl PeerEvents for LinkEvents {
     fn frame(&self, _from: NodeId, _lane: Lane, _body: Bytes) {}
 
     fn link_up(&self, peer: NodeId, _lane: Lane) {
@@ -56,22 +57,24 @@ impl PeerEvents for Events {
     fn link_down(&self, _peer: NodeId, _lane: Lane, _why: LinkDown) {}
 }
 
+/// Ignores client sessions, which these tests do not open.
 struct NoSessions;
 
 impl Sessions for NoSessions {
     fn start(&self, _session: ExecSession) {}
 }
 
-impl Cluster {
-    fn new(validity: Validity) -> Cluster {
+impl Authorities {
+    fn new(validity: Validity) -> Authorities {
         let key = || certify::new_key("").unwrap();
-        Cluster { host: key(), peer: key(), validity }
+        Authorities { host: key(), peer: key(), validity }
     }
 
+    /// Creates a key and certificates for a node.
     fn keys(&self, id: u64) -> NodeKeys {
         let key = certify::new_key("").unwrap();
         let (public, name) = (key.public_key(), format!("node{id}"));
-        let Cluster { host, peer, validity } = self;
+        let Authorities { host, peer, validity } = self;
         let host_certificate =
             certify::host_certificate(host, public, &name, "local", 1, *validity).unwrap();
         let peer_certificate =
@@ -80,6 +83,8 @@ impl Cluster {
         NodeKeys { host_key: Arc::clone(&key), host_certificate, peer_key: key, peer_certificate }
     }
 
+    /// Returns the trust settings of a node that knows the certificates of `nodes`, and these
+    /// member ids.
     fn trust(&self, nodes: &[&NodeKeys], members: &[u64], expiry: PeerExpiry) -> Trust {
         let current =
             |role, key: &PublicKey| Ca { role, stage: CaStage::Current, key: key.clone() };
@@ -97,32 +102,34 @@ impl Cluster {
             members.iter().map(|id| (NodeId(*id), format!("node{id}"))).collect();
         Trust::from_bundle(bundle, Vec::new())
             .with_members(members)
-            .with_member_certificates(nodes.iter().map(|n| n.peer_certificate.clone()).collect())
+            .with_member_certificates(
+                nodes.iter().map(|node| node.peer_certificate.clone()).collect(),
+            )
             .with_peer_expiry(expiry)
     }
 }
 
-fn local(id: u64) -> LocalNode {
+fn local_node(id: u64) -> LocalNode {
     LocalNode { id: NodeId(id), cluster: "local".to_owned(), cluster_id: "c1".to_owned() }
 }
 
-fn shared<T>(value: T) -> Arc<ArcSwap<T>> {
+fn swappable<T>(value: T) -> Arc<ArcSwap<T>> {
     Arc::new(ArcSwap::from_pointee(value))
 }
 
-fn events() -> (Arc<Events>, mpsc::Receiver<NodeId>) {
+fn link_channel() -> (Arc<LinkEvents>, mpsc::Receiver<NodeId>) {
     let (sender, receiver) = mpsc::channel(LINKS_MAX);
-    (Arc::new(Events(sender)), receiver)
+    (Arc::new(LinkEvents(sender)), receiver)
 }
 
-/// Node 1, which listens, and the keys of node 2, which will dial it.
-struct Scene {
-    cluster: Cluster,
-    one: NodeKeys,
-    two: NodeKeys,
+/// Node 1, running as an SSH server, and the keys of node 2, which connects to it.
+struct Fixture {
+    authorities: Authorities,
+    server_keys: NodeKeys,
+    client_keys: NodeKeys,
     address: SocketAddr,
     counters: Arc<Counters>,
-    _running: AbortOnDrop,
+    _server: AbortOnDrop,
 }
 
 struct AbortOnDrop(tokio::task::JoinHandle<()>);
@@ -133,63 +140,79 @@ impl Drop for AbortOnDrop {
     }
 }
 
-impl Scene {
-    async fn new(validity: Validity, members: &[u64], expiry: PeerExpiry) -> Scene {
-        let cluster = Cluster::new(validity);
-        let (one, two) = (cluster.keys(1), cluster.keys(2));
+impl Fixture {
+    /// `members` and `expiry` are the member list and the expiry policy of node 1.
+    async fn new(validity: Validity, members: &[u64], expiry: PeerExpiry) -> Fixture {
+        let authorities = Authorities::new(validity);
+        let (server_keys, client_keys) = (authorities.keys(1), authorities.keys(2));
         let counters = Arc::new(Counters::default());
         let options = ServerOptions {
-            local: local(1),
+            local: local_node(1),
             settings: Settings::default(),
-            trust: Arc::new(LiveTrust::new(cluster.trust(&[&one, &two], members, expiry))),
-            keys: shared(one.clone()),
-            peers: events().0,
+            trust: Arc::new(LiveTrust::new(authorities.trust(
+                &[&server_keys, &client_keys],
+                members,
+                expiry,
+            ))),
+            keys: swappable(server_keys.clone()),
+            peers: link_channel().0,
             sessions: Arc::new(NoSessions),
             counters: counters.clone(),
             watchdog: Watchdog::default(),
         };
         let server = Server::bind(&["127.0.0.1:0".to_owned()], options).await.unwrap();
         let address = server.addresses()[0];
-        let running = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             server.run(CancellationToken::new()).await;
         });
-        Scene { cluster, one, two, address, counters, _running: AbortOnDrop(running) }
+        Fixture {
+            authorities,
+            server_keys,
+            client_keys,
+            address,
+            counters,
+            _server: AbortOnDrop(task),
+        }
     }
 
     /// Node 2 tolerates node 1's certificate, so that only its own is under test.
-    fn trust_of_two(&self) -> Arc<LiveTrust> {
-        let trust = self.cluster.trust(&[&self.one, &self.two], &[1, 2], PeerExpiry::Warn);
+    fn client_trust(&self) -> Arc<LiveTrust> {
+        let trust = self.authorities.trust(
+            &[&self.server_keys, &self.client_keys],
+            &[1, 2],
+            PeerExpiry::Warn,
+        );
         Arc::new(LiveTrust::new(trust))
     }
 
-    /// Waits for node 2's link to node 1.
-    async fn link(&self) {
-        let (seen, mut sees) = events();
+    /// Starts node 2, and waits until its link to node 1 is up.
+    async fn wait_for_link(&self) {
+        let (link_events, mut links_up) = link_channel();
         let options = PeersOptions {
-            local: local(2),
+            local: local_node(2),
             settings: Settings::default(),
-            trust: self.trust_of_two(),
-            keys: shared(self.two.clone()),
+            trust: self.client_trust(),
+            keys: swappable(self.client_keys.clone()),
             counters: Arc::new(Counters::default()),
             watchdog: Watchdog::default(),
         };
-        let peers = Peers::start(options, seen);
+        let peers = Peers::start(options, link_events);
         let address = self.address.to_string();
         peers.set_members(vec![PeerAddress { id: NodeId(1), name: "node1".to_owned(), address }]);
-        let up = tokio::time::timeout(WAIT_TIMEOUT, sees.recv()).await.unwrap();
+        let up = tokio::time::timeout(WAIT_TIMEOUT, links_up.recv()).await.unwrap();
         assert_eq!(up, Some(NodeId(1)));
     }
 
-    /// Dials once, with the bare key.
-    async fn dial(&self) -> Result<Connection, DialError> {
+    /// Connects once with node 2's plain key, and returns the result.
+    async fn dial_once(&self) -> Result<Connection, DialError> {
         let endpoint = Endpoint {
             host: self.address.ip().to_string(),
             port: self.address.port(),
             host_principal: "node1.local.paxos".to_owned(),
-            check: HostCheck::Trust(self.trust_of_two()),
+            check: HostCheck::Trust(self.client_trust()),
             by_way_of: None,
         };
-        let identity = ClientIdentity::Key(self.two.peer_key.clone());
+        let identity = ClientIdentity::Key(self.client_keys.peer_key.clone());
         client::dial(&endpoint, &identity, &Settings::default()).await
     }
 }
@@ -200,28 +223,28 @@ fn expired() -> Validity {
 }
 
 #[tokio::test]
-async fn an_expired_member_is_let_in_and_counted() {
-    let scene = Scene::new(expired(), &[1, 2], PeerExpiry::Warn).await;
-    scene.link().await;
-    assert!(scene.counters.overdue_members.value() > 0);
+async fn an_expired_member_is_admitted_and_counted() {
+    let fixture = Fixture::new(expired(), &[1, 2], PeerExpiry::Warn).await;
+    fixture.wait_for_link().await;
+    assert!(fixture.counters.overdue_members.value() > 0);
 }
 
 #[tokio::test]
-async fn a_valid_member_is_let_in_without_alarm() {
+async fn a_valid_member_is_admitted_and_not_counted() {
     let valid = Validity::starting(SystemTime::now(), HOUR);
-    let scene = Scene::new(valid, &[1, 2], PeerExpiry::Enforce).await;
-    scene.link().await;
-    assert_eq!(scene.counters.overdue_members.value(), 0);
+    let fixture = Fixture::new(valid, &[1, 2], PeerExpiry::Enforce).await;
+    fixture.wait_for_link().await;
+    assert_eq!(fixture.counters.overdue_members.value(), 0);
 }
 
 #[tokio::test]
-async fn an_expired_member_is_refused_when_dates_are_enforced() {
-    let scene = Scene::new(expired(), &[1, 2], PeerExpiry::Enforce).await;
-    assert!(matches!(scene.dial().await, Err(DialError::Denied { .. })));
+async fn an_expired_member_is_rejected_if_expiry_is_enforced() {
+    let fixture = Fixture::new(expired(), &[1, 2], PeerExpiry::Enforce).await;
+    assert!(matches!(fixture.dial_once().await, Err(DialError::Denied { .. })));
 }
 
 #[tokio::test]
-async fn an_expired_node_that_is_no_member_is_refused() {
-    let scene = Scene::new(expired(), &[1], PeerExpiry::Warn).await;
-    assert!(matches!(scene.dial().await, Err(DialError::Denied { .. })));
+async fn an_expired_node_that_is_not_a_member_is_rejected() {
+    let fixture = Fixture::new(expired(), &[1], PeerExpiry::Warn).await;
+    assert!(matches!(fixture.dial_once().await, Err(DialError::Denied { .. })));
 }

@@ -1,5 +1,6 @@
-//! Keys and certificates of clusters and nodes.
+//! Tests the keys and certificates of clusters and nodes.
 
-pub mod cluster_keys;
-pub mod expired_member;
-pub mod keyring;
+mod cluster_keys;
+mod expired_member;
+mod keyring;
+pub(crate) mod node_files;

@@ -9,24 +9,26 @@ use std::path::Path;
 pub struct Field {
     /// The field's full path, such as `quorum.phase1` or `members[].name`.
     pub name: String,
-    /// Its type, in JSON's terms.
+    /// The field's JSON type.
     pub kind: String,
-    /// Its comment.
+    /// The field's doc comment.
     pub meaning: String,
 }
 
 /// Returns the fields of a struct, including those of nested structs defined in the same file.
-pub fn of(file: &str, name: &str) -> Vec<Field> {
+pub fn of_struct(file: &str, name: &str) -> Vec<Field> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     let source = std::fs::read_to_string(&path)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()));
-    let mut found = Vec::new();
-    collect(&source, name, "", &mut found);
-    assert!(!found.is_empty(), "{file} has no struct {name} with fields");
-    found
+    let mut fields = Vec::new();
+    collect(&source, name, "", &mut fields);
+    assert!(!fields.is_empty(), "{file} has no struct {name} with fields");
+    fields
 }
 
-fn collect(source: &str, name: &str, prefix: &str, found: &mut Vec<Field>) {
+/// Appends the fields of the struct `name`, if `source` defines it. Their paths start with
+/// `prefix`.
+fn collect(source: &str, name: &str, prefix: &str, fields: &mut Vec<Field>) {
     let start = format!("\npub struct {name} {{\n");
     let Some((_, body)) = source.split_once(&start) else { return };
     let body = body.split("\n}").next().unwrap_or_default();
@@ -37,27 +39,28 @@ fn collect(source: &str, name: &str, prefix: &str, found: &mut Vec<Field>) {
         } else if let Some(rest) = line.strip_prefix("#[serde(rename = \"") {
             renamed = rest.split('"').next().map(str::to_owned);
         } else if let Some((field, kind)) =
-            line.strip_prefix("pub ").and_then(|f| f.split_once(": "))
+            line.strip_prefix("pub ").and_then(|declaration| declaration.split_once(": "))
         {
             let field = renamed.take().unwrap_or_else(|| field.to_owned());
             let (kind, inner) = json_kind(kind.trim_end_matches(','));
             let list = if kind.starts_with("array") { "[]" } else { "" };
             let name = format!("{prefix}{field}");
             let meaning = std::mem::take(&mut meaning).trim().to_owned();
-            found.push(Field { name: name.clone(), kind, meaning });
-            collect(source, inner, &format!("{name}{list}."), found);
+            fields.push(Field { name: name.clone(), kind, meaning });
+            collect(source, inner, &format!("{name}{list}."), fields);
         }
     }
 }
 
 /// Returns the JSON name of a Rust type, and the type inside any `Option` or `Vec`.
 fn json_kind(kind: &str) -> (String, &str) {
-    let within = |start: &str| kind.strip_prefix(start).and_then(|rest| rest.strip_suffix('>'));
-    if let Some(inner) = within("Option<") {
+    let strip_wrapper =
+        |start: &str| kind.strip_prefix(start).and_then(|rest| rest.strip_suffix('>'));
+    if let Some(inner) = strip_wrapper("Option<") {
         let (kind, inner) = json_kind(inner);
         return (format!("{kind} or null"), inner);
     }
-    if let Some(inner) = within("Vec<") {
+    if let Some(inner) = strip_wrapper("Vec<") {
         return ("array".to_owned(), json_kind(inner).1);
     }
     let name = match kind {

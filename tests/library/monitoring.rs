@@ -1,12 +1,12 @@
-//! Checks dashboards, Prometheus rules and runbooks against each other and against the metrics.
+//! Checks the Grafana dashboards, the Prometheus rules and the runbooks against each other and
+//! against the metrics.
 //!
-//! The list of metrics comes from `docs/reference/metrics.md` and `docs/reference/sidecar-metrics.md`, which
+//! The list of metrics comes from the reference pages `metrics.md` and `sidecar-metrics.md`, which
 //! other tests compare with the code. `scripts/monitoring` checks on a real cluster that the
 //! queries return data.
 
 mod promql;
 
-use promql::uses;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ const RULE_TESTS: &str = "k8s/monitoring/rules-test.yaml";
 const MANIFEST: &str = "k8s/monitoring/prometheusrule.yaml";
 const RUNBOOKS: &str = "docs/runbooks.md";
 
-/// Labels that the configuration of Prometheus gives to every target.
+/// The labels that Prometheus is configured to add to every metric.
 const TARGET_LABELS: [&str; 3] = ["cluster", "node", "job"];
 
 /// The Grafana units that the dashboards use. Grafana would display a misspelled unit literally.
@@ -67,13 +67,15 @@ fn alerts() -> BTreeMap<String, Rule> {
 
 /// Returns the file name and contents of each dashboard, sorted by name.
 fn dashboards() -> Vec<(String, Value)> {
-    let entries = std::fs::read_dir(root().join(DASHBOARDS)).expect("the folder is there");
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("readable").path()).collect();
+    let entries = std::fs::read_dir(root().join(DASHBOARDS)).expect("the folder exists");
+    let mut files: Vec<PathBuf> =
+        entries.map(|entry| entry.expect("the folder is readable").path()).collect();
     files.sort();
     let parse = |path: PathBuf| {
         let text = std::fs::read_to_string(&path).expect("a dashboard is text");
         let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
-        let dashboard = serde_json::from_str(&text).unwrap_or_else(|why| panic!("{name}: {why}"));
+        let dashboard =
+            serde_json::from_str(&text).unwrap_or_else(|error| panic!("{name}: {error}"));
         (name, dashboard)
     };
     let dashboards: Vec<_> = files.into_iter().map(parse).collect();
@@ -81,10 +83,12 @@ fn dashboards() -> Vec<(String, Value)> {
     dashboards
 }
 
+/// Returns the array in a field. A missing field counts as empty.
 fn list<'v>(value: &'v Value, key: &str) -> &'v [Value] {
     value[key].as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Returns the string in a field. A missing field counts as empty.
 fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().unwrap_or_default()
 }
@@ -93,13 +97,13 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
 fn panels(dashboards: &[(String, Value)]) -> Vec<(String, &Value)> {
     let mut panels = Vec::new();
     for (name, dashboard) in dashboards {
-        let named = |panel| (format!("{name}, {}", text(panel, "title")), panel);
-        panels.extend(list(dashboard, "panels").iter().map(named));
+        let with_name = |panel| (format!("{name}, {}", text(panel, "title")), panel);
+        panels.extend(list(dashboard, "panels").iter().map(with_name));
     }
     panels
 }
 
-/// Type and labels of each metric.
+/// Returns the type and the labels of each metric, by name.
 fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
     let page = read("docs/reference/metrics.md");
     let rows = page.lines().filter(|line| line.starts_with("| `paxos_"));
@@ -123,79 +127,87 @@ fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
 }
 
 /// The metrics and recording rules that a query may use.
-struct Known {
+struct Catalog {
     metrics: BTreeMap<String, (String, BTreeSet<String>)>,
+    /// The names of the recording rules.
     recorded: BTreeSet<String>,
 }
 
-impl Known {
-    fn read() -> Known {
+impl Catalog {
+    fn read() -> Catalog {
         let recorded = rules().into_iter().filter_map(|rule| rule.record).collect();
-        Known { metrics: metrics(), recorded }
+        Catalog { metrics: metrics(), recorded }
     }
 
     /// Returns the type and labels of the metric `name`.
     fn find(&self, name: &str) -> Option<(&str, BTreeSet<String>)> {
+        // The series of a histogram are named after the histogram, with a suffix.
         let family = ["_bucket", "_sum", "_count"].iter().find_map(|part| name.strip_suffix(part));
         let histogram = family.and_then(|family| self.metrics.get(family));
         let histogram = histogram.filter(|(kind, _)| kind == "histogram");
         let (kind, labels) = self.metrics.get(name).or(histogram)?;
-        let own = labels.iter().map(String::as_str).chain(TARGET_LABELS);
-        let bound = name.ends_with("_bucket").then_some("le");
-        Some((kind, own.chain(bound).map(str::to_owned).collect()))
+        let metric_labels = labels.iter().map(String::as_str).chain(TARGET_LABELS);
+        let bucket_label = name.ends_with("_bucket").then_some("le");
+        Some((kind, metric_labels.chain(bucket_label).map(str::to_owned).collect()))
     }
 
     /// Reports unknown metrics and labels in a query, and counters that are used without a rate.
-    fn complaints(&self, query: &str, legend: &str) -> Vec<String> {
-        let uses = uses(query);
+    fn check_query(&self, query: &str, legend: &str) -> Vec<String> {
+        let references = promql::references(query);
         let mut labels: BTreeSet<String> = TARGET_LABELS.map(str::to_owned).into();
-        let mut complaints = Vec::new();
-        for selector in &uses.selectors {
+        let mut problems = Vec::new();
+        for selector in &references.selectors {
             let name = &selector.metric;
-            let Some((kind, own)) = self.find(name) else {
+            let Some((kind, metric_labels)) = self.find(name) else {
                 if name != "up" && !self.recorded.contains(name) {
-                    complaints.push(format!("there is no metric {name}"));
+                    problems.push(format!("there is no metric {name}"));
                 }
                 continue;
             };
-            let unknown = selector.labels.difference(&own);
-            complaints.extend(unknown.map(|label| format!("{name} has no label {label}")));
+            let unknown = selector.labels.difference(&metric_labels);
+            problems.extend(unknown.map(|label| format!("{name} has no label {label}")));
             if kind != "gauge" && selector.range.is_none() {
-                complaints.push(format!("{name} only grows: use rate or increase"));
+                problems.push(format!("{name} only grows: use rate or increase"));
             }
-            labels.extend(own);
+            labels.extend(metric_labels);
         }
-        let shown = legend.split("{{").skip(1).filter_map(|rest| rest.split_once("}}"));
-        let shown = shown.map(|(label, _)| label.trim().to_owned());
-        let unknown = uses.groupings.into_iter().chain(shown).filter(|name| !labels.contains(name));
-        complaints.extend(unknown.map(|label| format!("nothing here has a label {label}")));
-        complaints
+        let in_legend = legend.split("{{").skip(1).filter_map(|rest| rest.split_once("}}"));
+        let in_legend = in_legend.map(|(label, _)| label.trim().to_owned());
+        let unknown =
+            references.groupings.into_iter().chain(in_legend).filter(|name| !labels.contains(name));
+        problems.extend(unknown.map(|label| format!("no metric in the query has a label {label}")));
+        problems
     }
 }
 
 #[test]
-fn queries_name_metrics_and_labels_that_exist() {
-    let (dashboards, known) = (dashboards(), Known::read());
-    let mut found = Vec::new();
-    let mut tried = 0;
-    for (called, panel) in panels(&dashboards) {
+fn queries_use_only_metrics_and_labels_that_exist() {
+    let (dashboards, catalog) = (dashboards(), Catalog::read());
+    let mut all_problems = Vec::new();
+    let mut queries = 0;
+    for (panel_name, panel) in panels(&dashboards) {
         for target in list(panel, "targets") {
-            tried += 1;
-            let complaints = known.complaints(text(target, "expr"), text(target, "legendFormat"));
-            found.extend(complaints.into_iter().map(|what| format!("{called}: {what}")));
+            queries += 1;
+            let problems = catalog.check_query(text(target, "expr"), text(target, "legendFormat"));
+            all_problems
+                .extend(problems.into_iter().map(|problem| format!("{panel_name}: {problem}")));
         }
     }
     for rule in rules() {
-        let complaints = known.complaints(&rule.expr, "").into_iter();
-        found.extend(complaints.map(|what| format!("{}: {what}", rule.expr)));
+        let problems = catalog.check_query(&rule.expr, "").into_iter();
+        all_problems.extend(problems.map(|problem| format!("{}: {problem}", rule.expr)));
     }
-    assert!(tried > 50, "the queries were not found");
-    assert!(found.is_empty(), "queries that can return nothing:\n{}", found.join("\n"));
+    assert!(queries > 50, "the queries were not found");
+    assert!(
+        all_problems.is_empty(),
+        "queries that can return nothing:\n{}",
+        all_problems.join("\n")
+    );
 }
 
 #[test]
-fn a_query_that_returns_nothing_is_seen() {
-    let known = Known::read();
+fn the_query_check_detects_each_kind_of_mistake() {
+    let catalog = Catalog::read();
     for (query, legend) in [
         ("paxos_has_laeder", ""),
         ("paxos_has_leader{verb=\"put\"}", ""),
@@ -204,53 +216,57 @@ fn a_query_that_returns_nothing_is_seen() {
         ("paxos_leader_changes_total", ""),
         ("rate(paxos_commit_seconds[5m])", "{{le}}"),
     ] {
-        assert_eq!(known.complaints(query, legend).len(), 1, "{query}");
+        assert_eq!(catalog.check_query(query, legend).len(), 1, "{query}");
     }
     let query = "sum by (verb, le) (rate(paxos_api_request_seconds_bucket{node=\"a\"}[5m]))";
-    assert_eq!(known.complaints(query, "{{verb}}"), [""; 0]);
+    assert_eq!(catalog.check_query(query, "{{verb}}"), [""; 0]);
 }
 
-/// Rules of Grafana's dashboard linter that fit here.
+/// Applies those rules of Grafana's dashboard linter that suit this project.
 #[test]
-fn panels_explain_themselves() {
+fn panels_have_descriptions_units_and_well_formed_queries() {
     let dashboards = dashboards();
-    let mut found = Vec::new();
-    for (called, panel) in panels(&dashboards) {
-        let mut demand = |holds: bool, what: &str| {
-            if !holds {
-                found.push(format!("{called}: {what}"));
+    let mut problems = Vec::new();
+    for (panel_name, panel) in panels(&dashboards) {
+        let mut require = |condition: bool, problem: &str| {
+            if !condition {
+                problems.push(format!("{panel_name}: {problem}"));
             }
         };
         let unit = panel["fieldConfig"]["defaults"]["unit"].as_str();
-        demand(!text(panel, "title").is_empty(), "has no title");
-        demand(text(panel, "description").contains("Normal: "), "does not say what is normal");
-        demand(unit.is_some_and(|unit| UNITS.contains(&unit)), "has no unit, or an unknown one");
-        let words = format!("{} {}", text(panel, "title"), text(panel, "description"));
-        demand(!words.contains("hundred"), "describes a percentile: write p99");
-        demand(!list(panel, "targets").is_empty(), "asks nothing");
+        require(!text(panel, "title").is_empty(), "has no title");
+        require(text(panel, "description").contains("Normal: "), "does not say what is normal");
+        require(unit.is_some_and(|unit| UNITS.contains(&unit)), "has no unit, or an unknown one");
+        let prose = format!("{} {}", text(panel, "title"), text(panel, "description"));
+        require(!prose.contains("hundred"), "describes a percentile: write p99");
+        require(!list(panel, "targets").is_empty(), "has no query");
         for target in list(panel, "targets") {
             let query = text(target, "expr");
-            demand(!text(target, "legendFormat").is_empty(), "has a series without a name");
-            demand(query.contains("cluster=\"$cluster\""), "mixes clusters");
-            for range in uses(query).selectors.into_iter().filter_map(|selector| selector.range) {
-                let fits = range == "$__rate_interval"
+            require(!text(target, "legendFormat").is_empty(), "has a series without a name");
+            require(query.contains("cluster=\"$cluster\""), "mixes clusters");
+            for range in promql::references(query)
+                .selectors
+                .into_iter()
+                .filter_map(|selector| selector.range)
+            {
+                let is_adaptive = range == "$__rate_interval"
                     || (range == "$__range" && query.contains("increase("));
-                demand(fits, "has a fixed range: use $__rate_interval");
+                require(is_adaptive, "has a fixed range: use $__rate_interval");
                 // Grafana's rate window is four times the min step. The default window of a minute
                 // holds only one sample at the default scrape interval of Prometheus.
-                let is_wide = range != "$__rate_interval" || target["interval"] == "30s";
-                demand(is_wide, "has a rate without the min step \"interval\": \"30s\"");
+                let has_min_step = range != "$__rate_interval" || target["interval"] == "30s";
+                require(has_min_step, "has a rate without the min step \"interval\": \"30s\"");
             }
         }
     }
-    assert!(found.is_empty(), "{}", found.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
 fn dashboards_work_with_any_data_source() {
     let mut uids = BTreeSet::new();
     for (name, dashboard) in dashboards() {
-        assert!(uids.insert(text(&dashboard, "uid").to_owned()), "{name} has the uid of another");
+        assert!(uids.insert(text(&dashboard, "uid").to_owned()), "{name} has a duplicate uid");
         assert!(!text(&dashboard, "description").is_empty(), "{name}");
         let variables = list(&dashboard["templating"], "list");
         let names: Vec<&str> = variables.iter().map(|variable| text(variable, "name")).collect();
@@ -258,8 +274,8 @@ fn dashboards_work_with_any_data_source() {
         assert_eq!(text(&variables[0], "type"), "datasource", "{name}");
         let panels = list(&dashboard, "panels");
         let targets = panels.iter().flat_map(|panel| list(panel, "targets"));
-        for user in variables[1..].iter().chain(panels).chain(targets) {
-            assert_eq!(text(&user["datasource"], "uid"), "${datasource}", "{name}: {user}");
+        for element in variables[1..].iter().chain(panels).chain(targets) {
+            assert_eq!(text(&element["datasource"], "uid"), "${datasource}", "{name}: {element}");
         }
         // Variables must refresh when the time range changes.
         assert!(variables[1..].iter().all(|variable| variable["refresh"] == 2), "{name}");
@@ -269,16 +285,21 @@ fn dashboards_work_with_any_data_source() {
 #[test]
 fn panels_do_not_overlap() {
     for (name, dashboard) in dashboards() {
-        let mut taken = BTreeMap::new();
+        let mut occupied = BTreeMap::new();
         let mut ids = BTreeSet::new();
         for panel in list(&dashboard, "panels") {
-            assert!(ids.insert(panel["id"].as_u64().expect("an id")), "{name}: {}", panel["id"]);
-            let place = |key: &str| panel["gridPos"][key].as_u64().expect("a place");
-            assert!(place("x") + place("w") <= 24, "{name}: {} is too wide", panel["title"]);
-            for x in place("x")..place("x") + place("w") {
-                for y in place("y")..place("y") + place("h") {
-                    let other = taken.insert((x, y), text(panel, "title"));
-                    assert_eq!(other, None, "{name}: {} lies on it", panel["title"]);
+            assert!(
+                ids.insert(panel["id"].as_u64().expect("a panel has an id")),
+                "{name}: {}",
+                panel["id"]
+            );
+            let grid = |key: &str| panel["gridPos"][key].as_u64().expect("a panel has a position");
+            // Grafana's grid has 24 columns.
+            assert!(grid("x") + grid("w") <= 24, "{name}: {} is too wide", panel["title"]);
+            for x in grid("x")..grid("x") + grid("w") {
+                for y in grid("y")..grid("y") + grid("h") {
+                    let other = occupied.insert((x, y), text(panel, "title"));
+                    assert_eq!(other, None, "{name}: {} overlaps another panel", panel["title"]);
                 }
             }
         }
@@ -292,7 +313,7 @@ fn every_alert_has_a_runbook_and_a_test() {
     let sections: BTreeSet<&str> = sections.collect();
     let alerts = alerts();
     let names: BTreeSet<&str> = alerts.keys().map(String::as_str).collect();
-    assert_eq!(sections, names, "{RUNBOOKS} has other sections than there are alerts");
+    assert_eq!(sections, names, "{RUNBOOKS} must have one section for each alert");
     let tests = read(RULE_TESTS);
     for (name, rule) in &alerts {
         let severity = rule.labels.get("severity").map(String::as_str);
@@ -317,18 +338,22 @@ fn every_recording_rule_is_used() {
 }
 
 #[test]
-fn pages_name_dashboards_and_metrics_that_exist() {
+fn the_manual_mentions_only_dashboards_and_metrics_that_exist() {
     let (metrics, dashboards) = (metrics(), dashboards());
-    let titles: BTreeSet<&str> = dashboards.iter().map(|(_, one)| text(one, "title")).collect();
+    let titles: BTreeSet<&str> =
+        dashboards.iter().map(|(_, dashboard)| text(dashboard, "title")).collect();
     let variables = read("docs/reference/inventory.md");
-    let mut seen = 0;
+    let mut mentions = 0;
     for page in [RUNBOOKS, "docs/run/monitoring.md", "docs/reference/health.md"] {
         let content = read(page);
+        // The manual writes the titles of dashboards in italics, as in `*Paxos: …*`.
         for (at, _) in content.match_indices("*Paxos: ") {
             let title = content[at + 1..].split('*').next().unwrap_or_default();
             assert!(titles.contains(title), "{page}: there is no dashboard {title}");
-            seen += 1;
+            mentions += 1;
         }
+        // Code spans that start with `paxos_` are metrics, unless they are variables of an
+        // inventory.
         for span in content.split('`').skip(1).step_by(2) {
             let name = span.split('{').next().unwrap_or_default();
             let is_name = name.starts_with("paxos_")
@@ -338,12 +363,12 @@ fn pages_name_dashboards_and_metrics_that_exist() {
             }
         }
     }
-    assert!(seen > 5, "the pages name no dashboards");
+    assert!(mentions > 5, "the pages mention no dashboards");
 }
 
 /// The manifest wraps the same rules in a `PrometheusRule` for the Prometheus Operator.
 #[test]
-fn the_manifest_has_the_same_rules() {
+fn the_operator_manifest_has_the_same_rules() {
     let rules = read(RULES);
     let (_, groups) = rules.split_once("\ngroups:\n").expect("the rules have groups");
     let mut manifest = String::from(
@@ -358,5 +383,5 @@ fn the_manifest_has_the_same_rules() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(root().join(MANIFEST), &manifest).expect("the manifest can be written");
     }
-    assert!(read(MANIFEST) == manifest, "set UPDATE_GOLDEN=1 to write {MANIFEST} anew");
+    assert!(read(MANIFEST) == manifest, "set UPDATE_GOLDEN=1 to regenerate {MANIFEST}");
 }

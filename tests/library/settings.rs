@@ -1,17 +1,17 @@
 //! Tests loading a node's settings from files and the environment, including the error messages.
 
-use paxos_ssh::config::autopilot::AutopilotMode;
+use paxos_ssh::config::autopilot::{AutopilotMode, AutopilotSettings};
 use paxos_ssh::config::{
     DEFINITIONS, Environment, Loaded, PeerHint, Settings, SettingsError, Source, definitions,
 };
 use std::path::Path;
 use std::time::Duration;
 
-/// The required settings.
-const NEEDED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:7101']\ndata_dir: /d\n";
+/// A minimal valid file. It has five lines, so the first line that a test appends is line 6.
+const REQUIRED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:7101']\ndata_dir: /d\n";
 
-/// One file for three pods.
-const SHARED: &str = "\
+/// A file that three nodes share, as the pods of a StatefulSet do.
+const SHARED_FILE: &str = "\
 cluster: c
 listen: ['0.0.0.0:7022']
 http: 0.0.0.0:7023
@@ -22,12 +22,14 @@ members:
 - {name: paxos-2, id: 3, address: 'paxos-2.paxos:7022'}
 ";
 
+/// Builds an environment with this host name. The variable names get the prefix `PAXOS_CFG__`.
 fn environment(variables: &[(&str, &str)], host: &str) -> Environment {
     let pair = |(name, value): &(&str, &str)| (format!("PAXOS_CFG__{name}"), value.to_string());
     let variables = variables.iter().map(pair).collect();
     Environment { variables, host: Some(host.to_owned()), ..Environment::default() }
 }
 
+/// Parses a settings file. Errors refer to the file as `f`, and each takes one line.
 fn parse_in(text: &str, environment: &Environment) -> Result<Loaded, String> {
     Loaded::parse(text.as_bytes(), environment).map_err(|problems| {
         let shown = problems.iter().map(|problem| problem.within(Path::new("f")));
@@ -39,13 +41,13 @@ fn parse(text: &str) -> Result<Settings, String> {
     parse_in(text, &environment(&[], "elsewhere")).map(|loaded| loaded.settings)
 }
 
-/// Returns the error for a file with the required settings followed by `more`.
-fn refusal(more: &str) -> String {
-    parse(&format!("{NEEDED}{more}")).expect_err(more)
+/// Returns the error for a file with the required settings followed by `extra`.
+fn error_for(extra: &str) -> String {
+    parse(&format!("{REQUIRED}{extra}")).expect_err(extra)
 }
 
 #[test]
-fn a_file_of_the_first_release_loads() {
+fn a_file_from_the_first_release_loads() {
     let settings = parse(include_str!("first_release/config.yaml")).unwrap();
     assert_eq!((settings.cluster.as_str(), settings.node.as_str()), ("first", "node1"));
     assert_eq!((settings.id, &settings.listen[..]), (1, &["127.0.0.1:7101".to_owned()][..]));
@@ -64,35 +66,38 @@ fn a_file_of_the_first_release_loads() {
 }
 
 #[test]
-fn one_file_serves_all_nodes_and_each_finds_itself() {
-    let of = |variables: &[(&str, &str)], host: &str| {
-        parse_in(SHARED, &environment(variables, host)).map(|loaded| loaded.settings)
+fn each_node_finds_its_entry_in_a_shared_file_by_name() {
+    let load = |variables: &[(&str, &str)], host: &str| {
+        parse_in(SHARED_FILE, &environment(variables, host)).map(|loaded| loaded.settings)
     };
     for (variables, host, id) in [
         (&[][..], "paxos-1", 2),
         (&[], "paxos-2.paxos.default.svc.cluster.local", 3),
         (&[("NODE", "paxos-0")], "paxos-1", 1),
     ] {
-        let settings = of(variables, host).unwrap();
+        let settings = load(variables, host).unwrap();
         assert_eq!((settings.id, settings.node), (id, format!("paxos-{}", id - 1)));
         let peers: Vec<u64> = settings.peers.iter().map(|peer| peer.id).collect();
         assert_eq!(peers, [1, 2, 3].into_iter().filter(|peer| *peer != id).collect::<Vec<_>>());
     }
-    let error = of(&[], "laptop").unwrap_err();
+    let error = load(&[], "laptop").unwrap_err();
     assert!(error.contains("no member is called \"laptop\" (this host's name)"), "{error}");
     assert!(error.contains("the members are paxos-0, paxos-1, paxos-2"), "{error}");
-    let other = of(&[("ID", "3")], "paxos-0").unwrap_err();
+    let other = load(&[("ID", "3")], "paxos-0").unwrap_err();
     assert!(other.contains("id is 3, but members has paxos-0 with id 1"), "{other}");
     for variable in ["ID", "NODE"] {
-        let odd = of(&[(variable, "?")], "paxos-0").unwrap_err();
-        assert_eq!(odd.lines().count(), 1, "one mistake is told once: {odd}");
+        let invalid = load(&[(variable, "?")], "paxos-0").unwrap_err();
+        assert_eq!(invalid.lines().count(), 1, "the mistake is reported once: {invalid}");
     }
-    let anywhere = parse_in(SHARED, &Environment::default());
-    assert!(anywhere.is_ok(), "a file can be judged on a host that is in none: {anywhere:?}");
+    let without_host = parse_in(SHARED_FILE, &Environment::default());
+    assert!(
+        without_host.is_ok(),
+        "the file can be validated without a host name: {without_host:?}"
+    );
 }
 
 #[test]
-fn the_environment_overrules_the_file() {
+fn environment_variables_override_the_file() {
     let variables = [
         ("ELECTION_TIMEOUT__MIN", "1s"),
         ("SSH__DIAL_TIMEOUT", "2s"),
@@ -100,7 +105,7 @@ fn the_environment_overrules_the_file() {
         ("PEERS", "[{name: n2, id: 2, address: 'h:1'}]"),
         ("LOG_LEVEL", ""),
     ];
-    let file = format!("{NEEDED}ssh:\n  dial_timeout: 3s\nlog_level: warn\n");
+    let file = format!("{REQUIRED}ssh:\n  dial_timeout: 3s\nlog_level: warn\n");
     let loaded = parse_in(&file, &environment(&variables, "h")).unwrap();
     let settings = &loaded.settings;
     assert_eq!(settings.election_timeout.min, Duration::from_secs(1));
@@ -111,7 +116,11 @@ fn the_environment_overrules_the_file() {
     assert_eq!(source("ssh.dial_timeout"), Source::Environment);
     assert_eq!(source("log_level"), Source::File);
     assert_eq!(source("connections_max"), Source::Default);
-    let error = parse_in(NEEDED, &environment(&[("LOGLEVEL", "warn")], "h")).unwrap_err();
+}
+
+#[test]
+fn an_unknown_variable_is_an_error_with_a_suggestion() {
+    let error = parse_in(REQUIRED, &environment(&[("LOGLEVEL", "warn")], "h")).unwrap_err();
     assert_eq!(
         error,
         "the variable PAXOS_CFG__LOGLEVEL: unknown setting \"loglevel\"; did you mean \
@@ -120,8 +129,8 @@ fn the_environment_overrules_the_file() {
 }
 
 #[test]
-fn mistakes_are_named_with_their_line_and_what_is_meant() {
-    for (more, part) in [
+fn errors_give_the_line_and_suggest_a_correction() {
+    for (extra, expected) in [
         ("lisen: []", "f:6: unknown setting \"lisen\"; did you mean listen?"),
         ("dial_timeout: 5s", "did you mean ssh.dial_timeout?"),
         ("Log-Level: info", "did you mean log_level?"),
@@ -146,16 +155,16 @@ fn mistakes_are_named_with_their_line_and_what_is_meant() {
         ("keys_dir: ${HOME}/keys", "templates are not expanded here"),
         ("```", "Markdown code fence"),
     ] {
-        let error = refusal(more);
-        assert!(error.contains(part), "{more}: {error}");
+        let error = error_for(extra);
+        assert!(error.contains(expected), "{extra}: {error}");
     }
-    let all = refusal("lisen: []\nhttp: x\n");
+    let all = error_for("lisen: []\nhttp: x\n");
     assert_eq!(all.lines().count(), 2, "{all}");
 }
 
 #[test]
 fn missing_settings_and_files_of_another_kind_are_reported() {
-    for (text, part) in [
+    for (text, expected) in [
         ("", "f: the file is empty or incomplete"),
         ("# cluster: c\n", "the file is empty"),
         ("cluster: c\n", "f: listen is missing: expected a list of HOST:PORT"),
@@ -165,32 +174,34 @@ fn missing_settings_and_files_of_another_kind_are_reported() {
         ("apiVersion: v1\nkind: ConfigMap\n", "this is a Kubernetes manifest"),
     ] {
         let error = parse(text).expect_err(text);
-        assert!(error.contains(part), "{text}: {error}");
+        assert!(error.contains(expected), "{text}: {error}");
     }
 }
 
 #[test]
-fn people_may_write_values_in_their_way() {
-    let same = parse(&format!("{NEEDED}ssh: {{send_queue: 64MiB}}\n")).unwrap();
+fn a_value_may_be_written_in_several_forms() {
+    let expected_settings = parse(&format!("{REQUIRED}ssh: {{send_queue: 64MiB}}\n")).unwrap();
     for text in [
         "ssh:\n  send_queue: '64 MiB'\n",
         "ssh.send_queue: 64Mi\n",
         "ssh:\n    send_queue: 67108864\nquorum:\n  # phase1: 2\n",
     ] {
-        assert_eq!(parse(&format!("{NEEDED}{text}")).as_ref(), Ok(&same), "{text}");
+        assert_eq!(parse(&format!("{REQUIRED}{text}")).as_ref(), Ok(&expected_settings), "{text}");
     }
     // Helm renders `1000000` as `1e+06`, and `off` as `false`.
-    let helm = parse(&format!("{NEEDED}connections_max: 1e+06\nhttp: false\n")).unwrap();
+    let helm = parse(&format!("{REQUIRED}connections_max: 1e+06\nhttp: false\n")).unwrap();
     assert_eq!((helm.connections_max, helm.http), (1_000_000, None));
-    let named = parse(&NEEDED.replace("/d", "/srv/l’archive")).unwrap();
-    assert_eq!(named.data_dir, Path::new("/srv/l’archive"));
+    let with_apostrophe = parse(&REQUIRED.replace("/d", "/srv/l’archive")).unwrap();
+    assert_eq!(with_apostrophe.data_dir, Path::new("/srv/l’archive"));
 }
 
 #[test]
-fn http_is_served_on_this_machine_and_apart_from_other_nodes() {
+fn the_default_http_address_is_on_loopback_and_avoids_the_ports_of_other_nodes() {
     for (listen, expected) in [
         ("['0.0.0.0:7022', '[::]:7022']", "127.0.0.1:7023"),
         ("['10.0.0.1:7022']", "127.0.0.1:7023"),
+        // Nodes that listen only on loopback probably share a machine, so their HTTP port is 1000
+        // away from their SSH port.
         ("['127.0.0.1:7024']", "127.0.0.1:8024"),
         ("['127.0.1.1:7024', '0.0.0.0:7024']", "127.0.0.1:7023"),
         ("['127.0.0.1:65000']", "127.0.0.1:64000"),
@@ -206,7 +217,7 @@ fn http_is_served_on_this_machine_and_apart_from_other_nodes() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn the_error_for_an_unreadable_file_includes_its_path() {
     let error = Settings::load(Path::new("no/such/config.yaml")).unwrap_err();
     assert!(matches!(error, SettingsError::Read { .. }));
     assert!(error.to_string().contains("no/such/config.yaml"), "{error}");
@@ -215,13 +226,14 @@ fn a_file_that_cannot_be_read_is_named() {
 /// The values that `paxos config show` prints are valid in a settings file, except for lists of
 /// nodes.
 #[test]
-fn values_that_are_shown_can_be_written() {
+fn printed_values_are_valid_in_a_settings_file() {
     let mut settings = Settings::default();
-    let mut text = NEEDED.to_owned();
+    let mut text = REQUIRED.to_owned();
     for definition in DEFINITIONS {
         let value = definition.kind.show(&mut settings);
         let key = definition.key;
-        if !NEEDED.contains(&format!("{key}:")) && !value.is_empty() && !key.starts_with("quorum") {
+        if !REQUIRED.contains(&format!("{key}:")) && !value.is_empty() && !key.starts_with("quorum")
+        {
             text.push_str(&format!("{key}: {value}\n"));
         }
     }
@@ -229,12 +241,23 @@ fn values_that_are_shown_can_be_written() {
     assert_eq!((read.ssh, read.log_segment), (settings.ssh, settings.log_segment));
 }
 
+/// Returns the autopilot's settings for a file with the required settings followed by `extra`.
+fn autopilot_for(extra: &str) -> Result<AutopilotSettings, String> {
+    parse(&format!("{REQUIRED}{extra}\n")).map(|settings| settings.autopilot)
+}
+
 #[test]
-fn the_autopilot_is_off_unless_it_is_told_otherwise() {
-    let of = |more: &str| parse(&format!("{NEEDED}{more}\n")).map(|settings| settings.autopilot);
-    let usual = of("").unwrap();
-    assert_eq!((usual.mode, usual.dead_after), (AutopilotMode::Off, Duration::from_secs(600)));
-    assert!(usual.zones.is_empty());
+fn the_autopilot_is_off_by_default() {
+    let defaults = autopilot_for("").unwrap();
+    assert_eq!(
+        (defaults.mode, defaults.dead_after),
+        (AutopilotMode::Off, Duration::from_secs(600))
+    );
+    assert!(defaults.zones.is_empty());
+}
+
+#[test]
+fn the_autopilot_mode_may_be_a_word_or_a_boolean() {
     // Helm and YAML 1.1 turn `on` and `off` into booleans, so those are accepted too.
     for (text, mode) in [
         ("off", AutopilotMode::Off),
@@ -243,18 +266,31 @@ fn the_autopilot_is_off_unless_it_is_told_otherwise() {
         ("on", AutopilotMode::On),
         ("true", AutopilotMode::On),
     ] {
-        assert_eq!(of(&format!("autopilot: {{mode: {text}}}")).unwrap().mode, mode, "{text}");
+        assert_eq!(
+            autopilot_for(&format!("autopilot: {{mode: {text}}}")).unwrap().mode,
+            mode,
+            "{text}"
+        );
     }
+}
+
+#[test]
+fn autopilot_zones_may_be_a_list_a_string_or_a_variable() {
     let zones = "autopilot:\n  dead_after: 2s\n  zones: [n1=north, n2 = far east]\n";
-    let listed = of(zones).unwrap();
+    let listed = autopilot_for(zones).unwrap();
     assert_eq!(listed.dead_after, Duration::from_secs(2));
     assert_eq!((&*listed.zones["n1"], &*listed.zones["n2"]), ("north", "far east"));
-    let text = of("autopilot.dead_after: 2s\nautopilot.zones: n1=north, n2=far east").unwrap();
-    assert_eq!(text, listed, "one text may hold all zones");
+    let text =
+        autopilot_for("autopilot.dead_after: 2s\nautopilot.zones: n1=north, n2=far east").unwrap();
+    assert_eq!(text, listed, "one string may list all zones");
     let variables = environment(&[("AUTOPILOT__ZONES", "n1=north,n2=far east")], "h");
-    let variable = parse_in(&format!("{NEEDED}autopilot.dead_after: 2s\n"), &variables).unwrap();
+    let variable = parse_in(&format!("{REQUIRED}autopilot.dead_after: 2s\n"), &variables).unwrap();
     assert_eq!(variable.settings.autopilot, listed);
-    for (more, part) in [
+}
+
+#[test]
+fn invalid_autopilot_settings_are_rejected() {
+    for (extra, expected) in [
         ("mode: maybe", "must be off, dry_run or on"),
         ("dead_after: 10", "without a unit"),
         ("dead_after: 100ms", "from 1s to 7days"),
@@ -263,7 +299,7 @@ fn the_autopilot_is_off_unless_it_is_told_otherwise() {
         ("zones: [n1=, n2=b]", "must be a list of NODE=ZONE"),
         ("zones: [n1=a, n1=b]", "has n1 twice"),
     ] {
-        let error = refusal(&format!("autopilot: {{{more}}}"));
-        assert!(error.contains(part), "{more}: {error}");
+        let error = error_for(&format!("autopilot: {{{extra}}}"));
+        assert!(error.contains(expected), "{extra}: {error}");
     }
 }

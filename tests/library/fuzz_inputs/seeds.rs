@@ -50,9 +50,12 @@ fn with_prefix(prefix: &[u8], bytes: &[u8]) -> Vec<u8> {
     [prefix, bytes].concat()
 }
 
+/// Returns inputs for `fuzz/checks/certificate.rs`. The first byte selects what is tested: `r` is a
+/// raw certificate, `b` a trust bundle, `e` a list of edits to a valid certificate, `d` a validity
+/// date and source address, and `p` a line with users, permissions or addresses.
 fn certificates() -> Vec<Vec<u8>> {
-    let made = certificate::certificates();
-    let mut inputs: Vec<_> = made.iter().map(|bytes| with_prefix(b"r", bytes)).collect();
+    let encoded = certificate::certificates();
+    let mut inputs: Vec<_> = encoded.iter().map(|bytes| with_prefix(b"r", bytes)).collect();
     inputs.push(with_prefix(b"b", certificate::signed_bundle().as_bytes()));
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIMr8mCnMZ8iqP8V5FUoNcRk1eLwLGFfHwqFyW5KJj5pQ";
     inputs.extend([
@@ -72,6 +75,8 @@ fn certificates() -> Vec<Vec<u8>> {
     inputs
 }
 
+/// Returns inputs for `fuzz/checks/frame.rs`: a prefix that selects how the stream is split into
+/// chunks, followed by a valid, truncated or malformed stream.
 fn frames() -> Vec<Vec<u8>> {
     let hello = Hello {
         protocol: (1, 1),
@@ -118,6 +123,7 @@ fn gossip() -> Vec<Vec<u8>> {
     messages.iter().map(|message| encode_gossip(message).to_vec()).collect()
 }
 
+/// Command lines, and lines of a batch.
 const GRAMMAR: &[&str] = &[
     "paxos status",
     "paxos put --if-absent --request-id r1 -- k 'two words'",
@@ -157,6 +163,7 @@ const GRAMMAR: &[&str] = &[
     "paxos snapshot save backups/ --keep 3",
 ];
 
+/// Request targets, optionally followed by the values of request headers, one per line.
 const HTTP: &[&str] = &[
     "/v1/kv/a%2Fb//../%FF?consistency=local&timeout=500ms",
     "/v1/kv/k?revision=7&timeout=2",
@@ -168,6 +175,7 @@ const HTTP: &[&str] = &[
     "/readyz?verbose",
 ];
 
+/// Valid and invalid inventories. A line `#file NAME` starts a variable file.
 const INVENTORIES: &[&str] = &[
     "all:\n  vars: {paxos_cluster: c, ansible_connection: local}\n  hosts:\n    n[1:3]:\n    n1: \
      {paxos_id: 1, paxos_port: 7101}\n    n2: {paxos_id: 2, paxos_port: 7102}\n    n3: {paxos_id: \
@@ -188,26 +196,27 @@ const INVENTORIES: &[&str] = &[
 /// Returns scenarios in the format of `fuzz/checks/log_recovery.rs`: the kind of scenario, the
 /// records of each write, how the last write is torn, and any further damage.
 fn logs() -> Vec<Vec<u8>> {
-    // Genesis and a vote; a learned value, and both are chosen.
-    let story: &[u8] = b"\0\x01\x01\x01\x01\x05\x02\x03abc\x01\x02\x02\0\x02\x03xyz\x03";
-    let told = |rest: &[u8]| [story, rest].concat();
+    // The first write has the genesis and a vote. The second has a learned value, and marks both
+    // slots as chosen.
+    let two_writes: &[u8] = b"\0\x01\x01\x01\x01\x05\x02\x03abc\x01\x02\x02\0\x02\x03xyz\x03";
+    let after_two_writes = |rest: &[u8]| [two_writes, rest].concat();
     let large = [b"\0\x06\x06\x01\x01\x01\x05\x07\xff".as_slice(), &[7; 255]].concat();
     let segments = large.repeat(3).into_iter().filter(|byte| *byte != 0);
     vec![
         // The process restarts and continues writing.
-        told(b"\x10\x02\0\x07\x01\0\x01\0\x01\x04\x02\0"),
+        after_two_writes(b"\x10\x02\0\x07\x01\0\x01\0\x01\x04\x02\0"),
         // The last write is torn at a byte, not at all, or by sectors.
-        told(b"\0\x01\0\x28"),
-        told(b"\0\x01\xff\xff"),
+        after_two_writes(b"\0\x01\0\x28"),
+        after_two_writes(b"\0\x01\xff\xff"),
         [&large[..], b"\0\x02\x55\x55"].concat(),
         // A bit is flipped in the first write, in the last write, or after the last write.
-        told(b"\0\0\0\0\x10\x24\x01"),
-        told(b"\0\0\0\0\x11\x04\x01"),
-        told(b"\0\0\0\0\x1f\0\x01"),
+        after_two_writes(b"\0\0\0\0\x10\x24\x01"),
+        after_two_writes(b"\0\0\0\0\x11\x04\x01"),
+        after_two_writes(b"\0\0\0\0\x1f\0\x01"),
         // A file is truncated, deleted, or partly zeroed.
-        told(b"\0\0\0\x04\x10\x20"),
-        told(b"\0\0\0\x05\0\0"),
-        told(b"\0\0\0\x07\x10\0\0\x80"),
+        after_two_writes(b"\0\0\0\x04\x10\x20"),
+        after_two_writes(b"\0\0\0\x05\0\0"),
+        after_two_writes(b"\0\0\0\x07\x10\0\0\x80"),
         // Several segments, two of which are swapped.
         [&[0], &segments.collect::<Vec<u8>>()[..], b"\0\0\0\x06\0\x01"].concat(),
         // Raw segments with consistent, contradictory or invalid records, or with false block
@@ -222,6 +231,8 @@ fn logs() -> Vec<Vec<u8>> {
     ]
 }
 
+/// Files that are read at startup. The first letter selects the parser: `s` for the settings of a
+/// node, `g` for a genesis file, `c` for the state of `paxos-ctl`, and `h` for an `ssh_config`.
 const SETTINGS: &[&str] = &[
     "scluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:7101']\ndata_dir: /d\nkeys_dir: /k\npeers:\n\
      - {name: n2, id: 2, address: 'h:1'}\nelection_timeout: {min: 250ms, max: 5s}\n",

@@ -46,38 +46,54 @@ const FOREIGN_LABELS: [&str; 3] =
 /// Kubernetes' limit for the name of a port.
 const PORT_NAME_CHARS_MAX: usize = 15;
 
-/// Lists what is wrong in the objects.
+/// A rule returns one message for each violation in the objects.
 type Rule = fn(&[Value]) -> Vec<String>;
 
-pub const RULES: &[Rule] =
-    &[kinds, enums, names, selectors, ports, references, hardening, rights, probes, members];
+pub const RULES: &[Rule] = &[
+    check_kinds,
+    check_enums,
+    check_names,
+    check_selectors,
+    check_ports,
+    check_references,
+    check_hardening,
+    check_rbac,
+    check_probes,
+    check_members,
+];
 
-/// Calls `see` with the parent key, key and value of every field in a tree.
-fn walk<'v>(value: &'v Value, within: &str, see: &mut dyn FnMut(&str, &str, &'v Value)) {
+/// Calls `visit` with the parent key, key and value of every field in a tree.
+fn walk<'value>(
+    value: &'value Value,
+    parent_key: &str,
+    visit: &mut dyn FnMut(&str, &str, &'value Value),
+) {
     match value {
-        Value::Array(items) => items.iter().for_each(|item| walk(item, within, see)),
+        Value::Array(items) => items.iter().for_each(|item| walk(item, parent_key, visit)),
         Value::Object(fields) => {
             for (key, field) in fields {
-                see(within, key, field);
-                walk(field, key, see);
+                visit(parent_key, key, field);
+                walk(field, key, visit);
             }
         }
         _ => {}
     }
 }
 
-/// All fields with this key.
-pub fn all<'v>(value: &'v Value, wanted: &str) -> Vec<&'v Value> {
-    let mut found = Vec::new();
-    walk(value, "", &mut |_, key, field| found.extend((key == wanted).then_some(field)));
-    found
+/// Returns the values of all fields with this name, at any depth.
+fn fields_named<'value>(value: &'value Value, name: &str) -> Vec<&'value Value> {
+    let mut matches = Vec::new();
+    walk(value, "", &mut |_, key, field| matches.extend((key == name).then_some(field)));
+    matches
 }
 
-pub fn text<'v>(value: &'v Value, path: &str) -> &'v str {
+/// Returns the string at a JSON pointer, or an empty string.
+pub fn text<'value>(value: &'value Value, path: &str) -> &'value str {
     value.pointer(path).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn items<'v>(value: &'v Value, key: &str) -> impl Iterator<Item = &'v Value> {
+/// Iterates over the array in a field. A missing field counts as empty.
+fn items<'value>(value: &'value Value, key: &str) -> impl Iterator<Item = &'value Value> {
     value[key].as_array().into_iter().flatten()
 }
 
@@ -86,7 +102,10 @@ fn title(object: &Value) -> String {
     format!("{} {}", text(object, "/kind"), text(object, "/metadata/name"))
 }
 
-fn of_kind<'v>(objects: &'v [Value], kind: &'v str) -> impl Iterator<Item = &'v Value> {
+fn of_kind<'value>(
+    objects: &'value [Value],
+    kind: &'value str,
+) -> impl Iterator<Item = &'value Value> {
     objects.iter().filter(move |object| text(object, "/kind") == kind)
 }
 
@@ -104,22 +123,24 @@ pub fn containers(template: &Value) -> impl Iterator<Item = &Value> {
     items(spec, "initContainers").chain(items(spec, "containers"))
 }
 
-fn kinds(objects: &[Value]) -> Vec<String> {
+fn check_kinds(objects: &[Value]) -> Vec<String> {
     let kind =
         |object: &Value| format!("{} {}", text(object, "/apiVersion"), text(object, "/kind"));
     let unknown = objects.iter().map(kind).filter(|kind| !KINDS.contains(&kind.as_str()));
-    unknown.map(|kind| format!("{kind} is none of the known kinds")).collect()
+    unknown.map(|kind| format!("{kind} is not a known kind")).collect()
 }
 
-fn enums(objects: &[Value]) -> Vec<String> {
+fn check_enums(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for object in objects {
-        walk(object, "", &mut |within, key, field| {
-            let qualified = format!("{within}.{key}");
+        walk(object, "", &mut |parent_key, key, field| {
+            let qualified = format!("{parent_key}.{key}");
             let known = ENUMS.iter().find(|(name, _)| *name == key || *name == qualified);
             let Some((_, allowed)) = known else { return };
             let values = field.as_array().map_or(std::slice::from_ref(field), Vec::as_slice);
-            for value in values.iter().filter(|v| !allowed.contains(&v.as_str().unwrap_or("?"))) {
+            for value in
+                values.iter().filter(|value| !allowed.contains(&value.as_str().unwrap_or("?")))
+            {
                 findings.push(format!("{}: {key} is {value}, not {allowed:?}", title(object)));
             }
         });
@@ -127,20 +148,21 @@ fn enums(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-fn is_label(name: &str) -> bool {
-    let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+fn is_dns_label(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=63).contains(&name.len())
-        && name.bytes().all(is_inner)
+        && name.bytes().all(is_allowed)
         && !name.starts_with('-')
         && !name.ends_with('-')
 }
 
-fn names(objects: &[Value]) -> Vec<String> {
+/// Checks that names are valid and unique, and that each object has the standard labels.
+fn check_names(objects: &[Value]) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut findings = Vec::new();
     for object in objects {
-        if !is_label(text(object, "/metadata/name")) || !seen.insert(title(object)) {
-            findings.push(format!("{}: the name is no DNS label, or there twice", title(object)));
+        if !is_dns_label(text(object, "/metadata/name")) || !seen.insert(title(object)) {
+            findings.push(format!("{}: the name is not a unique DNS label", title(object)));
         }
         let labels = &object["metadata"]["labels"];
         for label in ["app.kubernetes.io/name", "app.kubernetes.io/instance"] {
@@ -153,25 +175,25 @@ fn names(objects: &[Value]) -> Vec<String> {
 }
 
 /// Checks that every selector matches a pod.
-fn selectors(objects: &[Value]) -> Vec<String> {
+fn check_selectors(objects: &[Value]) -> Vec<String> {
     let labels: Vec<&Value> = pods(objects).map(|(_, pod)| &pod["metadata"]["labels"]).collect();
-    let is_ours = |selector: &Map<String, Value>| {
+    let matches_a_pod = |selector: &Map<String, Value>| {
         labels.iter().any(|labels| selector.iter().all(|(key, value)| labels[key] == *value))
     };
     let mut findings = Vec::new();
     for object in objects {
-        let mut wanted = all(object, "matchLabels");
+        let mut selectors = fields_named(object, "matchLabels");
         if text(object, "/kind") == "Service" {
-            wanted.push(&object["spec"]["selector"]);
+            selectors.push(&object["spec"]["selector"]);
         }
-        for selector in wanted {
+        for selector in selectors {
             let Some(selector) = selector.as_object().filter(|selector| !selector.is_empty())
             else {
                 findings.push(format!("{}: a selector is empty", title(object)));
                 continue;
             };
             let is_foreign = selector.keys().all(|key| FOREIGN_LABELS.contains(&key.as_str()));
-            if !is_foreign && !is_ours(selector) {
+            if !is_foreign && !matches_a_pod(selector) {
                 findings.push(format!("{}: no pod has {selector:?}", title(object)));
             }
         }
@@ -180,44 +202,48 @@ fn selectors(objects: &[Value]) -> Vec<String> {
         let (labels, selector) = (&template["metadata"]["labels"], &object["spec"]["selector"]);
         let mut selector = selector["matchLabels"].as_object().into_iter().flatten();
         if !selector.all(|(key, value)| labels[key] == *value) {
-            findings.push(format!("{}: it does not select its own pods", title(object)));
+            findings.push(format!("{}: the selector does not match its own pods", title(object)));
         }
     }
     findings
 }
 
-/// Ports are named once and referred to by name.
-fn ports(objects: &[Value]) -> Vec<String> {
-    let mut known = BTreeSet::new();
+/// Checks that each container port has a unique name, and that other objects refer to ports by
+/// name.
+fn check_ports(objects: &[Value]) -> Vec<String> {
+    let mut port_names = BTreeSet::new();
     let mut findings = Vec::new();
     for (object, template) in pods(objects) {
-        let of_pod: Vec<&Value> = containers(template).flat_map(|c| items(c, "ports")).collect();
-        let names: BTreeSet<&str> = of_pod.iter().map(|port| text(port, "/name")).collect();
+        let pod_ports: Vec<&Value> =
+            containers(template).flat_map(|container| items(container, "ports")).collect();
+        let names: BTreeSet<&str> = pod_ports.iter().map(|port| text(port, "/name")).collect();
         let numbers: BTreeSet<String> =
-            of_pod.iter().map(|port| port["containerPort"].to_string()).collect();
-        let is_name = |name: &&str| is_label(name) && name.len() <= PORT_NAME_CHARS_MAX;
-        if names.len() < of_pod.len() || numbers.len() < of_pod.len() || !names.iter().all(is_name)
+            pod_ports.iter().map(|port| port["containerPort"].to_string()).collect();
+        let is_valid_name = |name: &&str| is_dns_label(name) && name.len() <= PORT_NAME_CHARS_MAX;
+        if names.len() < pod_ports.len()
+            || numbers.len() < pod_ports.len()
+            || !names.iter().all(is_valid_name)
         {
-            findings.push(format!("{}: ports without a name of their own", title(object)));
+            findings.push(format!("{}: ports lack unique names or numbers", title(object)));
         }
-        let http = of_pod.iter().find(|port| port["name"] == "http");
+        let http = pod_ports.iter().find(|port| port["name"] == "http");
         let http = http.map(|port| port["containerPort"].to_string()).unwrap_or_default();
         let scraped = text(template, "/metadata/annotations/prometheus.io~1port");
         if !scraped.is_empty() && http != scraped {
             findings.push(format!("{}: port {scraped} is scraped, not {http}", title(object)));
         }
-        known.extend(names);
+        port_names.extend(names);
     }
     for object in objects {
         let kind = text(object, "/kind");
         let fields = match kind {
-            "Service" => all(object, "targetPort"),
-            "NetworkPolicy" | "PodMonitor" => all(object, "port"),
-            _ => all(object, "httpGet").into_iter().map(|probe| &probe["port"]).collect(),
+            "Service" => fields_named(object, "targetPort"),
+            "NetworkPolicy" | "PodMonitor" => fields_named(object, "port"),
+            _ => fields_named(object, "httpGet").into_iter().map(|probe| &probe["port"]).collect(),
         };
         for port in fields {
             let is_dns = kind == "NetworkPolicy" && *port == 53;
-            if !is_dns && !port.as_str().is_some_and(|name| known.contains(name)) {
+            if !is_dns && !port.as_str().is_some_and(|name| port_names.contains(name)) {
                 findings.push(format!("{}: no container has port {port}", title(object)));
             }
         }
@@ -226,23 +252,27 @@ fn ports(objects: &[Value]) -> Vec<String> {
 }
 
 /// Checks that the objects a pod refers to exist. Secrets are exempt, because users create them.
-fn references(objects: &[Value]) -> Vec<String> {
-    let is_there = |kind: &str, name: &str| {
-        objects.iter().any(|o| text(o, "/kind") == kind && text(o, "/metadata/name") == name)
+fn check_references(objects: &[Value]) -> Vec<String> {
+    let exists = |kind: &str, name: &str| {
+        objects
+            .iter()
+            .any(|object| text(object, "/kind") == kind && text(object, "/metadata/name") == name)
     };
     let mut findings = Vec::new();
     for (object, template) in pods(objects) {
         let spec = &template["spec"];
-        let mut wanted = vec![("ServiceAccount", text(spec, "/serviceAccountName"))];
+        let mut references = vec![("ServiceAccount", text(spec, "/serviceAccountName"))];
         // Kubernetes creates the `default` service account in every namespace.
-        wanted.retain(|(_, name)| *name != "default");
+        references.retain(|(_, name)| *name != "default");
         if text(object, "/kind") == "StatefulSet" {
-            wanted.push(("Service", text(object, "/spec/serviceName")));
+            references.push(("Service", text(object, "/spec/serviceName")));
         }
-        wanted.extend(all(spec, "configMap").iter().map(|map| ("ConfigMap", text(map, "/name"))));
-        let claims = all(spec, "claimName").into_iter().filter_map(Value::as_str);
-        wanted.extend(claims.map(|name| ("PersistentVolumeClaim", name)));
-        for (kind, name) in wanted.into_iter().filter(|(kind, name)| !is_there(kind, name)) {
+        references.extend(
+            fields_named(spec, "configMap").iter().map(|map| ("ConfigMap", text(map, "/name"))),
+        );
+        let claims = fields_named(spec, "claimName").into_iter().filter_map(Value::as_str);
+        references.extend(claims.map(|name| ("PersistentVolumeClaim", name)));
+        for (kind, name) in references.into_iter().filter(|(kind, name)| !exists(kind, name)) {
             findings.push(format!("{}: there is no {kind} \"{name}\"", title(object)));
         }
         let volumes = items(spec, "volumes").map(|volume| text(volume, "/name"));
@@ -263,47 +293,52 @@ fn references(objects: &[Value]) -> Vec<String> {
 }
 
 /// Checks the "restricted" Pod Security Standard, and a few stricter rules.
-fn hardening(objects: &[Value]) -> Vec<String> {
+fn check_hardening(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for (object, template) in pods(objects) {
         let spec = &template["spec"];
         // Only pods that call the Kubernetes API may mount a token.
-        let has_rights = of_kind(objects, "RoleBinding").any(|binding| {
+        let has_role = of_kind(objects, "RoleBinding").any(|binding| {
             items(binding, "subjects").any(|subject| subject["name"] == spec["serviceAccountName"])
         });
-        let of_pod = [
-            ("/automountServiceAccountToken", Value::from(has_rights)),
+        let pod_fields = [
+            ("/automountServiceAccountToken", Value::from(has_role)),
             ("/enableServiceLinks", Value::from(false)),
             ("/securityContext/runAsNonRoot", Value::from(true)),
             ("/securityContext/seccompProfile/type", Value::from("RuntimeDefault")),
         ];
-        let of_container = [
+        let container_fields = [
             ("/securityContext/allowPrivilegeEscalation", Value::from(false)),
             ("/securityContext/readOnlyRootFilesystem", Value::from(true)),
             ("/securityContext/capabilities/drop", Value::from(vec!["ALL"])),
         ];
-        let mut demand = |place: &str, value: &Value, wanted: &[(&str, Value)]| {
-            let missing = wanted.iter().filter(|(path, v)| value.pointer(path) != Some(v));
-            findings.extend(missing.map(|(path, v)| format!("{place}: {path} is not {v}")));
+        let mut require = |location: &str, value: &Value, required: &[(&str, Value)]| {
+            let missing =
+                required.iter().filter(|(path, expected)| value.pointer(path) != Some(expected));
+            findings.extend(
+                missing.map(|(path, expected)| format!("{location}: {path} is not {expected}")),
+            );
         };
-        demand(&title(object), spec, &of_pod);
+        require(&title(object), spec, &pod_fields);
         for container in containers(template) {
-            let place = format!("{}, container {}", title(object), container["name"]);
-            demand(&place, container, &of_container);
+            let location = format!("{}, container {}", title(object), container["name"]);
+            require(&location, container, &container_fields);
         }
-        let ids = ["runAsUser", "runAsGroup", "privileged", "add", "hostNetwork", "hostPath"];
-        let is_root = |key: &&str| match *key {
-            "runAsUser" | "runAsGroup" => all(spec, key).into_iter().any(|id| *id == 0),
-            _ => !all(spec, key).is_empty(),
+        let dangerous_keys =
+            ["runAsUser", "runAsGroup", "privileged", "add", "hostNetwork", "hostPath"];
+        let is_privileged = |key: &&str| match *key {
+            "runAsUser" | "runAsGroup" => fields_named(spec, key).into_iter().any(|id| *id == 0),
+            _ => !fields_named(spec, key).is_empty(),
         };
-        let rights = ids.iter().filter(|key| is_root(key));
-        findings.extend(rights.map(|key| format!("{}: {key} gives rights", title(object))));
+        let privileges = dangerous_keys.iter().filter(|key| is_privileged(key));
+        findings
+            .extend(privileges.map(|key| format!("{}: {key} grants privileges", title(object))));
         for container in containers(template) {
             let (_, tag) = text(container, "/image").rsplit_once(':').unwrap_or_default();
             let has_limit = container.pointer("/resources/limits/memory").is_some();
             if !has_limit || tag.is_empty() || tag == "latest" {
-                let place = format!("{}, container {}", title(object), container["name"]);
-                findings.push(format!("{place}: no limit of memory, or no tag of the image"));
+                let location = format!("{}, container {}", title(object), container["name"]);
+                findings.push(format!("{location}: no memory limit, or no fixed image tag"));
             }
         }
     }
@@ -312,19 +347,20 @@ fn hardening(objects: &[Value]) -> Vec<String> {
 
 /// Checks that each RBAC rule covers named objects of one kind, and that bound service accounts
 /// exist.
-fn rights(objects: &[Value]) -> Vec<String> {
+fn check_rbac(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for role in of_kind(objects, "Role") {
         for rule in items(role, "rules") {
             let kinds: Vec<&Value> = items(rule, "resources").collect();
             if items(rule, "resourceNames").next().is_none() || kinds.len() != 1 || kinds[0] == "*"
             {
-                findings.push(format!("{}: a rule is for more than named objects", title(role)));
+                findings.push(format!("{}: a rule is not limited to named objects", title(role)));
             }
         }
     }
     for binding in of_kind(objects, "RoleBinding") {
-        let subjects = items(binding, "subjects").map(|s| ("ServiceAccount", text(s, "/name")));
+        let subjects =
+            items(binding, "subjects").map(|subject| ("ServiceAccount", text(subject, "/name")));
         for (kind, name) in subjects.chain([("Role", text(binding, "/roleRef/name"))]) {
             if !of_kind(objects, kind).any(|object| text(object, "/metadata/name") == name) {
                 findings.push(format!("{}: there is no {kind} \"{name}\"", title(binding)));
@@ -336,12 +372,13 @@ fn rights(objects: &[Value]) -> Vec<String> {
 
 /// Checks that nodes and sidecars have startup, liveness and readiness probes. Each needs its own
 /// endpoint, because the three conditions are independent.
-fn probes(objects: &[Value]) -> Vec<String> {
+fn check_probes(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for (object, template) in pods(objects) {
         // Skip application containers, which do not serve these endpoints.
-        let answers = |container: &&Value| items(container, "ports").any(|p| p["name"] == "http");
-        for container in containers(template).filter(answers) {
+        let serves_http =
+            |container: &&Value| items(container, "ports").any(|port| port["name"] == "http");
+        for container in containers(template).filter(serves_http) {
             let probes = [
                 ("startupProbe", "/startupz"),
                 ("livenessProbe", "/livez"),
@@ -349,7 +386,7 @@ fn probes(objects: &[Value]) -> Vec<String> {
             ];
             for (probe, path) in probes {
                 if text(container, &format!("/{probe}/httpGet/path")) != path {
-                    findings.push(format!("{}: {probe} does not ask {path}", title(object)));
+                    findings.push(format!("{}: {probe} does not request {path}", title(object)));
                 }
             }
         }
@@ -358,12 +395,14 @@ fn probes(objects: &[Value]) -> Vec<String> {
 }
 
 /// Checks that the settings list each pod with its DNS name and SSH port.
-fn members(objects: &[Value]) -> Vec<String> {
+fn check_members(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
-    let has_nodes = |set: &&Value| all(set, "args").iter().all(|args| args[0] != "sidecar");
-    for set in of_kind(objects, "StatefulSet").filter(has_nodes) {
+    let runs_nodes =
+        |set: &&Value| fields_named(set, "args").iter().all(|args| args[0] != "sidecar");
+    for set in of_kind(objects, "StatefulSet").filter(runs_nodes) {
         let template = &set["spec"]["template"];
-        let ports: Vec<&Value> = containers(template).flat_map(|c| items(c, "ports")).collect();
+        let ports: Vec<&Value> =
+            containers(template).flat_map(|container| items(container, "ports")).collect();
         let port = |name: &str| {
             let port = ports.iter().find(|port| port["name"] == name);
             port.map(|port| port["containerPort"].to_string()).unwrap_or_default()
@@ -373,7 +412,7 @@ fn members(objects: &[Value]) -> Vec<String> {
         let pods: Vec<String> = pods.map(|ordinal| format!("{name}-{ordinal}")).collect();
         for settings in settings_files(objects) {
             // The service name may be followed by more DNS labels, such as the namespace.
-            let is_of = |member: &Value, pod: &String| {
+            let describes = |member: &Value, pod: &String| {
                 let address = text(member, "/address").strip_prefix(&format!("{pod}.{service}"));
                 let port = format!(":{}", port("ssh"));
                 let rest = address.and_then(|rest| rest.strip_suffix(&port));
@@ -381,12 +420,14 @@ fn members(objects: &[Value]) -> Vec<String> {
                     && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
             };
             let members: Vec<&Value> = items(&settings, "members").collect();
-            let is_right = members.iter().zip(&pods).all(|(member, pod)| is_of(member, pod));
-            if members.len() != pods.len() || !is_right {
+            let all_match = members.iter().zip(&pods).all(|(member, pod)| describes(member, pod));
+            if members.len() != pods.len() || !all_match {
                 findings.push(format!("{}: {members:?} are not {pods:?}", title(set)));
             }
             let listens = items(&settings, "listen").all(|address| {
-                address.as_str().is_some_and(|a| a.ends_with(&format!(":{}", port("ssh"))))
+                address
+                    .as_str()
+                    .is_some_and(|address| address.ends_with(&format!(":{}", port("ssh"))))
             });
             if !listens || !text(&settings, "/http").ends_with(&format!(":{}", port("http"))) {
                 findings.push(format!("{}: nodes listen on other ports", title(set)));
@@ -396,7 +437,7 @@ fn members(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// The settings files in ConfigMaps.
+/// Returns the nodes' settings files, which are stored in ConfigMaps.
 pub fn settings_files(objects: &[Value]) -> Vec<Value> {
     let maps = objects.iter().filter(|object| text(object, "/kind") == "ConfigMap");
     let files = maps.map(|map| text(map, "/data/config.yaml")).filter(|file| !file.is_empty());

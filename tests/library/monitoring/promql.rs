@@ -13,53 +13,58 @@ const OPERATORS: [&str; 5] = ["and", "or", "unless", "bool", "offset"];
 #[derive(Debug, PartialEq, Eq)]
 pub struct Selector {
     pub metric: String,
-    /// Labels in its braces.
+    /// The labels in its matchers, such as `a` in `x{a="b"}`.
     pub labels: BTreeSet<String>,
-    /// `5m` in `x[5m]`.
+    /// The range, such as `5m` in `x[5m]`.
     pub range: Option<String>,
 }
 
 /// The metrics and labels that a query refers to.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Uses {
+pub struct References {
     pub selectors: Vec<Selector>,
     /// Labels by which a query groups or matches.
     pub groupings: BTreeSet<String>,
 }
 
 /// Returns the metrics and labels that a query uses.
-pub fn uses(query: &str) -> Uses {
-    let mut uses = Uses::default();
+pub fn references(query: &str) -> References {
+    let mut references = References::default();
     let mut rest = query;
     while let Some(first) = rest.chars().next() {
         if first == '"' {
-            rest = after_text(rest);
+            rest = skip_string(rest);
         } else if first == '[' {
-            let (range, after) = rest[1..].split_once(']').expect("a range ends");
-            let selector = uses.selectors.last_mut().expect("a range belongs to a metric");
+            let (range, after) = rest[1..].split_once(']').expect("a range has a closing bracket");
+            let selector = references.selectors.last_mut().expect("a range belongs to a metric");
             selector.range = Some(range.to_owned());
             rest = after;
         } else if first.is_ascii_alphabetic() || first == '_' {
-            let end = rest.find(|c: char| !is_of_name(c)).unwrap_or(rest.len());
+            let end = rest.find(|c: char| !is_name_char(c)).unwrap_or(rest.len());
             let word = &rest[..end];
             rest = rest[end..].trim_start();
             if GROUPINGS.contains(&word) {
-                let (labels, after) = rest[1..].split_once(')').expect("a list of labels ends");
+                let (labels, after) =
+                    rest[1..].split_once(')').expect("a label list has a closing parenthesis");
                 let labels = labels.split(',').map(|label| label.trim().to_owned());
-                uses.groupings.extend(labels.filter(|label| !label.is_empty()));
+                references.groupings.extend(labels.filter(|label| !label.is_empty()));
                 rest = after;
             } else if !is_function(rest) && !OPERATORS.contains(&word) {
                 let (labels, after) = matchers(rest);
-                uses.selectors.push(Selector { metric: word.to_owned(), labels, range: None });
+                references.selectors.push(Selector {
+                    metric: word.to_owned(),
+                    labels,
+                    range: None,
+                });
                 rest = after;
             }
         } else if first.is_ascii_digit() {
-            rest = rest.trim_start_matches(|c: char| is_of_name(c) || c == '.');
+            rest = rest.trim_start_matches(|c: char| is_name_char(c) || c == '.');
         } else {
             rest = &rest[first.len_utf8()..];
         }
     }
-    uses
+    references
 }
 
 /// Returns whether `rest` makes the preceding name a function, as in `sum(x)` or `sum by (y) (x)`.
@@ -67,19 +72,19 @@ fn is_function(rest: &str) -> bool {
     ["(", "by ", "by(", "without ", "without("].iter().any(|start| rest.starts_with(start))
 }
 
-fn is_of_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == ':'
 }
 
 /// Skips a quoted string and returns the remaining input.
-fn after_text(rest: &str) -> &str {
+fn skip_string(rest: &str) -> &str {
     let mut escaped = false;
     let end = rest[1..].find(|c| {
         let ends = c == '"' && !escaped;
         escaped = c == '\\' && !escaped;
         ends
     });
-    &rest[end.expect("a text ends") + 2..]
+    &rest[end.expect("a string has a closing quote") + 2..]
 }
 
 /// Parses optional label matchers in braces. Returns the label names and the remaining input.
@@ -91,14 +96,14 @@ fn matchers(rest: &str) -> (BTreeSet<String>, &str) {
         if let Some(after) = rest.strip_prefix('}') {
             return (labels, after);
         }
-        let (name, after) = rest.split_once(['=', '!']).expect("a label is compared");
+        let (name, after) = rest.split_once(['=', '!']).expect("a matcher has an operator");
         labels.insert(name.trim().to_owned());
-        rest = after_text(&after[after.find('"').expect("with a text")..]);
+        rest = skip_string(&after[after.find('"').expect("a matcher has a quoted value")..]);
     }
 }
 
 #[test]
-fn a_query_is_taken_apart() {
+fn metrics_labels_and_ranges_are_extracted() {
     let query = r#"histogram_quantile(0.99,
                      sum by (le, node) (rate(a_bucket{x="}\"", y=~"b|c"}[5m])))
                    > bool 0 or on (z) up and c:d:e unless 1e3"#;
@@ -107,12 +112,12 @@ fn a_query_is_taken_apart() {
         labels: labels.iter().map(ToString::to_string).collect(),
         range: range.map(str::to_owned),
     };
-    let uses = uses(query);
+    let references = references(query);
     let selectors = [
         selector("a_bucket", &["x", "y"], Some("5m")),
         selector("up", &[], None),
         selector("c:d:e", &[], None),
     ];
-    assert_eq!(uses.selectors, selectors);
-    assert_eq!(Vec::from_iter(uses.groupings), ["le", "node", "z"]);
+    assert_eq!(references.selectors, selectors);
+    assert_eq!(Vec::from_iter(references.groupings), ["le", "node", "z"]);
 }

@@ -1,28 +1,30 @@
-//! Tests node settings in an inventory. They are validated as in a node's own file, and errors
-//! report the line.
+//! Tests the variable `paxos_settings`, whose contents go into the settings file of a node. They
+//! are validated as in that file, and errors report the line in the inventory. The API calls the
+//! validated settings `tuning`.
 
-use super::{load, three};
+use super::{load, three_nodes};
 use paxos_ssh::config::autopilot::AutopilotMode;
 use paxos_ssh::config::{Environment, Loaded};
 use paxos_ssh::internal::controller::{Tuning, settings_text};
 use paxos_ssh::wire::error::{Code, Failure};
 
 #[test]
-fn settings_are_for_all_nodes_or_for_one() {
-    let all = "    paxos_settings:
+fn the_settings_of_a_host_replace_those_of_its_group() {
+    let group_vars = "    paxos_settings:
       election_timeout: {min: 500ms, max: 10s}
       connections_max: 1e+02
 ";
-    let own = "      paxos_settings: {log_level: debug, ssh: {logins_max: 300}}\n";
-    let nodes = load(&three(all, ["", own, "      paxos_settings:\n"])).unwrap().nodes;
+    let host_vars = "      paxos_settings: {log_level: debug, ssh: {logins_max: 300}}\n";
+    let nodes =
+        load(&three_nodes(group_vars, ["", host_vars, "      paxos_settings:\n"])).unwrap().nodes;
     let tuning = |settings: &[(&'static str, &str)]| -> Tuning {
         settings.iter().map(|(key, text)| (*key, (*text).to_owned())).collect()
     };
     let common = tuning(&[("election_timeout.min", "500ms"), ("election_timeout.max", "10s")]);
     assert_eq!((&nodes[0].tuning, nodes[0].connections_max), (&common, Some(100)));
     // As with every variable, a host's value replaces the group's value.
-    let other = tuning(&[("log_level", "debug"), ("ssh.logins_max", "300")]);
-    assert_eq!((&nodes[1].tuning, nodes[1].connections_max), (&other, None));
+    let overridden = tuning(&[("log_level", "debug"), ("ssh.logins_max", "300")]);
+    assert_eq!((&nodes[1].tuning, nodes[1].connections_max), (&overridden, None));
     assert_eq!((&nodes[2].tuning, nodes[2].connections_max), (&Tuning::new(), None));
 }
 
@@ -41,43 +43,44 @@ fn each_mistake_is_reported_once_with_its_line() {
         ("log_level: !vault \"$ANSIBLE_VAULT;1.1;AES256\\n3132\"", 6, "is encrypted"),
         ("- log_level: debug", 5, "paxos_settings is a list, but must be a mapping"),
     ];
-    for (settings, line, part) in table {
-        let text = three(&format!("    paxos_settings:\n      {settings}\n"), ["", "", ""]);
+    for (settings, line, expected) in table {
+        let text = three_nodes(&format!("    paxos_settings:\n      {settings}\n"), [""; 3]);
         let error = load(&text).expect_err(settings);
-        let found: Vec<u64> = error.problems.iter().map(|problem| problem.line).collect();
-        assert_eq!(found, [line], "{settings}: {error}");
-        assert!(error.to_string().contains(part), "{settings}: {error}");
-        assert!(!error.to_string().contains("3132"), "what is secret is not shown: {error}");
+        let lines: Vec<u64> = error.problems.iter().map(|problem| problem.line).collect();
+        assert_eq!(lines, [line], "{settings}: {error}");
+        assert!(error.to_string().contains(expected), "{settings}: {error}");
+        assert!(!error.to_string().contains("3132"), "the error reveals the secret: {error}");
         assert_eq!(Failure::from(error).code, Code::BadSettings);
     }
-    let two = "    paxos_settings: {log_levle: debug, conections_max: 99}\n";
-    let error = load(&three(two, ["", "", ""])).unwrap_err();
+    let two_mistakes = "    paxos_settings: {log_levle: debug, conections_max: 99}\n";
+    let error = load(&three_nodes(two_mistakes, [""; 3])).unwrap_err();
     assert_eq!(error.problems.len(), 2, "{error}");
 }
 
 #[test]
-fn the_limit_of_connections_is_given_once() {
-    let both = |own: u64| {
+fn the_two_ways_to_set_the_connection_limit_must_agree() {
+    let load_with_both = |limit: u64| {
         let vars = format!(
-            "    paxos_connections_max: {own}\n    paxos_settings: {{connections_max: 100}}\n"
+            "    paxos_connections_max: {limit}\n    paxos_settings: {{connections_max: 100}}\n"
         );
-        load(&three(&vars, ["", "", ""]))
+        load(&three_nodes(&vars, [""; 3]))
     };
-    assert_eq!(both(100).unwrap().nodes[0].connections_max, Some(100));
-    let error = both(99).unwrap_err().to_string();
+    assert_eq!(load_with_both(100).unwrap().nodes[0].connections_max, Some(100));
+    let error = load_with_both(99).unwrap_err().to_string();
     assert!(error.contains("i.yaml:5: paxos_connections_max is \"99\", but must be"), "{error}");
 }
 
-/// The first release supports neither the autopilot nor zones.
+/// The first release knows neither the autopilot nor zones, and would reject these settings.
 #[test]
-fn only_nodes_with_an_autopilot_are_told_the_zones() {
+fn the_zones_are_written_to_the_settings_only_if_the_autopilot_is_on() {
     let zones = ["north", "a, b", "east"].map(|zone| format!("      paxos_zone: {zone}\n"));
     let hosts = [&*zones[0], &*zones[1], ""];
-    let without = load(&three("", hosts)).unwrap();
-    assert!(without.nodes.iter().all(|node| node.tuning.is_empty()));
+    let without_autopilot = load(&three_nodes("", hosts)).unwrap();
+    assert!(without_autopilot.nodes.iter().all(|node| node.tuning.is_empty()));
     let mut inventory =
-        load(&three("    paxos_settings: {autopilot: {mode: on}}\n", hosts)).unwrap();
+        load(&three_nodes("    paxos_settings: {autopilot: {mode: on}}\n", hosts)).unwrap();
     let (first, second) = (&inventory.nodes[0].name, &inventory.nodes[1].name);
+    // Commas separate the entries, so a comma within a zone name becomes a space.
     let expected = format!("{first}=north, {second}=a  b");
     assert!(inventory.nodes.iter().all(|node| node.tuning["autopilot.zones"] == expected));
 

@@ -1,11 +1,12 @@
-//! Tests `group_vars` and `host_vars` files, and the ways to declare groups and hosts.
+//! Tests the groups and hosts of an inventory, and the variable files in `group_vars` and
+//! `host_vars` next to it. The rules for names and precedence are those of Ansible.
 
 use super::load;
 use paxos_ssh::internal::controller::{InventoryError, Topology};
 use std::path::Path;
 
 /// Writes an inventory and its variable files to a temporary directory, and loads them.
-fn inventory(text: &str, files: &[(&str, &str)]) -> Result<Topology, InventoryError> {
+fn load_with_files(text: &str, files: &[(&str, &str)]) -> Result<Topology, InventoryError> {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -17,21 +18,73 @@ fn inventory(text: &str, files: &[(&str, &str)]) -> Result<Topology, InventoryEr
     Topology::load(&folder.path().join("hosts.yml"))
 }
 
-fn port(text: &str, files: &[(&str, &str)], node: &str) -> u16 {
-    let inventory = inventory(text, files).unwrap_or_else(|error| panic!("{error}"));
+/// Returns a node's `paxos_port`, which shows which variable file took effect.
+fn port_of(text: &str, files: &[(&str, &str)], node: &str) -> u16 {
+    let inventory = load_with_files(text, files).unwrap_or_else(|error| panic!("{error}"));
     inventory.node(node).unwrap_or_else(|| panic!("no {node}")).port
 }
 
-const ONE: &str = "\
+const ONE_HOST: &str = "\
 web:
   vars: {paxos_cluster: c, ansible_connection: local}
   hosts: {db1.example.org: {paxos_id: 1}}
 ";
 
 #[test]
-fn files_of_variables_have_many_names() {
+fn the_groups_of_a_host_determine_its_roles() {
+    let text = "\
+all:
+  vars: {paxos_cluster: c}
+  hosts:
+    web1: {http_port: 80}
+  children:
+    paxos_proposers: {hosts: {a: {paxos_id: 1}}}
+    paxos_acceptors: {hosts: {a: , 'w[1:2]': }}
+    paxos_learners: {children: {stores: {hosts: {a: , r: {paxos_id: 7}}}}}
+    paxos_clients: {hosts: {k: {paxos_id: 9}}}
+    others:
+      hosts:
+        w1: {paxos_id: 500}
+        w2: {paxos_id: 501}
+        web1: {paxos_id: 10}
+";
+    let inventory = load(text).unwrap();
+    let roles = |name: &str| inventory.node(name).unwrap().roles().join(",");
+    assert_eq!(roles("a"), "proposer,acceptor,learner");
+    assert_eq!(roles("w1"), "acceptor");
+    assert_eq!(roles("r"), "learner");
+    assert_eq!(roles("k"), "");
+    assert_eq!(roles("web1"), "", "a host in none of the groups is a client");
+    assert_eq!(inventory.quorums.acceptors(), 3);
+    assert!(inventory.node("w1").unwrap().connection.login().is_some());
+    assert_eq!(inventory.node("w1").unwrap().address(), "w1:7022");
+    assert_eq!(inventory.node("w1").unwrap().listen, ["0.0.0.0:7022", "[::]:7022"]);
+}
+
+#[test]
+fn hosts_outside_the_cluster_are_ignored() {
+    let text = "\
+web:
+  hosts: {'w[1:9]': {http_port: 80, secret: !vault abc}}
+db:
+  vars: {paxos_cluster: c, ansible_connection: local, x: '{{ y }}'}
+  hosts:
+    d1:
+      paxos_id: 1
+      paxos_address: '[::1]'
+      paxos_listen: ['::1', '127.0.0.1:9']
+";
+    let inventory = load(text).unwrap();
+    assert_eq!(inventory.nodes.len(), 1);
+    assert_eq!(inventory.nodes[0].address(), "[::1]:7022");
+    assert_eq!(inventory.nodes[0].listen, ["[::1]:7022", "127.0.0.1:9"]);
+    assert_eq!(inventory.nodes[0].data_dir, Path::new("/state/paxos/c/d1"));
+}
+
+#[test]
+fn variable_files_are_found_under_every_name_that_ansible_accepts() {
     for name in [
-        // There is no group `all` in the inventory.
+        // The group `all` exists even though the inventory does not declare it.
         "group_vars/all",
         "group_vars/all.yml",
         "group_vars/all/any name.yaml",
@@ -43,7 +96,7 @@ fn files_of_variables_have_many_names() {
         "host_vars/db1.example.org/main.yml",
     ] {
         assert_eq!(
-            port(ONE, &[(name, "{\"paxos_port\": 7451}")], "db1.example.org"),
+            port_of(ONE_HOST, &[(name, "{\"paxos_port\": 7451}")], "db1.example.org"),
             7451,
             "{name}"
         );
@@ -51,21 +104,22 @@ fn files_of_variables_have_many_names() {
 }
 
 #[test]
-fn of_several_files_ansible_takes_the_first_name_and_all_of_a_folder() {
+fn a_folder_hides_a_file_of_the_same_name_and_its_last_file_wins() {
     let files = [
         ("group_vars/web/b.yml", "paxos_port: 3"),
         ("group_vars/web/a.yml", "paxos_port: 2"),
         ("group_vars/web.yml", "paxos_port: 4"),
         ("group_vars/all.yml", "paxos_port: 5"),
+        // Backup files, hidden files and unknown extensions are ignored.
         ("group_vars/web/c.yml~", "paxos_port: 6"),
         ("group_vars/web/.d.yml", "paxos_port: 7"),
         ("group_vars/web/e.txt", "paxos_port: 8"),
     ];
-    assert_eq!(port(ONE, &files, "db1.example.org"), 3);
+    assert_eq!(port_of(ONE_HOST, &files, "db1.example.org"), 3);
 }
 
 #[test]
-fn encrypted_files_and_those_of_no_host_or_group_are_skipped() {
+fn encrypted_files_and_files_for_unknown_hosts_or_groups_are_skipped() {
     let vault = "$ANSIBLE_VAULT;1.1;AES256\n33323334\n";
     let files = [
         ("group_vars/webshop.yml", vault),
@@ -74,22 +128,22 @@ fn encrypted_files_and_those_of_no_host_or_group_are_skipped() {
         ("group_vars/web/vault.yml", vault),
         ("group_vars/web/vars.yml", "paxos_port: 7451\n"),
     ];
-    assert_eq!(port(ONE, &files, "db1.example.org"), 7451);
+    assert_eq!(port_of(ONE_HOST, &files, "db1.example.org"), 7451);
     // The error mentions the encrypted file, because the missing variable may be in it.
-    let text = ONE.replace("{paxos_id: 1}", "");
-    let error = inventory(&text, &files).unwrap_err().to_string();
+    let text = ONE_HOST.replace("{paxos_id: 1}", "");
+    let error = load_with_files(&text, &files).unwrap_err().to_string();
     assert!(error.contains("has no paxos_id"), "{error}");
-    let passed_over = "web/vault.yml: skipped this file because it is encrypted with ansible-vault";
-    assert!(error.contains(passed_over), "{error}");
+    let note = "web/vault.yml: skipped this file because it is encrypted with ansible-vault";
+    assert!(error.contains(note), "{error}");
 }
 
 #[test]
-fn a_link_to_a_folder_above_ends() {
+fn a_symlink_loop_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let inside = folder.path().join("group_vars/web");
     std::fs::create_dir_all(&inside).unwrap();
     std::os::unix::fs::symlink(&inside, inside.join("again")).unwrap();
-    std::fs::write(folder.path().join("hosts.yml"), ONE).unwrap();
+    std::fs::write(folder.path().join("hosts.yml"), ONE_HOST).unwrap();
     let error = Topology::load(&folder.path().join("hosts.yml")).unwrap_err().to_string();
     assert!(error.contains("more than 16 levels of nested directories"), "{error}");
 }
@@ -113,7 +167,7 @@ fn the_group_with_the_higher_priority_wins() {
 }
 
 #[test]
-fn hosts_and_groups_come_in_many_forms() {
+fn anchors_ranges_and_nested_groups_are_supported() {
     let text = "\
 x-local: &local {ansible_connection: local, paxos_cluster: c}
 all:
@@ -138,8 +192,10 @@ db: &once {vars: {paxos_port: 1}}
     let error = load(text).unwrap_err().to_string();
     assert!(error.contains("i.yaml:18: duplicate key \"db\""), "{error}");
     let text = text.replace("db: &once", "unused: &once").replace("lone: ~\n", "");
+    // Group names that start with `paxos_` are reserved.
     let ids = "paxos_ids: {hosts: {db0: {paxos_id: 1}}}\n";
     assert!(load(&format!("{text}{ids}")).unwrap_err().to_string().contains("unknown group"));
+    // Give every host an id, which makes the inventory valid.
     let mut ids = String::from("ids:\n  hosts:\n");
     for (name, id) in ["db0", "db1", "dba", "dbb", "web1", "lone"].iter().zip(1..) {
         ids.push_str(&format!("    {name}: {{paxos_id: {id}, paxos_address: 127.0.0.{id}}}\n"));
@@ -180,12 +236,16 @@ core: {hosts: {db: {paxos_id: 1}}}
         "{error}"
     );
     let text = "db: {vars: {paxos_cluster: c}, hosts: {db: {paxos_id: 1}}}\n";
-    assert_eq!(load(text).unwrap().nodes.len(), 1, "in its group it has them");
+    assert_eq!(
+        load(text).unwrap().nodes.len(),
+        1,
+        "a host in the group of its own name keeps its variables"
+    );
 }
 
 #[test]
-fn more_comments_than_a_parser_would_keep_are_skipped() {
+fn hundreds_of_consecutive_comments_are_accepted() {
     let comments = "    # one of many\n".repeat(500);
-    let text = ONE.replace("  hosts:", &format!("{comments}  hosts:"));
+    let text = ONE_HOST.replace("  hosts:", &format!("{comments}  hosts:"));
     assert_eq!(load(&text).unwrap().file, Path::new("inventory/i.yaml"));
 }

@@ -6,8 +6,8 @@ use paxos_ssh::controller::host::connection::Connection;
 use paxos_ssh::internal::controller::NodeSpec;
 use std::path::Path;
 
-/// A host n1 with these variables, each on a line of its own from line 6 on.
-fn node(variables: &[&str]) -> Result<NodeSpec, String> {
+/// Loads an inventory with one host, which has these variables. The first variable is on line 6.
+fn load_node(variables: &[&str]) -> Result<NodeSpec, String> {
     let lines = variables.iter().map(|line| format!("      {line}\n")).collect::<String>();
     let text = format!(
         "all:\n  vars: {{paxos_cluster: c}}\n  hosts:\n    n1:\n      paxos_id: 1\n{lines}"
@@ -16,7 +16,7 @@ fn node(variables: &[&str]) -> Result<NodeSpec, String> {
 }
 
 #[test]
-fn a_value_that_only_ansible_can_fill_in_is_refused_where_it_is_used() {
+fn templates_and_secrets_are_rejected_in_variables_that_are_used() {
     const VAULT: &str = "!vault \"$ANSIBLE_VAULT;1.1;AES256\\n3132\"";
     for name in [
         "ansible_host",
@@ -34,27 +34,31 @@ fn a_value_that_only_ansible_can_fill_in_is_refused_where_it_is_used() {
         "paxos_listen",
         "paxos_zone",
     ] {
-        for (value, part) in [
+        for (value, expected_reason) in [
             ("'{{ x }}'", "templates are not supported"),
             ("'{% if x %}1{% endif %}'", "templates are not supported"),
             (VAULT, "is encrypted with ansible-vault"),
         ] {
-            let error = node(&[&format!("{name}: {value}")]).expect_err(name);
+            let error = load_node(&[&format!("{name}: {value}")]).expect_err(name);
             let expected = format!("i.yaml:6: {name} is ");
-            assert!(error.contains(&expected) && error.contains(part), "{name}: {error}");
-            assert!(!error.contains("3132"), "{name}: what is secret is not shown: {error}");
+            assert!(
+                error.contains(&expected) && error.contains(expected_reason),
+                "{name}: {error}"
+            );
+            assert!(!error.contains("3132"), "{name}: the error reveals the secret: {error}");
         }
     }
+    // These variables are used only if `ansible_become` is true.
     for name in ["ansible_become_method", "ansible_become_user"] {
         let line = format!("{name}: '{{{{ x }}}}'");
-        assert!(node(&[&line, "ansible_become: true"]).is_err(), "{name}");
-        assert!(node(&[&line, "ansible_become: false"]).is_ok(), "{name}");
+        assert!(load_node(&[&line, "ansible_become: true"]).is_err(), "{name}");
+        assert!(load_node(&[&line, "ansible_become: false"]).is_ok(), "{name}");
     }
 }
 
 #[test]
-fn unused_templates_and_secrets_do_no_harm() {
-    let node = node(&[
+fn templates_and_secrets_are_ignored_in_unused_variables() {
+    let node = load_node(&[
         "ansible_connection: local",
         "paxos_address: 127.0.0.1",
         "ansible_host: '{{ x }}'",
@@ -65,26 +69,26 @@ fn unused_templates_and_secrets_do_no_harm() {
         "motd: '{{ x }}'",
     ]);
     assert_eq!(node.unwrap().connection, Connection::Local);
-    let stronger = self::node(&["ansible_host: '{{ x }}'", "ansible_ssh_host: h1"]).unwrap();
-    assert_eq!(stronger.connection.login().unwrap().host, "h1");
+    let overridden = load_node(&["ansible_host: '{{ x }}'", "ansible_ssh_host: h1"]).unwrap();
+    assert_eq!(overridden.connection.login().unwrap().host, "h1");
 }
 
 #[test]
-fn connections_are_known_by_all_their_names_or_refused() {
-    let of = |plugin: &str| {
-        let node = node(&[&format!("ansible_connection: {plugin}")]);
+fn aliases_of_connection_plugins_are_accepted_and_unsupported_plugins_are_rejected() {
+    let connection_for = |plugin: &str| {
+        let node = load_node(&[&format!("ansible_connection: {plugin}")]);
         node.map(|node| node.connection)
     };
     for plugin in ["local", "Local", "ansible.builtin.local", "ansible.legacy.local"] {
-        assert_eq!(of(plugin), Ok(Connection::Local), "{plugin}");
+        assert_eq!(connection_for(plugin), Ok(Connection::Local), "{plugin}");
     }
     for plugin in
         ["ssh", "SSH", "ansible.builtin.ssh", "paramiko", "ansible.builtin.paramiko_ssh", "smart"]
     {
-        assert!(of(plugin).unwrap().login().is_some(), "{plugin}");
+        assert!(connection_for(plugin).unwrap().login().is_some(), "{plugin}");
     }
     for plugin in ["docker", "community.docker.docker", "winrm", "google.cloud.iap", "no"] {
-        let error = of(plugin).expect_err(plugin);
+        let error = connection_for(plugin).expect_err(plugin);
         let expected =
             format!("i.yaml:6: ansible_connection is {plugin:?}, but must be local, ssh");
         assert!(error.contains(&expected), "{error}");
@@ -93,8 +97,8 @@ fn connections_are_known_by_all_their_names_or_refused() {
 
 /// If several aliases of an option are set, the last in Ansible's list wins, wherever it is set.
 #[test]
-fn older_names_count_everywhere() {
-    let old = node(&[
+fn the_aliases_of_a_variable_have_the_same_precedence_as_in_ansible() {
+    let aliased = load_node(&[
         "ansible_ssh_host: 10.0.0.7",
         "ansible_host: other",
         "ansible_ssh_port: 2222",
@@ -104,49 +108,50 @@ fn older_names_count_everywhere() {
         "ansible_ssh_private_key_file: /k/ops",
         "ansible_private_key_file: /k/other",
     ]);
-    let old = old.unwrap();
-    assert_eq!(old.address(), "10.0.0.7:7022", "of the node, too");
-    let login = old.connection.login().unwrap().clone();
+    let aliased = aliased.unwrap();
+    assert_eq!(aliased.address(), "10.0.0.7:7022", "the address of the node uses the alias too");
+    let login = aliased.connection.login().unwrap().clone();
     assert_eq!((login.host.as_str(), login.port), ("10.0.0.7", Some(2222)));
     assert_eq!((login.user.as_deref(), login.key), (Some("ops"), Some("/k/ops".into())));
 
-    let empty = node(&["ansible_ssh_host: ", "ansible_host: h1", "ansible_ssh_user: ''"]).unwrap();
+    let empty =
+        load_node(&["ansible_ssh_host: ", "ansible_host: h1", "ansible_ssh_user: ''"]).unwrap();
     assert_eq!((empty.host.as_str(), empty.connection.login().unwrap().user.clone()), ("h1", None));
 
     let paramiko = ["ansible_paramiko_host: p1", "ansible_host: h1"];
-    assert_eq!(node(&paramiko).unwrap().host, "h1");
-    let with = [&paramiko[..], &["ansible_connection: paramiko"]].concat();
-    assert_eq!(node(&with).unwrap().host, "p1");
+    assert_eq!(load_node(&paramiko).unwrap().host, "h1");
+    let with_paramiko = [&paramiko[..], &["ansible_connection: paramiko"]].concat();
+    assert_eq!(load_node(&with_paramiko).unwrap().host, "p1");
 }
 
 #[test]
 fn numbers_and_text_are_read_as_ansible_reads_them() {
-    let login = |line: &str| node(&[line]).unwrap().connection.login().unwrap().clone();
+    let login = |line: &str| load_node(&[line]).unwrap().connection.login().unwrap().clone();
     assert_eq!(login("ansible_port: 022").port, Some(18), "YAML 1.1 reads it as octal");
     assert_eq!(login("ansible_port: '022'").port, Some(22));
     assert_eq!(login("ansible_user: 1000").user.as_deref(), Some("1000"));
     assert_eq!(login("ansible_user: '007'").user.as_deref(), Some("007"));
     assert!(login("ansible_become: 'Yes'").becomes_root);
-    let error = node(&["ansible_user: no"]).unwrap_err();
+    let error = load_node(&["ansible_user: no"]).unwrap_err();
     assert!(error.contains("write it in quotes"), "{error}");
 }
 
 #[test]
-fn text_of_ours_stays_as_it_is_written() {
+fn paxos_variables_keep_text_as_written_and_have_no_octal_numbers() {
     for zone in ["1.10", "010", "1e3", "no", "2024-01-01", "0x10", "1_000"] {
-        let node = node(&[&format!("paxos_zone: {zone}")]).unwrap();
+        let node = load_node(&[&format!("paxos_zone: {zone}")]).unwrap();
         assert_eq!(node.zone.as_deref(), Some(zone));
     }
     for (port, number) in [("07022", 7022), ("0x1b6e", 7022), ("7022.0", 7022), ("'7022'", 7022)] {
-        assert_eq!(node(&[&format!("paxos_port: {port}")]).unwrap().port, number, "{port}");
+        assert_eq!(load_node(&[&format!("paxos_port: {port}")]).unwrap().port, number, "{port}");
     }
 }
 
 /// For a remote host, `~` must be expanded on that host.
 #[test]
-fn a_home_directory_on_the_host_is_not_taken_from_this_machine() {
-    let there = node(&["paxos_data_dir: ~/data"]).unwrap();
-    assert_eq!(there.data_dir, Path::new("~/data"));
-    let local = node(&["ansible_connection: local", "paxos_data_dir: ~/data"]).unwrap();
+fn a_tilde_is_expanded_only_for_a_local_node() {
+    let remote = load_node(&["paxos_data_dir: ~/data"]).unwrap();
+    assert_eq!(remote.data_dir, Path::new("~/data"));
+    let local = load_node(&["ansible_connection: local", "paxos_data_dir: ~/data"]).unwrap();
     assert!(local.data_dir.is_absolute() && local.data_dir.ends_with("data"));
 }

@@ -27,13 +27,13 @@ pub const CLUSTER: &str = "probe";
 /// Returns the parent directory for clusters: `/dev/shm`, unless it is too small or `TMPDIR` is
 /// set. Each node gets a copy of the binary, and syncing those copies can slow a disk so much that
 /// a leader steps down. Benchmarks do not use `/dev/shm`, because they also measure the disk.
-fn folder() -> PathBuf {
+fn parent_directory() -> PathBuf {
     const MEMORY: &str = "/dev/shm";
-    let is_usable = rustix::fs::statvfs(MEMORY).is_ok_and(|it| {
-        let has_space = it.f_bavail * it.f_frsize >= 4 << 30;
-        has_space && !it.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
+    let is_usable = rustix::fs::statvfs(MEMORY).is_ok_and(|stats| {
+        let has_space = stats.f_bavail * stats.f_frsize >= 4 << 30;
+        has_space && !stats.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
     });
-    let is_benchmark = std::env::args().any(|word| word == "--bench");
+    let is_benchmark = std::env::args().any(|arg| arg == "--bench");
     if is_usable && !is_benchmark && std::env::var_os("TMPDIR").is_none() {
         MEMORY.into()
     } else {
@@ -50,7 +50,7 @@ pub struct Cluster {
     pub nodes: Vec<&'static str>,
     /// Nodes that were started by [`Cluster::start_node`].
     started: Mutex<BTreeMap<&'static str, ChildGuard>>,
-    /// Whether the directory stays behind when a test fails.
+    /// Whether the directory is kept when a test fails.
     keep: bool,
 }
 
@@ -80,8 +80,8 @@ impl Cluster {
 
     /// Creates the directory for a cluster of these nodes, without deploying anything.
     pub fn undeployed(nodes: Vec<&'static str>) -> Cluster {
-        let root = tempfile::Builder::new().prefix("paxos-").tempdir_in(folder());
-        let root = root.expect("a directory");
+        let root = tempfile::Builder::new().prefix("paxos-").tempdir_in(parent_directory());
+        let root = root.expect("the temporary directory can be created");
         let program = paxos_ctl().to_owned();
         Cluster { root, program, nodes, started: Mutex::default(), keep: false }
     }
@@ -107,22 +107,22 @@ impl Cluster {
         self.root.path().join(name)
     }
 
-    /// The file that `ssh -F` takes.
+    /// Returns the path of the SSH configuration, for `ssh -F`.
     pub fn ssh_config(&self) -> PathBuf {
         self.path("ssh_config")
     }
 
-    /// A node's data directory.
+    /// Returns a node's data directory.
     pub fn directory(&self, node: &str) -> PathBuf {
         self.directories().join(node)
     }
 
-    /// Holds the nodes' data directories.
+    /// Returns the parent of the nodes' data directories.
     pub fn directories(&self) -> PathBuf {
         self.path("state").join("paxos").join(CLUSTER)
     }
 
-    /// `paxos-ctl SUBCOMMAND INVENTORY --keys-dir … REST`.
+    /// Runs `paxos-ctl` on this cluster. The first argument is the subcommand.
     #[track_caller]
     pub fn ctl(&self, args: &[&str]) -> CommandOutput {
         run(&mut self.ctl_command(args), b"")
@@ -137,7 +137,7 @@ impl Cluster {
         command
     }
 
-    /// `paxos-ctl keys ARGS…`.
+    /// Runs `paxos-ctl keys ARGS…` on this cluster.
     #[track_caller]
     pub fn keys(&self, args: &[&str]) -> CommandOutput {
         let mut command = without_user_settings(Command::new(&self.program));
@@ -153,20 +153,20 @@ impl Cluster {
         self.ctl(&["deploy", "--yes"])
     }
 
-    /// `ssh -F … -o BatchMode=yes`, to which the caller adds the host.
+    /// Builds the command `ssh -F CONFIG -o BatchMode=yes`, to which the caller adds the host.
     pub fn ssh_with(&self, config: &Path) -> Command {
         let mut command = without_user_settings(Command::new("ssh"));
         command.arg("-F").arg(config).args(["-o", "BatchMode=yes"]);
         command
     }
 
-    /// `ssh -F … -o BatchMode=yes NODE ARGS…` with this standard input.
+    /// Like `ssh`, with this standard input.
     #[track_caller]
     pub fn ssh_input(&self, node: &str, args: &str, input: &[u8]) -> CommandOutput {
         run(self.ssh_with(&self.ssh_config()).arg(node).args(args.split(' ')), input)
     }
 
-    /// `ssh -F … -o BatchMode=yes NODE ARGS…`.
+    /// Runs a command on a node over SSH. `args` is split at spaces.
     #[track_caller]
     pub fn ssh(&self, node: &str, args: &str) -> CommandOutput {
         self.ssh_input(node, args, b"")
@@ -201,7 +201,7 @@ impl Cluster {
 
     /// Returns the PID from the node's PID file, if that process is running this cluster's binary.
     pub fn pid(&self, node: &str) -> Option<u32> {
-        self.recorded_pid(node).filter(|pid| self.is_ours(*pid))
+        self.recorded_pid(node).filter(|pid| self.owns_process(*pid))
     }
 
     fn recorded_pid(&self, node: &str) -> Option<u32> {
@@ -209,18 +209,18 @@ impl Cluster {
         text.trim().parse().ok()
     }
 
-    /// Whether the process runs an executable in our directory.
-    fn is_ours(&self, pid: u32) -> bool {
+    /// Returns whether the process runs an executable in the cluster's directory.
+    fn owns_process(&self, pid: u32) -> bool {
         let root = fs::canonicalize(self.root.path()).unwrap_or_else(|_| self.path(""));
         let program = fs::read_link(format!("/proc/{pid}/exe"));
         program.is_ok_and(|program| program.starts_with(root))
     }
 
-    /// Sends the node's process a signal. Panics if it does not run.
+    /// Sends a signal to the node's process. Panics if the node is not running.
     #[track_caller]
     pub fn signal(&self, node: &str, signal: Signal) {
         let pid = self.pid(node).unwrap_or_else(|| panic!("{node} is not running"));
-        send(pid, signal);
+        send_signal(pid, signal);
     }
 
     /// Sends SIGKILL to the node and waits until it has exited.
@@ -248,8 +248,8 @@ impl Cluster {
         let log = fs::OpenOptions::new().append(true).open(directory.join("paxos.log"));
         let mut command = without_user_settings(Command::new(directory.join("paxos")));
         command.arg("node").arg("--config").arg(directory.join("config.yaml"));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("it has a log"));
-        let child = ChildGuard(command.spawn().expect("it was started from here before"));
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("the node has a log"));
+        let child = ChildGuard(command.spawn().expect("the node's binary is installed"));
         let pid = child.0.id().to_string();
         fs::write(directory.join("paxos.pid"), pid).expect("the directory is writable");
         // Replacing the entry reaps the node's previous process, if there was one.
@@ -259,22 +259,23 @@ impl Cluster {
     /// Changes the text of the inventory.
     pub fn edit_inventory(&self, edit: impl FnOnce(String) -> String) {
         let path = self.path("inventory.yaml");
-        let text = edit(fs::read_to_string(&path).expect("it was written"));
+        let text = edit(fs::read_to_string(&path).expect("the inventory exists"));
         fs::write(path, text).expect("the directory is writable");
     }
 
     /// Kills a node and deletes its data directory.
     pub fn destroy_node(&self, node: &str) {
         self.kill(node);
-        fs::remove_dir_all(self.directory(node)).expect("the directory is ours");
+        fs::remove_dir_all(self.directory(node)).expect("the data directory can be removed");
     }
 
     /// Finds the last `paxos-ctl VERB` command in `text` and runs it with `--yes`.
     #[track_caller]
     pub fn run_suggested(&self, text: &str, verb: &str) -> CommandOutput {
-        let at = text.rfind(&format!("paxos-ctl {verb} "));
-        let at = at.unwrap_or_else(|| panic!("the output suggests no `paxos-ctl {verb}`: {text}"));
-        let line = text[at..].lines().next().unwrap_or_default();
+        let start = text.rfind(&format!("paxos-ctl {verb} "));
+        let start =
+            start.unwrap_or_else(|| panic!("the output suggests no `paxos-ctl {verb}`: {text}"));
+        let line = text[start..].lines().next().unwrap_or_default();
         let mut command = without_user_settings(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state")).current_dir(self.path(""));
         run(command.args(line.split(' ').skip(1)).arg("--yes"), b"")
@@ -291,13 +292,13 @@ impl Cluster {
     pub fn kill_all(&self) {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let ours: Vec<u32> = pids.filter(|pid| self.is_ours(*pid)).collect();
-        for pid in &ours {
-            send(*pid, Signal::KILL);
+        let pids: Vec<u32> = pids.filter(|pid| self.owns_process(*pid)).collect();
+        for pid in &pids {
+            send_signal(*pid, Signal::KILL);
         }
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        let is_there = |pid: &u32| self.is_ours(*pid) || is_exiting(*pid);
-        while ours.iter().any(is_there) && Instant::now() < deadline {
+        let is_running = |pid: &u32| self.owns_process(*pid) || is_exiting(*pid);
+        while pids.iter().any(is_running) && Instant::now() < deadline {
             pause();
         }
     }
@@ -334,10 +335,10 @@ fn is_exiting(pid: u32) -> bool {
     !has_executable && !is_zombie
 }
 
-fn send(pid: u32, signal: Signal) {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a pid is a small number");
+fn send_signal(pid: u32, signal: Signal) {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a PID fits in i32");
     // The process may have exited already.
-    let _gone = kill_process(pid, signal);
+    let _already_exited = kill_process(pid, signal);
 }
 
 /// Removes the variables that would make our programs or ssh read the user's own settings.

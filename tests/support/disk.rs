@@ -16,10 +16,10 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-/// Small, so that every test begins quickly and the larger ones cross segments.
+/// Settings with small segments, so that tests start quickly and larger tests span several.
 pub const SMALL: LogSettings = LogSettings { segment_bytes: 32 * 1024 };
 
-/// Far beyond what any test waits for; only a hang reaches it.
+/// The timeout of a wait. Only a test that hangs reaches it.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the cluster and node that own the test logs.
@@ -81,12 +81,12 @@ impl Barrier {
         waited.unwrap().0.waiting -= 1;
     }
 
-    /// Returns once a thread waits here.
+    /// Waits until a thread is blocked at the barrier.
     pub fn wait_for_one(&self) {
         let state = self.state.lock().unwrap();
         let waited =
             self.changed.wait_timeout_while(state, WAIT_TIMEOUT, |state| state.waiting == 0);
-        assert!(!waited.unwrap().1.timed_out(), "no thread comes");
+        assert!(!waited.unwrap().1.timed_out(), "no thread reached the barrier");
     }
 }
 
@@ -130,23 +130,24 @@ pub trait Faults: Send + Sync + 'static {
 
 /// Returns real file storage with these faults injected.
 pub fn faulty(faults: Arc<impl Faults>) -> Arc<dyn Storage> {
-    Arc::new(Faulty(faults))
+    Arc::new(FaultyStorage(faults))
 }
 
-struct Faulty<F>(Arc<F>);
+/// Real storage whose operations pass through the hooks of `F`.
+struct FaultyStorage<F>(Arc<F>);
 
 struct FaultyFile<F> {
     faults: Arc<F>,
     file: Box<dyn Handle>,
 }
 
-impl<F: Faults> Faulty<F> {
+impl<F: Faults> FaultyStorage<F> {
     fn wrap(&self, file: Box<dyn Handle>) -> Box<dyn Handle> {
         Box::new(FaultyFile { faults: Arc::clone(&self.0), file })
     }
 }
 
-impl<F: Faults> Storage for Faulty<F> {
+impl<F: Faults> Storage for FaultyStorage<F> {
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
         Kernel.list(directory)
     }

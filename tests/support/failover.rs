@@ -6,15 +6,15 @@ use rustix::process::Signal;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Pauses of one kind, in order of length.
+/// A sorted sample of durations, such as write pauses or request latencies.
 #[derive(Debug, Default)]
 pub struct Pauses(Vec<Duration>);
 
 impl Pauses {
     /// Records a pause.
     pub fn add(&mut self, pause: Duration) {
-        let at = self.0.partition_point(|other| *other <= pause);
-        self.0.insert(at, pause);
+        let index = self.0.partition_point(|other| *other <= pause);
+        self.0.insert(index, pause);
     }
 
     /// Returns the median. For an even count, this is the larger of the two middle values.
@@ -32,7 +32,7 @@ impl Pauses {
         self.0.last().copied().unwrap_or_default()
     }
 
-    /// Formats a one-line summary.
+    /// Formats a one-line summary that starts with the label `what`.
     pub fn line(&self, what: &str) -> String {
         format!(
             "{what}, {} times: median {:.1} ms, p95 {:.1} ms, longest {:.1} ms",
@@ -47,12 +47,12 @@ impl Pauses {
 /// Kills the leader and returns the time until the next acknowledged write. Before returning,
 /// restarts the node and waits until the cluster is healthy.
 #[track_caller]
-pub fn kill_leader(cluster: &Cluster, work: &Workload) -> Duration {
+pub fn kill_leader(cluster: &Cluster, workload: &Workload) -> Duration {
     let leader = cluster.leader();
     let killed = Instant::now();
     cluster.signal(leader, Signal::KILL);
-    let pause = work.next_acknowledged(killed);
-    poll_until("the killed leader is gone", || cluster.pid(leader).is_none().then_some(()));
+    let pause = workload.next_acknowledged(killed);
+    poll_until("the killed leader has exited", || cluster.pid(leader).is_none().then_some(()));
     cluster.deploy().expect(0);
     cluster.wait_healthy();
     pause
@@ -62,16 +62,20 @@ pub fn kill_leader(cluster: &Cluster, work: &Workload) -> Duration {
 /// gap between acknowledgements. Before returning, restarts the node and waits until the cluster is
 /// healthy.
 #[track_caller]
-pub fn stop_leader(cluster: &Cluster, work: &Workload) -> Duration {
+pub fn stop_leader(cluster: &Cluster, workload: &Workload) -> Duration {
     let leader = cluster.leader();
     let begun = Instant::now();
     cluster.signal(leader, Signal::TERM);
     cluster.wait_for_exit(leader);
-    // A gap that is still open ends with the next acknowledgement.
-    work.next_acknowledged(Instant::now());
-    let gap = work.longest_gap(begun, Instant::now());
-    let log = fs::read_to_string(cluster.directory(leader).join("paxos.log")).expect("a log");
-    assert!(log.contains("leadership handed over"), "{leader} stopped while it led");
+    // Wait for the end of the current gap, so that it is measured too.
+    workload.next_acknowledged(Instant::now());
+    let gap = workload.longest_gap(begun, Instant::now());
+    let log = fs::read_to_string(cluster.directory(leader).join("paxos.log"))
+        .expect("the node has a log");
+    assert!(
+        log.contains("leadership handed over"),
+        "{leader} stopped without handing over leadership"
+    );
     cluster.deploy().expect(0);
     cluster.wait_healthy();
     gap
@@ -80,11 +84,11 @@ pub fn stop_leader(cluster: &Cluster, work: &Workload) -> Duration {
 /// Suspends the leader with SIGSTOP and returns the time until the next acknowledged write. The
 /// node then resumes as a follower.
 #[track_caller]
-pub fn freeze_leader(cluster: &Cluster, work: &Workload) -> Duration {
+pub fn freeze_leader(cluster: &Cluster, workload: &Workload) -> Duration {
     let leader = cluster.leader();
     let frozen = Instant::now();
     cluster.signal(leader, Signal::STOP);
-    let pause = work.next_acknowledged(frozen);
+    let pause = workload.next_acknowledged(frozen);
     cluster.signal(leader, Signal::CONT);
     cluster.wait_healthy();
     pause
@@ -92,14 +96,15 @@ pub fn freeze_leader(cluster: &Cluster, work: &Workload) -> Duration {
 
 /// Transfers leadership to another node and returns the longest gap between acknowledgements.
 #[track_caller]
-pub fn transfer(cluster: &Cluster, work: &Workload) -> Duration {
+pub fn transfer(cluster: &Cluster, workload: &Workload) -> Duration {
     let leader = cluster.leader();
-    let at = NODES.iter().position(|node| *node == leader).expect("it is one of them");
-    let (next, asked) = (NODES[(at + 1) % NODES.len()], NODES[(at + 2) % NODES.len()]);
+    let index = NODES.iter().position(|node| *node == leader).expect("the leader is in NODES");
+    let (next, third) = (NODES[(index + 1) % NODES.len()], NODES[(index + 2) % NODES.len()]);
     let begun = Instant::now();
-    cluster.ssh(asked, &format!("paxos leader transfer {next}")).expect(0);
+    // Send the request through the third node, which is neither the old nor the new leader.
+    cluster.ssh(third, &format!("paxos leader transfer {next}")).expect(0);
     assert_eq!(cluster.leader(), next);
-    // A gap that is still open ends with the next acknowledgement.
-    work.next_acknowledged(Instant::now());
-    work.longest_gap(begun, Instant::now())
+    // Wait for the end of the current gap, so that it is measured too.
+    workload.next_acknowledged(Instant::now());
+    workload.longest_gap(begun, Instant::now())
 }

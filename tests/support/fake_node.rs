@@ -80,7 +80,7 @@ struct Inner {
     traced: Vec<ProtocolEvent>,
 }
 
-/// Small, so that tests exercise paging.
+/// The most events that one call of `recall` returns. It is small, so that tests exercise paging.
 const EVENTS_PER_RECALL: usize = 2;
 
 /// A copy of the node's keys at one revision.
@@ -191,6 +191,7 @@ impl FakeNode {
         self.inner.lock().unwrap().changes.clone()
     }
 
+    /// Applies a write, or returns the stored outcome if its request ID is a retry.
     async fn write(
         &self,
         principal: &str,
@@ -226,6 +227,7 @@ impl FakeNode {
         Ok(outcome)
     }
 
+    /// Returns the error, if any, that the current [`Behaviour`] calls for.
     async fn refuse(&self) -> Result<(), RequestError> {
         let behaviour = self.inner.lock().unwrap().behaviour;
         match behaviour {
@@ -257,30 +259,36 @@ impl Inner {
         revision
     }
 
-    fn holds(&self, key: &Bytes, condition: &Condition) -> Result<(), Outcome> {
-        let now = self.keys.get(key);
-        let holds = match condition {
+    fn check_condition(&self, key: &Bytes, condition: &Condition) -> Result<(), Outcome> {
+        let current = self.keys.get(key);
+        let is_met = match condition {
             Condition::Always => true,
-            Condition::Absent => now.is_none(),
-            Condition::Value(value) => now.is_some_and(|now| now.value.as_ref() == Some(value)),
-            Condition::Revision(revision) => now.is_some_and(|now| now.revision == *revision),
+            Condition::Absent => current.is_none(),
+            Condition::Value(value) => {
+                current.is_some_and(|current| current.value.as_ref() == Some(value))
+            }
+            Condition::Revision(revision) => {
+                current.is_some_and(|current| current.revision == *revision)
+            }
         };
-        match holds {
+        match is_met {
             true => Ok(()),
-            false => Err(Outcome::ConditionFailed { revision: now.map(|now| now.revision) }),
+            false => {
+                Err(Outcome::ConditionFailed { revision: current.map(|current| current.revision) })
+            }
         }
     }
 
     fn apply(&mut self, operation: Operation) -> Outcome {
         match operation {
             Operation::Request(Request::Put { key, value, condition, .. }) => {
-                match self.holds(&key, &condition) {
+                match self.check_condition(&key, &condition) {
                     Ok(()) => Outcome::Written { revision: self.put(key, value) },
                     Err(outcome) => outcome,
                 }
             }
             Operation::Request(Request::Delete { key, condition }) => {
-                match self.holds(&key, &condition) {
+                match self.check_condition(&key, &condition) {
                     Ok(()) if self.keys.remove(&key).is_none() => Outcome::NotFound,
                     Ok(()) => {
                         self.revision += 1;
@@ -291,7 +299,7 @@ impl Inner {
             }
             Operation::RaiseVersion { to } => Outcome::ClusterVersion(to),
             Operation::PublishBundle { epoch, .. } => Outcome::BundleEpoch(epoch),
-            other => panic!("no client asks for {other:?}"),
+            other => panic!("the fake node does not support {other:?}"),
         }
     }
 }
@@ -311,21 +319,21 @@ impl Backend for FakeNode {
     fn start_write(
         &self,
         caller: &Caller,
-        asked: ClientRequest,
+        request: ClientRequest,
         _deadline: Instant,
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
         let (node, caller) = (self.clone(), caller.clone());
-        let operation = Operation::Request(asked.request);
+        let operation = Operation::Request(request.request);
         tokio::spawn(async move {
-            reply(node.write(user_of(&caller), operation, asked.request_id).await);
+            reply(node.write(user_of(&caller), operation, request.request_id).await);
         });
     }
 
     fn start_request(
         &self,
         _caller: &Caller,
-        _asked: ClientRequest,
+        _request: ClientRequest,
         _deadline: Instant,
         reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
@@ -367,6 +375,7 @@ impl Backend for FakeNode {
         Ok(View { keys: inner.keys.clone(), revision: inner.revision })
     }
 
+    /// Reports node1 as the leader of three members, of which node3 is down.
     fn status(&self) -> Arc<NodeStatus> {
         let inner = self.inner.lock().unwrap();
         let health = inner.health.unwrap_or(Health::Healthy);

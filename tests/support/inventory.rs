@@ -31,8 +31,8 @@ pub fn inventory(nodes: &[(&str, &str)], ports: &[u16], quorums: Quorums) -> Str
             write!(text, "    paxos_quorum_phase1: {phase1}\n    paxos_quorum_phase2: {phase2}\n");
     }
     text.push_str("  hosts:\n");
-    for (at, ((name, _), port)) in nodes.iter().zip(ports).enumerate() {
-        let id = at + 1;
+    for (index, ((name, _), port)) in nodes.iter().zip(ports).enumerate() {
+        let id = index + 1;
         let _infallible = writeln!(text, "    {name}: {{paxos_id: {id}, paxos_port: {port}}}");
     }
     if nodes.iter().all(|(_, roles)| *roles == ALL_ROLES) {
@@ -40,12 +40,12 @@ pub fn inventory(nodes: &[(&str, &str)], ports: &[u16], quorums: Quorums) -> Str
     }
     text.push_str("  children:\n");
     for group in ["proposer", "acceptor", "learner", "client"] {
-        let is_in = |roles: &str| {
+        let is_in_group = |roles: &str| {
             let roles = if roles.is_empty() { "client" } else { roles };
             roles.split(' ').any(|role| role == group)
         };
         let hosts: Vec<&str> =
-            nodes.iter().filter(|(_, roles)| is_in(roles)).map(|(name, _)| *name).collect();
+            nodes.iter().filter(|(_, roles)| is_in_group(roles)).map(|(name, _)| *name).collect();
         if !hosts.is_empty() {
             let hosts = hosts.join(":\n        ");
             let _infallible = write!(text, "    paxos_{group}s:\n      hosts:\n        {hosts}:\n");

@@ -12,14 +12,15 @@ use tokio::net::TcpSocket;
 /// The ports to allocate. They are below the kernel's ephemeral port range.
 const PORTS: Range<u16> = 20_000..32_000;
 
-/// A local node also serves HTTP, this far above its SSH port. Every other thousand of [`PORTS`] is
-/// left to those listeners.
+/// A local node also serves HTTP, on its SSH port plus this offset. Every second range of 1000 in
+/// [`PORTS`] is therefore left free for HTTP.
 const HTTP_OFFSET: u16 = 1000;
 
-/// Small enough for a hundred processes, and large enough that each needs few file descriptors.
+/// The size of a block. There are enough blocks for 100 processes, and each process needs only a
+/// few, at one file descriptor per block.
 const BLOCK_PORTS: u16 = 50;
 
-/// The ports of one process.
+/// Allocates ports from the blocks that this process has reserved.
 #[derive(Default)]
 pub struct PortAllocator {
     blocks: Vec<UdpSocket>,
@@ -48,8 +49,8 @@ impl PortAllocator {
     }
 }
 
-/// Binds the port without listening. A child process that another thread is starting keeps a copy
-/// of the socket until its `exec`, and a copy that listens would occupy the port.
+/// Returns whether the port can be bound. The socket does not listen, because a child process that
+/// another thread is starting keeps a copy of it until `exec`, and would then occupy the port.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().expect("a file descriptor is free");
     socket.set_reuseaddr(true).expect("every socket has this option");
@@ -68,7 +69,8 @@ pub struct OccupiedPort(pub TcpListener);
 impl OccupiedPort {
     /// Listens on a free port of the loopback interface.
     pub fn bind() -> OccupiedPort {
-        OccupiedPort(TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("it is free"))
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, free_port()));
+        OccupiedPort(listener.expect("the port is free"))
     }
 
     /// Returns the address as `HOST:PORT`.

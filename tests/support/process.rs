@@ -15,7 +15,7 @@ pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// The result of a finished command.
 #[derive(Debug)]
 pub struct CommandOutput {
-    /// How the process ended.
+    /// The exit status.
     pub status: ExitStatus,
     /// Standard output.
     pub stdout: Vec<u8>,
@@ -84,16 +84,16 @@ pub fn run(command: &mut Command, input: &[u8]) -> CommandOutput {
         Ok(child) => ChildGuard(child),
         Err(error) => panic!("{command:?} cannot be started: {error}"),
     };
-    let mut stdin = child.0.stdin.take().expect("it was piped");
-    let mut stdout = child.0.stdout.take().expect("it was piped");
-    let mut stderr = child.0.stderr.take().expect("it was piped");
+    let mut stdin = child.0.stdin.take().expect("the stream is piped");
+    let mut stdout = child.0.stdout.take().expect("the stream is piped");
+    let mut stderr = child.0.stderr.take().expect("the stream is piped");
     let input = input.to_vec();
     let writer = std::thread::spawn(move || stdin.write_all(&input));
-    let reads = std::thread::spawn(move || {
+    let stdout_reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stdout.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
     });
-    let errors = std::thread::spawn(move || {
+    let stderr_reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
     });
@@ -103,8 +103,8 @@ pub fn run(command: &mut Command, input: &[u8]) -> CommandOutput {
     let took = started.elapsed();
     // The command may exit without reading all of its input.
     let _broken_pipe = writer.join().expect("writing does not panic");
-    let stdout = reads.join().expect("reading does not panic");
-    let stderr = errors.join().expect("reading does not panic");
+    let stdout = stdout_reader.join().expect("reading does not panic");
+    let stderr = stderr_reader.join().expect("reading does not panic");
     CommandOutput { status, stdout, stderr, took }
 }
 
@@ -116,7 +116,7 @@ impl ChildGuard {
     /// may copy binaries, so the timeout is `COMMAND_TIMEOUT`.
     pub fn wait_for_step(&mut self, step: &str, mut has_begun: impl FnMut() -> bool) {
         poll_within(COMMAND_TIMEOUT, &format!("the controller begins \"{step}\""), || {
-            match (self.0.try_wait().expect("it is our child"), has_begun()) {
+            match (self.0.try_wait().expect("the child can be waited for"), has_begun()) {
                 (Some(status), false) => {
                     panic!("the controller exited before \"{step}\": {status}")
                 }
@@ -135,9 +135,9 @@ impl Drop for ChildGuard {
 
 /// Returns a path in the directory of the programs that Cargo built with the running test. The test
 /// program itself is in `deps`, one level below.
-fn built(name: &str) -> PathBuf {
+fn build_path(name: &str) -> PathBuf {
     let test_program = std::env::current_exe().expect("the test program has a path");
-    test_program.ancestors().nth(2).expect("it is in a build directory").join(name)
+    test_program.ancestors().nth(2).expect("the test is in a build directory").join(name)
 }
 
 /// Returns the path of a stripped `paxos-ctl`, or of the original if `strip` is missing. Debug
@@ -147,21 +147,21 @@ pub fn paxos_ctl() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
         let other = std::env::var_os("PAXOS_TEST_CTL");
-        let original = other.map_or_else(|| built("paxos-ctl"), PathBuf::from);
-        let folder = &built("tests");
-        fs::create_dir_all(folder).expect("the build directory is writable");
-        let (copy, stripped) = (folder.join("paxos-ctl"), std::process::id().to_string());
+        let original = other.map_or_else(|| build_path("paxos-ctl"), PathBuf::from);
+        let directory = &build_path("tests");
+        fs::create_dir_all(directory).expect("the build directory is writable");
+        let (copy, temporary) = (directory.join("paxos-ctl"), std::process::id().to_string());
         let mut strip = Command::new("strip");
-        strip.current_dir(folder).args(["--strip-all", "-o", &stripped]).arg(&original);
-        let done = strip.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        // Another test program may be running the existing copy. That `paxos-ctl` could not send
-        // itself to a node any more if its file were replaced, so an equal copy stays.
-        let stripped = folder.join(stripped);
+        strip.current_dir(directory).args(["--strip-all", "-o", &temporary]).arg(&original);
+        let is_stripped = strip.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
+        // Keep an identical copy, because another test program may be running it. A `paxos-ctl`
+        // whose file has been replaced cannot install itself on a node.
+        let stripped = directory.join(temporary);
         let install = || match fs::read(&stripped).ok() == fs::read(&copy).ok() {
             true => fs::remove_file(&stripped),
             false => fs::rename(&stripped, &copy),
         };
-        match done && install().is_ok() {
+        match is_stripped && install().is_ok() {
             true => copy,
             false => original,
         }

@@ -1,5 +1,5 @@
-//! The simulator's deterministic random number generator (SplitMix64). Its output depends only on
-//! the seed.
+//! A deterministic random number generator (SplitMix64) for the simulator and other randomized
+//! tests. Its output depends only on the seed.
 
 /// The state of the generator.
 #[derive(Clone)]

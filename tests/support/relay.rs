@@ -17,31 +17,32 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// `delay` is added in each direction.
+    /// Forwards connections from `port` to the port `to`, and adds `delay` in each direction.
     pub fn start(port: u16, to: u16, delay: Duration) -> Arc<Relay> {
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
         let relay = Arc::<Relay>::default();
         let shared = Arc::clone(&relay);
         std::thread::spawn(move || {
-            let copy = |stream: &TcpStream| stream.try_clone().expect("a file descriptor");
-            for outer in listener.incoming().flatten() {
-                let Ok(inner) = TcpStream::connect(("127.0.0.1", to)) else { continue };
-                shared.connections.lock().expect("no thread panics").push(copy(&outer));
-                for (from, to) in [(copy(&outer), copy(&inner)), (inner, outer)] {
+            let copy = |stream: &TcpStream| stream.try_clone().expect("the socket can be cloned");
+            for client in listener.incoming().flatten() {
+                let Ok(node) = TcpStream::connect(("127.0.0.1", to)) else { continue };
+                shared.connections.lock().expect("no thread panics").push(copy(&client));
+                for (from, to) in [(copy(&client), copy(&node)), (node, client)] {
                     let relay = Arc::clone(&shared);
-                    std::thread::spawn(move || relay.carry(from, to, delay));
+                    std::thread::spawn(move || relay.forward(from, to, delay));
                 }
             }
         });
         relay
     }
 
+    /// Copies one direction of a connection, and delivers each chunk after `delay`.
     #[expect(clippy::disallowed_methods, reason = "the delay of the link")]
-    fn carry(&self, mut from: TcpStream, mut to: TcpStream, delay: Duration) {
+    fn forward(&self, mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         let _closed = to.set_nodelay(true);
-        let (sent, arriving) = mpsc::sync_channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
+        let (sender, chunks) = mpsc::sync_channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
         std::thread::spawn(move || {
-            for (due, bytes) in arriving {
+            for (due, bytes) in chunks {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
                 if to.write_all(&bytes).is_err() {
                     break;
@@ -51,7 +52,7 @@ impl Relay {
         });
         let mut buffer = vec![0; 1 << 16];
         while let Ok(read @ 1..) = from.read(&mut buffer)
-            && sent.send((Instant::now() + delay, buffer[..read].to_vec())).is_ok()
+            && sender.send((Instant::now() + delay, buffer[..read].to_vec())).is_ok()
         {
             self.bytes.fetch_add(read as u64, Ordering::Relaxed);
         }

@@ -1,16 +1,16 @@
-//! What a test does if this machine lacks something that it needs.
+//! Skips a test if this machine lacks a program or privilege that the test needs.
 //!
 //! Rust's test harness cannot mark a running test as skipped, so it will be counted as passed.
 //! [`skip`] makes that visible, or fails the test:
 //!
-//! | variable | |
+//! | variable | meaning |
 //! |---|---|
 //! | `PAXOS_TEST_NO_SKIP` | if set, a test that cannot run fails; `.ci/run` sets it as root |
 //! | `PAXOS_TEST_MAY_SKIP` | the exceptions: full names of tests, separated by spaces |
 
 use std::io::Write as _;
 
-/// Reports that the calling test cannot run here, and why. The test returns after the call.
+/// Reports that the calling test cannot run here, and why. The caller must then return.
 #[track_caller]
 pub fn skip(why: &str) {
     // The harness names a test's thread after the test.

@@ -21,34 +21,34 @@ pub struct TerminalProcess {
 impl TerminalProcess {
     /// Starts the program.
     pub fn start(mut command: Command) -> TerminalProcess {
-        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
-        grantpt(&master).expect("it is ours");
-        unlockpt(&master).expect("it is ours");
-        let name = ptsname(&master, Vec::new()).expect("it has a name");
+        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal opens");
+        grantpt(&master).expect("access to the terminal is granted");
+        unlockpt(&master).expect("the terminal can be unlocked");
+        let name = ptsname(&master, Vec::new()).expect("the terminal has a name");
         let slave = rustix::fs::open(&*name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty());
-        let slave = File::from(slave.expect("it was unlocked"));
+        let slave = File::from(slave.expect("the terminal is unlocked"));
         command
-            .stdin(slave.try_clone().expect("a descriptor"))
+            .stdin(slave.try_clone().expect("the descriptor can be cloned"))
             .stdout(slave)
             .stderr(Stdio::piped());
-        let mut child = ChildGuard(command.spawn().expect("ssh can be started"));
+        let mut child = ChildGuard(command.spawn().expect("the program starts"));
         // This closes our copy of the child's side of the terminal, so reads stop when the child
         // exits.
         drop(command);
-        let mut pipe = child.0.stderr.take().expect("it was piped");
+        let mut pipe = child.0.stderr.take().expect("the stream is piped");
         let stderr = std::thread::spawn(move || {
             let mut bytes = Vec::new();
             pipe.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
         });
         let keyboard = File::from(master);
-        let mut shown = keyboard.try_clone().expect("a descriptor");
+        let mut output = keyboard.try_clone().expect("the descriptor can be cloned");
         let screen = Arc::new(Mutex::new(Vec::new()));
-        let written = Arc::clone(&screen);
+        let shared_screen = Arc::clone(&screen);
         let reader = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             // The read fails once no process has the terminal open.
-            while let Ok(bytes @ 1..) = shown.read(&mut buffer) {
-                written.lock().expect("the lock is not poisoned").extend(&buffer[..bytes]);
+            while let Ok(bytes @ 1..) = output.read(&mut buffer) {
+                shared_screen.lock().expect("the lock is not poisoned").extend(&buffer[..bytes]);
             }
         });
         TerminalProcess { child, keyboard, screen, reader, stderr }
@@ -63,15 +63,15 @@ impl TerminalProcess {
     /// Waits until `mode` is set or cleared, according to `wanted`.
     #[track_caller]
     pub fn until_mode(&self, mode: LocalModes, wanted: bool) {
-        poll_until(&format!("the terminal has {mode:?}: {wanted}"), || {
-            let modes = tcgetattr(&self.keyboard).expect("it is a terminal").local_modes;
+        poll_until(&format!("the terminal's mode {mode:?} is {wanted}"), || {
+            let modes = tcgetattr(&self.keyboard).expect("the terminal has attributes").local_modes;
             (modes.contains(mode) == wanted).then_some(())
         });
     }
 
-    /// Presses keys.
+    /// Sends these bytes as keystrokes.
     pub fn press(&mut self, keys: &[u8]) {
-        self.keyboard.write_all(keys).expect("a terminal takes keys");
+        self.keyboard.write_all(keys).expect("the terminal accepts input");
     }
 
     /// Waits until the screen contains `text`.
@@ -80,7 +80,7 @@ impl TerminalProcess {
         poll_until(&format!("{text:?} is shown"), || self.screen().contains(text).then_some(()));
     }
 
-    /// Everything that was shown.
+    /// Returns all output that the terminal has received so far.
     pub fn screen(&self) -> String {
         String::from_utf8_lossy(&self.screen.lock().expect("the lock is not poisoned")).into_owned()
     }

@@ -1,7 +1,7 @@
-//! Limits on wall-clock time, which hold only on a machine that does nothing else.
+//! Limits on wall-clock time, which a test can meet only on an otherwise idle machine.
 //!
-//! They are checked if `PAXOS_TEST_TIME_LIMITS` is set, as by `.ci/run`. A test must prove its
-//! point without them too, for example by showing that no timeout has expired.
+//! The limits are checked only if `PAXOS_TEST_TIME_LIMITS` is set, which `.ci/run` does. A test
+//! must also be meaningful without them, for example by showing that no timeout has expired.
 
 use std::time::Duration;
 

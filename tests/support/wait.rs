@@ -24,7 +24,8 @@ fn pause_after(poll_time: Duration) {
     std::thread::sleep((poll_time * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
 }
 
-/// Calls `poll` until it returns a value. Panics after [`WAIT_TIMEOUT`].
+/// Calls `poll` until it returns a value. Panics after [`WAIT_TIMEOUT`], with a message that
+/// ends in "while waiting until `what`".
 pub fn poll_until<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
     poll_within(WAIT_TIMEOUT, what, poll)
 }
@@ -34,8 +35,8 @@ pub fn poll_within<T>(limit: Duration, what: &str, mut poll: impl FnMut() -> Opt
     let deadline = Instant::now() + limit;
     loop {
         let began = Instant::now();
-        if let Some(found) = poll() {
-            return found;
+        if let Some(value) = poll() {
+            return value;
         }
         assert!(Instant::now() < deadline, "timed out after {limit:?} while waiting until {what}");
         pause_after(began.elapsed());

@@ -32,11 +32,11 @@ const IN_FLIGHT_MAX: usize = 1000;
 /// The timeout of a write, which is longer than any leader change.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What all keys start with.
+/// The prefix of all keys that the writers use.
 pub const PREFIX: &str = "w/";
 
-/// Keys that are read at once.
-const PAGE: u64 = 1000;
+/// The number of keys per page when the keys are read back.
+const PAGE_KEYS: u64 = 1000;
 
 /// The outcome that was reported for a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum Outcome {
     Unknown,
     /// The write was certainly not applied.
     NotApplied,
-    /// Errors that no client should get here.
+    /// A response or error that a correct cluster never returns for this write.
     Unexpected(String),
 }
 
@@ -75,9 +75,9 @@ pub struct Workload {
 
 /// Creates a client for these nodes that starts with the node at index `first`.
 pub fn client(config: &Path, nodes: &[&str], first: usize) -> Client<Node> {
-    let config = SshConfig::load(config).expect("the controller wrote it");
+    let config = SshConfig::load(config).expect("ssh_config is valid");
     let order = (0..nodes.len()).map(|offset| nodes[(first + offset) % nodes.len()]);
-    let node = |name| config.node(name, None).expect("the controller wrote it");
+    let node = |name| config.node(name, None).expect("ssh_config lists the node");
     Client::new(order.map(node).collect())
 }
 
@@ -105,7 +105,7 @@ impl Workload {
         nodes: &[&'static str],
     ) -> Workload {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        let runtime = Arc::new(runtime.expect("threads can be started"));
+        let runtime = Arc::new(runtime.expect("the runtime starts"));
         let history = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
         let clients = (0..nodes.len()).map(|at| Arc::new(client(&cluster.ssh_config(), nodes, at)));
@@ -118,12 +118,12 @@ impl Workload {
         Workload { runtime, history, stop, writers, clients }
     }
 
-    /// Returns how many writes were sent to a further node because they were late.
+    /// Returns how many writes were hedged: also sent to another node, because they were slow.
     pub fn hedges(&self) -> u64 {
         self.clients.iter().map(|client| client.hedges()).sum()
     }
 
-    /// The writes that ended so far.
+    /// Returns the writes that have completed so far.
     pub fn ended(&self) -> Vec<Write> {
         self.history.lock().expect("no writer panics").clone()
     }
@@ -173,6 +173,7 @@ impl Workload {
     }
 }
 
+/// Sends writes at a fixed interval, and records their outcomes in the shared history.
 struct Writer {
     name: &'static str,
     interval: Duration,
@@ -184,9 +185,9 @@ struct Writer {
 impl Writer {
     async fn run(self, stop: Arc<AtomicBool>) {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-        let mut times = tokio::time::interval(self.interval);
+        let mut ticks = tokio::time::interval(self.interval);
         for number in 0_u64.. {
-            times.tick().await;
+            ticks.tick().await;
             if stop.load(Ordering::Relaxed) {
                 break;
             }
@@ -200,8 +201,9 @@ impl Writer {
                 drop(permit);
             });
         }
-        let all = u32::try_from(IN_FLIGHT_MAX).expect("a small number");
-        let _closed_never = in_flight.acquire_many(all).await;
+        // Wait for the writes in flight, each of which holds a permit.
+        let all = u32::try_from(IN_FLIGHT_MAX).expect("the limit fits in u32");
+        let _permits = in_flight.acquire_many(all).await;
     }
 }
 
@@ -253,23 +255,23 @@ pub fn stored_under(
     node: &str,
 ) -> BTreeMap<String, Stored> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime can be made");
-    let config = SshConfig::load(&cluster.ssh_config()).expect("the controller wrote it");
-    let client = Client::new(vec![config.node(node, None).expect("the controller wrote it")]);
+    let runtime = runtime.expect("the runtime starts");
+    let config = SshConfig::load(&cluster.ssh_config()).expect("ssh_config is valid");
+    let client = Client::new(vec![config.node(node, None).expect("ssh_config lists the node")]);
     let mut all = BTreeMap::new();
     let mut after = None;
     loop {
         let mut scan = Scan::default();
         scan.prefix = Bytes::from_static(prefix.as_bytes());
-        (scan.after, scan.limit) = (after.take(), Some(PAGE));
+        (scan.after, scan.limit) = (after.take(), Some(PAGE_KEYS));
         let list = Request::List(scan).into();
         let page = match runtime.block_on(client.submit(list, WAIT_TIMEOUT)) {
             Ok(Response::Listed(page)) => page,
-            other => panic!("{node} does not list its keys: {other:?}"),
+            other => panic!("{node} failed to list its keys: {other:?}"),
         };
         after = page.items.last().map(|record| record.key.clone());
         for record in page.items {
-            let key = String::from_utf8(record.key.to_vec()).expect("we wrote text");
+            let key = String::from_utf8(record.key.to_vec()).expect("the keys are UTF-8");
             let (value, revision, version) = (record.value, record.revision, record.version);
             all.insert(key, Stored { value, revision, version });
         }
@@ -282,25 +284,25 @@ pub fn stored_under(
 /// Returns the contradictions between the reported outcomes and the stored data.
 pub fn contradictions(history: &[Write], stored: &BTreeMap<String, Stored>) -> Vec<String> {
     let mut contradictions = Vec::new();
-    let outcome: BTreeMap<&str, &Outcome> =
+    let outcomes: BTreeMap<&str, &Outcome> =
         history.iter().map(|w| (w.key.as_str(), &w.outcome)).collect();
-    for (key, found) in stored {
-        if !outcome.contains_key(key.as_str()) {
+    for (key, entry) in stored {
+        if !outcomes.contains_key(key.as_str()) {
             contradictions.push(format!("{key} is stored, but no client wrote it"));
         }
-        if found.version != 1 {
-            contradictions.push(format!("{key} was applied {} times", found.version));
+        if entry.version != 1 {
+            contradictions.push(format!("{key} was applied {} times", entry.version));
         }
-        if found.value.as_ref() != Some(&value_of(key)) {
-            contradictions.push(format!("{key} holds {:?}", found.value));
+        if entry.value.as_ref() != Some(&value_of(key)) {
+            contradictions.push(format!("{key} holds {:?}", entry.value));
         }
     }
-    for (key, outcome) in outcome {
+    for (key, outcome) in outcomes {
         match (outcome, stored.get(key)) {
-            (Outcome::Applied(revision), Some(found)) if found.revision == *revision => {}
+            (Outcome::Applied(revision), Some(entry)) if entry.revision == *revision => {}
             (Outcome::NotApplied, None) | (Outcome::Unknown, _) => {}
-            (outcome, found) => {
-                contradictions.push(format!("{key}: reported {outcome:?}, stored {found:?}"))
+            (outcome, entry) => {
+                contradictions.push(format!("{key}: reported {outcome:?}, stored {entry:?}"))
             }
         }
     }
@@ -315,7 +317,7 @@ pub fn check(cluster: &Cluster, history: &[Write]) {
         let first: Vec<&String> = contradictions.iter().take(10).collect();
         assert!(
             contradictions.is_empty(),
-            "{} of {} at {node}: {first:#?}",
+            "{} contradictions in {} writes at {node}: {first:#?}",
             contradictions.len(),
             history.len()
         );
@@ -324,11 +326,12 @@ pub fn check(cluster: &Cluster, history: &[Write]) {
 
 /// Counts the writes by outcome: (applied, unknown, not applied).
 pub fn count(history: &[Write]) -> (usize, usize, usize) {
-    let of = |wanted: fn(&Outcome) -> bool| history.iter().filter(|w| wanted(&w.outcome)).count();
-    let done = of(|outcome| matches!(outcome, Outcome::Applied(_)));
+    let count_if =
+        |wanted: fn(&Outcome) -> bool| history.iter().filter(|w| wanted(&w.outcome)).count();
+    let applied = count_if(|outcome| matches!(outcome, Outcome::Applied(_)));
     (
-        done,
-        of(|outcome| *outcome == Outcome::Unknown),
-        of(|outcome| *outcome == Outcome::NotApplied),
+        applied,
+        count_if(|outcome| *outcome == Outcome::Unknown),
+        count_if(|outcome| *outcome == Outcome::NotApplied),
     )
 }

@@ -5,6 +5,8 @@
 pub const CHANGES_PENDING: i32 = 2;
 /// `status` found a problem in a cluster that still serves requests.
 pub const DEGRADED: i32 = 2;
+/// The key, or another object that the request names, does not exist.
+pub const NOT_FOUND: i32 = 3;
 /// Something that the request names does not exist, or a precondition does not hold.
 pub const REJECTED: i32 = 3;
 /// Another client held the lock until `--wait` timed out.

@@ -4,9 +4,9 @@
 //! requests belongs in [`wall_clock`], and checks its limits through [`support::time_limits`]. A
 //! test that needs a stable leader uses a [`stable_leader`] cluster.
 //!
-//! Every feature has a test that `cargo test` runs. Costly variants are ignored with a reason that
-//! begins with "long", or with "slow" if their cluster should be on a disk. `.ci/run slow` runs
-//! both kinds.
+//! `cargo test` runs at least one test of every feature. Expensive variants are marked `#[ignore]`,
+//! and `.ci/run slow` runs them. Their reason begins with "long" if the cluster keeps its data in
+//! memory, and with "slow" if it needs a real disk. It also points to a cheaper related test.
 //!
 //! The `support` crate creates and removes clusters. [`support::workload`], [`history`] and
 //! [`linearizable`] check that clients received correct responses.
@@ -33,5 +33,5 @@ mod wall_clock;
 
 /// Returns the number in an environment variable, or `default` if the variable is not set.
 fn number_from_environment(name: &str, default: u32) -> u32 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+    std::env::var(name).map_or(default, |text| text.parse().expect("the variable is a number"))
 }

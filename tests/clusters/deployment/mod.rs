@@ -1,7 +1,13 @@
-//! Tests deployments: interrupted runs, reloaded settings, and the ways in which nodes run.
+//! Tests deployments: interrupted and concurrent runs of `paxos-ctl`, upgrades and rollbacks,
+//! reloaded settings, and the environments in which nodes run.
 
-pub mod interrupted;
+mod controller;
+mod host_locks;
+mod killed;
+pub mod next_release;
 mod reload;
+mod rollback;
+mod signals;
 mod system_calls;
 mod threads;
 mod two_sites;

@@ -12,7 +12,8 @@ use std::process::Command;
 use support::skip::skip;
 use support::{free_port, poll_until, run};
 
-/// Runs a node and a sidecar under strace, uses their features, and stops them.
+/// A shell script that runs a node and a sidecar under strace, uses their features, and stops them.
+/// strace writes a table of each process's system calls to `node.calls` and `sidecar.calls`.
 const WORKLOAD: &str = r#"
     set -e
     traced() { name=$1; shift; exec strace -D -f -c -U name -o "$name.calls" "$@" >>log 2>&1; }
@@ -40,7 +41,7 @@ const WORKLOAD: &str = r#"
         -d '{"key":"aw==","value":"dg=="}' "https://$ETCD/v3/kv/put"
 "#;
 
-/// Returns the system calls that `name` stands for. It is a call, or a group such as `@default`.
+/// Returns the system calls that `name` stands for. The name is a call, or a group like `@default`.
 fn expand(name: &str) -> BTreeSet<String> {
     if !name.starts_with('@') {
         return BTreeSet::from([name.to_owned()]);
@@ -51,7 +52,7 @@ fn expand(name: &str) -> BTreeSet<String> {
     members.filter(|line| !line.is_empty() && !line.starts_with('#')).flat_map(expand).collect()
 }
 
-/// Returns the calls that a unit allows, by the rules in systemd.exec(5).
+/// Returns the calls that a unit allows, as in systemd.exec(5). A filter with `~` removes calls.
 fn allowed_by(unit: &str) -> BTreeSet<String> {
     let mut allowed = BTreeSet::new();
     for filter in unit.lines().filter_map(|line| line.strip_prefix("SystemCallFilter=")) {
@@ -77,11 +78,16 @@ fn the_units_allow_every_system_call_of_a_node_and_a_sidecar() {
 
     let calls_of = |name: &str| {
         let summary = || fs::read_to_string(cluster.path(&format!("{name}.calls"))).ok();
-        let summary = poll_until("strace is done", || summary().filter(|it| it.contains("total")));
-        let names = summary.lines().map(str::trim).skip(2).take_while(|it| !it.starts_with('-'));
+        let summary = poll_until("strace has written its table", || {
+            summary().filter(|text| text.contains("total"))
+        });
+        // The table has two header lines, and a line of dashes before the total.
+        let names =
+            summary.lines().map(str::trim).skip(2).take_while(|line| !line.starts_with('-'));
         BTreeSet::from_iter(names.map(str::to_owned))
     };
     let calls = &calls_of("node") | &calls_of("sidecar");
+    // Make sure that strace recorded the calls at all.
     assert!(calls.contains("setpriority") && calls.contains("fdatasync"), "{calls:?}");
     assert_eq!(&calls - &allowed_by(&unit::template()), BTreeSet::new());
 }

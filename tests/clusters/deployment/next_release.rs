@@ -1,0 +1,25 @@
+//! Simulates the next release, for tests of upgrades and rollbacks.
+
+use std::fs;
+use std::path::PathBuf;
+use support::Cluster;
+
+/// The version of this build. It supports the cluster versions 1 to 7.
+pub const THIS_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The version of the simulated release. It also supports cluster version 8.
+pub const NEXT_VERSION: &str = "0.9.9";
+
+/// Writes a copy of `paxos-ctl` whose embedded version marker is patched, and returns its path.
+pub fn binary(cluster: &Cluster) -> PathBuf {
+    let old_marker = format!("version={THIS_VERSION} cluster-versions=1-7;");
+    let new_marker = format!("version={NEXT_VERSION} cluster-versions=1-8;");
+    assert_eq!(old_marker.len(), new_marker.len(), "the markers must have the same length");
+    let mut program = fs::read(support::paxos_ctl()).unwrap();
+    let offsets: Vec<usize> = memchr::memmem::find_iter(&program, &old_marker).collect();
+    assert_eq!(offsets.len(), 1, "the binary must contain its marker exactly once");
+    program[offsets[0]..][..new_marker.len()].copy_from_slice(new_marker.as_bytes());
+    let path = cluster.path("second");
+    fs::write(&path, program).unwrap();
+    path
+}

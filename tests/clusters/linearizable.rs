@@ -20,11 +20,11 @@ pub enum Operation {
     Read(Option<String>),
     /// An unconditional write, whose outcome may be unknown.
     Write(String),
-    /// A compare-and-swap that expects `holds` (`None`: no key). `told` is whether it succeeded, or
-    /// `None` if there was no response.
-    WriteIf { holds: Option<String>, value: String, told: Option<bool> },
-    /// A delete. `told` is whether the key existed, or `None` if there was no response.
-    Delete { told: Option<bool> },
+    /// A compare-and-swap. If `expected` is `None`, the key must be absent. `succeeded` is `None`
+    /// if there was no response.
+    WriteIf { expected: Option<String>, value: String, succeeded: Option<bool> },
+    /// A delete. `succeeded` is whether the key existed, or `None` if there was no response.
+    Delete { succeeded: Option<bool> },
 }
 
 /// One operation of one client.
@@ -33,11 +33,11 @@ pub struct Event {
     pub key: String,
     pub operation: Operation,
     pub begun: Instant,
-    /// None if the outcome is unknown.
+    /// When the response arrived, or `None` if the outcome is unknown.
     pub ended: Option<Instant>,
 }
 
-/// One key of the store.
+/// The sequential specification of one key. The state is the key's value, if it has one.
 struct Key;
 
 impl Specification for Key {
@@ -48,21 +48,24 @@ impl Specification for Key {
         None
     }
 
+    /// Returns whether the operation's result is possible in `state`, and the next state.
     fn apply(operation: &Operation, state: &Option<String>) -> (bool, Option<String>) {
         match operation {
             Operation::Read(seen) => (seen == state, state.clone()),
             Operation::Write(value) => (true, Some(value.clone())),
-            Operation::WriteIf { holds, value, told } => {
-                let held = holds == state;
-                let after = if held { Some(value.clone()) } else { state.clone() };
-                (told.is_none_or(|told| told == held), after)
+            Operation::WriteIf { expected, value, succeeded } => {
+                let is_met = expected == state;
+                let after = if is_met { Some(value.clone()) } else { state.clone() };
+                (succeeded.is_none_or(|succeeded| succeeded == is_met), after)
             }
-            Operation::Delete { told } => (told.is_none_or(|told| told == state.is_some()), None),
+            Operation::Delete { succeeded } => {
+                (succeeded.is_none_or(|succeeded| succeeded == state.is_some()), None)
+            }
         }
     }
 }
 
-/// The events of each key, in the order in which they began.
+/// Groups events by key, and sorts each group by start time.
 pub fn by_key(events: &[Event]) -> BTreeMap<&str, Vec<&Event>> {
     let mut keys: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
     for event in events {
@@ -79,47 +82,47 @@ pub fn by_key(events: &[Event]) -> BTreeMap<&str, Vec<&Event>> {
 /// Each write with an unknown outcome doubles the search space, so the first attempt omits those
 /// that no client observed. If that attempt succeeds, the omitted writes can be ordered last.
 pub fn is_linearizable(events: &[&Event]) -> bool {
-    let seen: BTreeSet<&str> = events.iter().filter_map(|event| found(&event.operation)).collect();
+    let seen: BTreeSet<&str> =
+        events.iter().filter_map(|event| observed_value(&event.operation)).collect();
     let was_seen = |event: &&Event| match &event.operation {
         Operation::Write(value) | Operation::WriteIf { value, .. } => seen.contains(value.as_str()),
         Operation::Read(_) | Operation::Delete { .. } => false,
     };
-    let counts = |event: &&Event| event.ended.is_some() || was_seen(event);
-    let known: Vec<&Event> = events.iter().copied().filter(counts).collect();
-    has_an_order(&known) || (known.len() < events.len() && has_an_order(events))
+    let is_relevant = |event: &&Event| event.ended.is_some() || was_seen(event);
+    let relevant: Vec<&Event> = events.iter().copied().filter(is_relevant).collect();
+    has_valid_order(&relevant) || (relevant.len() < events.len() && has_valid_order(events))
 }
 
 /// Returns the value that an operation observed.
-fn found(operation: &Operation) -> Option<&str> {
+fn observed_value(operation: &Operation) -> Option<&str> {
     match operation {
-        Operation::Read(value) | Operation::WriteIf { holds: value, told: Some(true), .. } => {
-            value.as_deref()
-        }
+        Operation::Read(value)
+        | Operation::WriteIf { expected: value, succeeded: Some(true), .. } => value.as_deref(),
         _ => None,
     }
 }
 
 /// Searches for a valid sequential order of all these events.
-fn has_an_order(events: &[&Event]) -> bool {
+fn has_valid_order(events: &[&Event]) -> bool {
     if events.is_empty() {
         return true;
     }
-    // On equal timestamps, starts sort before ends, so that the operations count as concurrent.
-    let mut points: Vec<(bool, Option<Instant>, usize)> = Vec::with_capacity(events.len() * 2);
-    for (at, event) in events.iter().enumerate() {
-        points.push((false, Some(event.begun), at));
-        points.push((true, event.ended, at));
+    let mut points = Vec::with_capacity(events.len() * 2);
+    for (index, event) in events.iter().enumerate() {
+        points.push((Some(event.begun), index, Action::Call(event.operation.clone())));
+        points.push((event.ended, index, Action::Response(event.operation.clone())));
     }
-    points.sort_by_key(|(is_end, when, _)| (when.is_none(), *when, *is_end));
-    let actions = points.into_iter().map(|(is_end, _, at)| {
-        let operation = events[at].operation.clone();
-        (at, if is_end { Action::Response(operation) } else { Action::Call(operation) })
+    // Responses that never arrived sort last. On equal timestamps, calls sort before responses, so
+    // that the operations count as concurrent.
+    points.sort_by_key(|(time, _, action)| {
+        (time.is_none(), *time, matches!(action, Action::Response(_)))
     });
+    let actions = points.into_iter().map(|(_, index, action)| (index, action));
     WGLChecker::<Key>::is_linearizable(History::from_actions(actions.collect()))
 }
 
 /// Returns the keys whose histories are not linearizable.
-pub fn unexplained(events: &[Event]) -> Vec<&str> {
+pub fn non_linearizable_keys(events: &[Event]) -> Vec<&str> {
     let keys = by_key(events);
     keys.into_iter().filter(|(_, events)| !is_linearizable(events)).map(|(key, _)| key).collect()
 }
@@ -128,28 +131,38 @@ pub fn unexplained(events: &[Event]) -> Vec<&str> {
 /// earlier read had already returned a newer one. Every value is written only once, so the result
 /// cannot be linearizable. Returns the key, or `None` if no read is suitable.
 pub fn plant_stale_read(events: &mut [Event]) -> Option<String> {
-    let read = |event: &Event| match (&event.operation, event.ended) {
-        (Operation::Read(Some(value)), Some(ended)) => Some((value.clone(), ended)),
-        _ => None,
-    };
-    for last in 0..events.len() {
-        let Some((value, _)) = read(&events[last]) else { continue };
-        let key = events[last].key.clone();
-        let before = |at: usize, limit: Instant| {
-            let event = &events[at];
-            read(event).filter(|(_, ended)| event.key == key && *ended < limit)
-        };
-        let witnesses = (0..events.len())
-            .filter(|at| before(*at, events[last].begun).is_some_and(|(seen, _)| seen == value));
-        for witness in witnesses {
-            let older = (0..events.len()).filter_map(|at| before(at, events[witness].begun));
-            if let Some((stale, _)) = older.into_iter().find(|(seen, _)| *seen != value) {
-                events[last].operation = Operation::Read(Some(stale));
-                return Some(key);
-            }
+    for target in 0..events.len() {
+        let Some(value) = value_read(&events[target]) else { continue };
+        // Find an earlier read of the same value, and before that one a read of an older value.
+        let stale = reads_before(events, &events[target])
+            .filter(|(_, same)| *same == value)
+            .find_map(|(earlier, _)| reads_before(events, earlier).find(|(_, old)| *old != value))
+            .map(|(_, old)| old.to_owned());
+        if stale.is_some() {
+            events[target].operation = Operation::Read(stale);
+            return Some(events[target].key.clone());
         }
     }
     None
+}
+
+/// Returns the reads of the same key that completed before `later` began, with their values.
+fn reads_before<'a>(
+    events: &'a [Event],
+    later: &'a Event,
+) -> impl Iterator<Item = (&'a Event, &'a str)> {
+    events
+        .iter()
+        .filter(|event| event.key == later.key && event.ended.is_some_and(|end| end < later.begun))
+        .filter_map(|event| Some((event, value_read(event)?)))
+}
+
+/// Returns the value of a completed read that found its key.
+fn value_read(event: &Event) -> Option<&str> {
+    match (&event.operation, event.ended) {
+        (Operation::Read(value), Some(_)) => value.as_deref(),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -157,14 +170,18 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// Builds an event from times in milliseconds. If `to` is 0, the event never completes.
+    /// The end time of an operation that got no response.
+    const NEVER: u64 = 0;
+
+    /// Builds an event on the key "k" from its start and end times in milliseconds.
     fn event(from: u64, to: u64, operation: Operation) -> Event {
         static ORIGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
         let at = |ms| *ORIGIN.get_or_init(Instant::now) + Duration::from_millis(ms);
-        let ended = (to > 0).then(|| at(to));
+        let ended = (to != NEVER).then(|| at(to));
         Event { key: "k".to_owned(), operation, begun: at(from), ended }
     }
 
+    /// Builds a read. Here and in `write_if`, an empty string stands for an absent key.
     fn read(value: &str) -> Operation {
         Operation::Read((!value.is_empty()).then(|| value.to_owned()))
     }
@@ -173,90 +190,102 @@ mod tests {
         Operation::Write(value.to_owned())
     }
 
-    fn write_if(holds: &str, value: &str, told: Option<bool>) -> Operation {
-        let holds = (!holds.is_empty()).then(|| holds.to_owned());
-        Operation::WriteIf { holds, value: value.to_owned(), told }
+    fn write_if(expected: &str, value: &str, succeeded: Option<bool>) -> Operation {
+        let expected = (!expected.is_empty()).then(|| expected.to_owned());
+        Operation::WriteIf { expected, value: value.to_owned(), succeeded }
     }
 
     #[track_caller]
-    fn good(events: &[Event]) {
-        assert_eq!(unexplained(events), Vec::<&str>::new());
+    fn assert_accepted(events: &[Event]) {
+        assert_eq!(non_linearizable_keys(events), Vec::<&str>::new());
     }
 
     #[track_caller]
-    fn bad(events: &[Event]) {
-        assert_eq!(unexplained(events), ["k"]);
+    fn assert_rejected(events: &[Event]) {
+        assert_eq!(non_linearizable_keys(events), ["k"]);
     }
 
     #[test]
     fn sequential_operations_keep_their_order() {
-        good(&[
+        assert_accepted(&[
             event(1, 2, read("")),
             event(3, 4, write("a")),
             event(5, 6, read("a")),
-            event(7, 8, Operation::Delete { told: Some(true) }),
-            event(9, 10, Operation::Delete { told: Some(false) }),
+            event(7, 8, Operation::Delete { succeeded: Some(true) }),
+            event(9, 10, Operation::Delete { succeeded: Some(false) }),
         ]);
-        bad(&[event(1, 2, write("a")), event(3, 4, read(""))]);
-        bad(&[event(1, 2, write("a")), event(3, 4, write("b")), event(5, 6, read("a"))]);
-        bad(&[event(1, 2, Operation::Delete { told: Some(true) })]);
+        assert_rejected(&[event(1, 2, write("a")), event(3, 4, read(""))]);
+        assert_rejected(&[
+            event(1, 2, write("a")),
+            event(3, 4, write("b")),
+            event(5, 6, read("a")),
+        ]);
+        assert_rejected(&[event(1, 2, Operation::Delete { succeeded: Some(true) })]);
     }
 
     #[test]
     fn overlapping_operations_may_have_either_order_but_only_one() {
         let writes = [event(1, 9, write("a")), event(1, 9, write("b"))];
-        let with = |seen: [&str; 2]| {
+        let with_reads = |seen: [&str; 2]| {
             let reads = [event(10, 11, read(seen[0])), event(12, 13, read(seen[1]))];
             [writes.clone().to_vec(), reads.to_vec()].concat()
         };
-        good(&with(["a", "a"]));
-        good(&with(["b", "b"]));
-        bad(&with(["a", "b"]));
+        assert_accepted(&with_reads(["a", "a"]));
+        assert_accepted(&with_reads(["b", "b"]));
+        assert_rejected(&with_reads(["a", "b"]));
         // Once a read has observed a write, later reads must too, even if the write is still
         // pending.
-        bad(&[event(1, 9, write("a")), event(2, 3, read("a")), event(4, 5, read(""))]);
+        assert_rejected(&[event(1, 9, write("a")), event(2, 3, read("a")), event(4, 5, read(""))]);
     }
 
     #[test]
     fn the_result_of_a_condition_must_match_the_value() {
         let put = event(1, 2, write("a"));
-        good(&[put.clone(), event(3, 4, write_if("a", "b", Some(true))), event(5, 6, read("b"))]);
-        good(&[put.clone(), event(3, 4, write_if("", "b", Some(false))), event(5, 6, read("a"))]);
-        bad(&[put.clone(), event(3, 4, write_if("", "b", Some(true)))]);
-        bad(&[put.clone(), event(3, 4, write_if("a", "b", Some(false)))]);
+        assert_accepted(&[
+            put.clone(),
+            event(3, 4, write_if("a", "b", Some(true))),
+            event(5, 6, read("b")),
+        ]);
+        assert_accepted(&[
+            put.clone(),
+            event(3, 4, write_if("", "b", Some(false))),
+            event(5, 6, read("a")),
+        ]);
+        assert_rejected(&[put.clone(), event(3, 4, write_if("", "b", Some(true)))]);
+        assert_rejected(&[put.clone(), event(3, 4, write_if("a", "b", Some(false)))]);
         // Only one of two writes that expect the same value may succeed.
-        let both = |told| {
-            let second = event(3, 9, write_if("a", "c", Some(told)));
+        let both = |succeeded| {
+            let second = event(3, 9, write_if("a", "c", Some(succeeded)));
             [put.clone(), event(3, 9, write_if("a", "b", Some(true))), second]
         };
-        good(&both(false));
-        bad(&both(true));
+        assert_accepted(&both(false));
+        assert_rejected(&both(true));
     }
 
     #[test]
     fn a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once() {
         let put = event(1, 2, write("a"));
-        let perhaps = event(3, 0, write("b"));
-        let with = |seen: [&str; 3]| {
+        let unknown = event(3, NEVER, write("b"));
+        let with_reads = |seen: [&str; 3]| {
             let reads = [5, 7, 9].into_iter().zip(seen);
             let reads = reads.map(|(at, seen)| event(at, at + 1, read(seen)));
-            [put.clone(), perhaps.clone()].into_iter().chain(reads).collect::<Vec<_>>()
+            [put.clone(), unknown.clone()].into_iter().chain(reads).collect::<Vec<_>>()
         };
-        good(&with(["a", "a", "a"]));
-        good(&with(["a", "b", "b"]));
-        bad(&with(["a", "b", "a"]));
-        bad(&[event(1, 2, read("b")), perhaps.clone()]);
+        assert_accepted(&with_reads(["a", "a", "a"]));
+        assert_accepted(&with_reads(["a", "b", "b"]));
+        assert_rejected(&with_reads(["a", "b", "a"]));
+        assert_rejected(&[event(1, 2, read("b")), unknown.clone()]);
         // No read observed the write, but the condition can only have failed because of it.
         let unseen = event(5, 6, write_if("a", "c", Some(false)));
-        good(&[put.clone(), perhaps.clone(), unseen.clone()]);
-        bad(&[put.clone(), unseen]);
-        let conditional = event(3, 0, write_if("x", "c", None));
-        good(&[put.clone(), conditional.clone(), event(5, 6, read("a"))]);
-        bad(&[put, conditional, event(5, 6, read("c"))]);
+        assert_accepted(&[put.clone(), unknown.clone(), unseen.clone()]);
+        assert_rejected(&[put.clone(), unseen]);
+        let conditional = event(3, NEVER, write_if("x", "c", None));
+        assert_accepted(&[put.clone(), conditional.clone(), event(5, 6, read("a"))]);
+        assert_rejected(&[put, conditional, event(5, 6, read("c"))]);
     }
 
     #[test]
-    fn a_planted_stale_read_is_found() {
+    fn a_planted_stale_read_is_detected() {
         let mut events = vec![
             event(1, 2, write("a")),
             event(3, 4, read("a")),
@@ -264,10 +293,10 @@ mod tests {
             event(7, 8, read("b")),
             event(9, 10, read("b")),
         ];
-        good(&events);
+        assert_accepted(&events);
         assert_eq!(plant_stale_read(&mut events).as_deref(), Some("k"));
         assert_eq!(events[4].operation, read("a"));
-        bad(&events);
+        assert_rejected(&events);
         let mut too_few = events[..3].to_vec();
         assert_eq!(plant_stale_read(&mut too_few), None);
     }

@@ -1,4 +1,4 @@
-//! Limits which tests run at the same time, so that tests do not disturb those that measure time.
+//! Limits which tests run concurrently, so that other tests do not disturb those that measure time.
 //!
 //! Each test first takes one kind of permit, and holds it until it ends. Permits are enforced only
 //! if [`time_limits`] are checked. Otherwise no test waits for another, and only
@@ -22,21 +22,22 @@ static RELEASED: Condvar = Condvar::new();
 /// The permission to run a test. It is released on drop.
 pub struct Permit(());
 
-/// For a test that mostly waits. Six of these run at once.
+/// Takes a permit for a test that mostly waits. Up to six such tests run at once.
 pub fn ordinary() -> Permit {
     acquire(Kind::Ordinary, 6)
 }
 
-/// For a test with [`time_limits`]. Two of these run at once.
+/// Takes a permit for a test with [`time_limits`]. Up to two such tests run at once.
 pub fn timed() -> Permit {
     acquire(Kind::Timed, 2)
 }
 
-/// For a test that keeps all CPUs busy. It runs alone.
+/// Takes a permit for a test that keeps all CPUs busy. Such a test runs alone.
 pub fn exclusive() -> Permit {
     acquire(Kind::Exclusive, 1)
 }
 
+/// Waits until only tests of this kind are running, and fewer than `limit` of them.
 fn acquire(kind: Kind, limit: usize) -> Permit {
     let must_wait = |(running, count): &mut (Kind, usize)| {
         time_limits::are_checked() && *count > 0 && (*running != kind || *count >= limit)

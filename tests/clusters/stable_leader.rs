@@ -22,15 +22,15 @@ pub fn three_nodes() -> Cluster {
     start(&support::NODES.map(|node| (node, support::ALL_ROLES)), Quorums::Majority)
 }
 
-/// Fails if a node has campaigned because its leader was silent or dead. A leader that hands over
-/// causes no such campaign.
+/// Asserts that no node has started an election because its leader was silent or down. An election
+/// after a leadership transfer does not count.
 #[track_caller]
 pub fn assert_no_leader_was_lost(cluster: &Cluster, nodes: &[&str]) {
     for node in nodes {
-        let page = cluster.ssh(node, "paxos metrics").expect(0).stdout();
+        let metrics = cluster.ssh(node, "paxos metrics").expect(0).stdout();
         for cause in ["leader_silent", "leader_down"] {
             let series = format!("paxos_campaigns_total{{cause=\"{cause}\"}} ");
-            let count = page.lines().find_map(|line| line.strip_prefix(&series));
+            let count = metrics.lines().find_map(|line| line.strip_prefix(&series));
             assert_eq!(count, Some("0"), "campaigns of {node} with the cause {cause}");
         }
     }

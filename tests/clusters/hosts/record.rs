@@ -8,40 +8,46 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// An operation and its result.
+/// An operation and, once it has completed, its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "asked")]
-pub enum Asked {
+pub enum Call {
     /// A read, with the value that it returned.
     Get { found: Option<String> },
     /// An unconditional write.
     Put { value: String },
-    /// A compare-and-swap that expects `holds` (`None`: no key). `told` is whether it succeeded.
-    PutIf { holds: Option<String>, value: String, told: Option<bool> },
+    /// A compare-and-swap. If `expected` is `None`, the key must be absent.
+    PutIf {
+        #[serde(rename = "holds")]
+        expected: Option<String>,
+        value: String,
+        #[serde(rename = "told")]
+        succeeded: Option<bool>,
+    },
 }
 
-/// A request and its response.
+/// One line of the history: a request and its response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Line {
+pub struct Entry {
     /// The client's name.
     pub client: String,
     pub key: String,
     #[serde(flatten)]
-    pub asked: Asked,
+    pub call: Call,
     pub begun: u64,
     /// When the response arrived, or `None` if it never did.
     pub ended: Option<u64>,
     /// The number of retries, on any node.
-    #[serde(default)]
-    pub again: u32,
+    #[serde(default, rename = "again")]
+    pub retries: u32,
     /// Why the request was retried or abandoned.
-    #[serde(default)]
-    pub trouble: Option<String>,
+    #[serde(default, rename = "trouble")]
+    pub last_error: Option<String>,
 }
 
-impl Line {
+impl Entry {
     fn is_write(&self) -> bool {
-        !matches!(self.asked, Asked::Get { .. })
+        !matches!(self.call, Call::Get { .. })
     }
 }
 
@@ -49,68 +55,75 @@ impl Line {
 ///
 /// # Panics
 /// If a line is invalid. The message includes the line number.
-pub fn parse(text: &str) -> Vec<Line> {
-    let line = |(at, line): (usize, &str)| {
-        serde_json::from_str(line).unwrap_or_else(|error| panic!("line {}: {error}", at + 1))
+pub fn parse(text: &str) -> Vec<Entry> {
+    let parse_entry = |(index, json): (usize, &str)| {
+        serde_json::from_str(json).unwrap_or_else(|error| panic!("line {}: {error}", index + 1))
     };
-    text.lines().enumerate().map(line).collect()
+    text.lines().enumerate().map(parse_entry).collect()
 }
 
 /// Converts the history to the input of the linearizability checker.
-pub fn events(lines: &[Line]) -> Vec<Event> {
+pub fn events(entries: &[Entry]) -> Vec<Event> {
     let origin = Instant::now();
-    let at = |micros| origin + Duration::from_micros(micros);
-    let event = |line: &Line| Event {
-        key: line.key.clone(),
-        operation: match line.asked.clone() {
-            Asked::Get { found } => Operation::Read(found),
-            Asked::Put { value } => Operation::Write(value),
-            Asked::PutIf { holds, value, told } => Operation::WriteIf { holds, value, told },
+    let instant = |micros| origin + Duration::from_micros(micros);
+    let event = |entry: &Entry| Event {
+        key: entry.key.clone(),
+        operation: match entry.call.clone() {
+            Call::Get { found } => Operation::Read(found),
+            Call::Put { value } => Operation::Write(value),
+            Call::PutIf { expected, value, succeeded } => {
+                Operation::WriteIf { expected, value, succeeded }
+            }
         },
-        begun: at(line.begun),
-        ended: line.ended.map(at),
+        begun: instant(entry.begun),
+        ended: entry.ended.map(instant),
     };
-    lines.iter().map(event).collect()
+    entries.iter().map(event).collect()
 }
 
 /// Statistics of a history.
 #[derive(Debug, Default, PartialEq)]
 pub struct Summary {
+    /// The number of acknowledged writes.
     pub acknowledged: usize,
+    /// The number of writes that never got a response.
     pub failed: usize,
     pub reads: usize,
     /// The number of writes that were retried.
-    pub again: usize,
-    /// The longest time that a client was without an acknowledged write, and which client.
-    pub pause: (f64, String),
+    pub retried: usize,
+    /// The longest time between two acknowledged writes of one client, in seconds.
+    pub client_pause: f64,
+    /// The client that had this pause.
+    pub paused_client: String,
     /// The longest time in which no client had a write acknowledged, in seconds.
-    pub standstill: f64,
+    pub cluster_pause: f64,
 }
 
 /// Computes the statistics of a history.
-pub fn summary(lines: &[Line]) -> Summary {
+pub fn summary(entries: &[Entry]) -> Summary {
     let mut summary = Summary::default();
-    let mut last: BTreeMap<&str, u64> = BTreeMap::new();
-    for line in lines {
-        match (line.is_write(), line.ended) {
+    let mut last_acknowledged: BTreeMap<&str, u64> = BTreeMap::new();
+    for entry in entries {
+        match (entry.is_write(), entry.ended) {
             (false, _) => summary.reads += 1,
             (true, None) => summary.failed += 1,
             (true, Some(ended)) => {
                 summary.acknowledged += 1;
-                summary.again += usize::from(line.again > 0);
-                let before = last.insert(&line.client, ended).unwrap_or(ended);
-                let pause = ended.saturating_sub(before) as f64 / 1e6;
-                if pause > summary.pause.0 {
-                    summary.pause = (pause, line.client.clone());
+                summary.retried += usize::from(entry.retries > 0);
+                let previous = last_acknowledged.insert(&entry.client, ended).unwrap_or(ended);
+                let pause = ended.saturating_sub(previous) as f64 / 1e6;
+                if pause > summary.client_pause {
+                    summary.client_pause = pause;
+                    summary.paused_client.clone_from(&entry.client);
                 }
             }
         }
     }
     let mut ends: Vec<u64> =
-        lines.iter().filter(|l| l.is_write()).filter_map(|l| l.ended).collect();
+        entries.iter().filter(|entry| entry.is_write()).filter_map(|entry| entry.ended).collect();
     ends.sort_unstable();
     let gaps = ends.windows(2).map(|pair| pair[1] - pair[0]);
-    summary.standstill = gaps.max().unwrap_or(0) as f64 / 1e6;
+    summary.cluster_pause = gaps.max().unwrap_or(0) as f64 / 1e6;
     summary
 }
 
@@ -118,41 +131,41 @@ pub fn summary(lines: &[Line]) -> Summary {
 mod tests {
     use super::*;
 
-    fn line(client: &str, asked: Asked, begun: u64, ended: Option<u64>) -> Line {
+    fn entry(client: &str, call: Call, begun: u64, ended: Option<u64>) -> Entry {
         let (client, key) = (client.to_owned(), "k".to_owned());
-        Line { client, key, asked, begun, ended, again: 0, trouble: None }
+        Entry { client, key, call, begun, ended, retries: 0, last_error: None }
     }
 
     #[test]
     fn a_record_is_read_back_as_it_was_written() {
         let value = "v1".to_owned();
-        let lines = [
-            line("a", Asked::Get { found: None }, 1, Some(2)),
-            line("b", Asked::Put { value: value.clone() }, 1, None),
-            line("c", Asked::PutIf { holds: None, value, told: Some(true) }, 3, Some(9)),
+        let entries = [
+            entry("a", Call::Get { found: None }, 1, Some(2)),
+            entry("b", Call::Put { value: value.clone() }, 1, None),
+            entry("c", Call::PutIf { expected: None, value, succeeded: Some(true) }, 3, Some(9)),
         ];
         let text: Vec<String> =
-            lines.iter().map(|line| serde_json::to_string(line).unwrap()).collect();
-        assert_eq!(parse(&text.join("\n")), lines);
-        let events = events(&lines);
+            entries.iter().map(|entry| serde_json::to_string(entry).unwrap()).collect();
+        assert_eq!(parse(&text.join("\n")), entries);
+        let events = events(&entries);
         assert_eq!(events[0].ended.unwrap() - events[0].begun, Duration::from_micros(1));
         assert_eq!((events[1].ended, &events[1].operation), (None, &Operation::Write("v1".into())));
     }
 
     #[test]
     fn pauses_are_measured_for_each_client() {
-        let put = |client, ended| line(client, Asked::Put { value: "v".to_owned() }, 0, ended);
+        let put = |client, ended| entry(client, Call::Put { value: "v".to_owned() }, 0, ended);
         let second = 1_000_000;
-        let lines = [
+        let entries = [
             put("a", Some(second)),
             put("b", Some(2 * second)),
             put("a", Some(4 * second)),
             put("b", None),
-            line("b", Asked::Get { found: None }, 0, Some(9 * second)),
+            entry("b", Call::Get { found: None }, 0, Some(9 * second)),
         ];
-        let summary = summary(&lines);
+        let summary = summary(&entries);
         assert_eq!((summary.acknowledged, summary.failed, summary.reads), (3, 1, 1));
-        assert_eq!(summary.pause, (3.0, "a".to_owned()));
-        assert_eq!(summary.standstill, 2.0);
+        assert_eq!((summary.client_pause, summary.paused_client.as_str()), (3.0, "a"));
+        assert_eq!(summary.cluster_pause, 2.0);
     }
 }

@@ -1,8 +1,8 @@
 //! Three client transports: the Rust library, the `paxos` command, and the standard `ssh` client.
 
-use super::record::Asked;
+use super::record::Call;
 use bytes::Bytes;
-use paxos_ssh::client::cluster::Cluster;
+use paxos_ssh::client::cluster::Cluster as Client;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
 use paxos_ssh::internal::client::Submit;
 use paxos_ssh::internal::wire::ClientRequest;
@@ -19,19 +19,19 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// The timeout of one attempt. It exceeds an election, and a login through a busy bastion.
-const TRY_LIMIT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One request.
+/// A request, independent of its transport.
 pub struct Request {
     pub key: String,
     /// The operation, with its result not yet filled in.
-    pub asked: Asked,
+    pub call: Call,
     /// The request ID, which stays the same across retries.
     pub id: String,
 }
 
-/// The result of one attempt: a response or an error message.
-pub type Told = Result<Asked, String>;
+/// The result of one attempt: the operation with its result, or an error message.
+pub type Attempt = Result<Call, String>;
 
 /// The nodes that a client tries, read from its current `ssh_config`.
 pub struct Nodes {
@@ -43,25 +43,27 @@ pub struct Nodes {
 }
 
 impl Nodes {
+    /// Returns the names of the nodes, in the order in which the client tries them.
     pub fn names(&self) -> Vec<String> {
-        let hosts = SshConfig::load(&self.config).expect("paxos-ctl wrote it").hosts;
+        let hosts = SshConfig::load(&self.config).expect("ssh_config is valid").hosts;
         let count = if self.is_pinned { 1 } else { hosts.len() };
         hosts.iter().cycle().skip(self.first).take(count).map(|host| host.name.clone()).collect()
     }
 
-    fn turn(&mut self) {
+    /// Moves on to the next node, unless the client is pinned.
+    fn advance(&mut self) {
         self.first += usize::from(!self.is_pinned);
     }
 }
 
 /// A transport to the cluster.
-pub trait Way: Send {
+pub trait Transport: Send {
     /// Makes one attempt at the request.
-    fn ask(&mut self, request: &Request) -> Told;
+    fn send(&mut self, request: &Request) -> Attempt;
 
     /// Reconnects with the current keys. A transport that uses a single node moves to the next
     /// node.
-    fn turn_away(&mut self);
+    fn reconnect(&mut self);
 }
 
 /// Uses the Rust library, which keeps one connection and fails over when it closes.
@@ -70,7 +72,7 @@ pub struct Library {
     nodes: Nodes,
     /// The nodes that `client` was created for. It is recreated when the members change.
     names: Vec<String>,
-    client: Option<Cluster<Node>>,
+    client: Option<Client<Node>>,
 }
 
 impl Library {
@@ -78,186 +80,196 @@ impl Library {
         Library { runtime, nodes, names: Vec::new(), client: None }
     }
 
-    fn connect(&self) -> Result<Cluster<Node>, String> {
+    fn connect(&self) -> Result<Client<Node>, String> {
         let config = SshConfig::load(&self.nodes.config).map_err(|error| error.to_string())?;
         let node = |name: &String| config.node(name, None).map_err(|error| error.to_string());
-        Ok(Cluster::new(self.nodes.names().iter().map(node).collect::<Result<_, _>>()?))
+        Ok(Client::new(self.nodes.names().iter().map(node).collect::<Result<_, _>>()?))
     }
 }
 
-impl Way for Library {
-    fn ask(&mut self, request: &Request) -> Told {
-        let before = std::mem::replace(&mut self.names, self.nodes.names());
-        let client = match self.client.take().filter(|_| before == self.names) {
+impl Transport for Library {
+    fn send(&mut self, request: &Request) -> Attempt {
+        let previous = std::mem::replace(&mut self.names, self.nodes.names());
+        let client = match self.client.take().filter(|_| previous == self.names) {
             Some(client) => client,
             None => self.connect()?,
         };
         let client = self.client.insert(client);
-        match (self.runtime.block_on(client.submit(call(request), TRY_LIMIT)), &request.asked) {
-            (Ok(Response::Value(KeyValue { value, .. })), Asked::Get { .. }) => {
-                Ok(Asked::Get { found: Some(String::from_utf8_lossy(&value).into_owned()) })
+        match (
+            self.runtime.block_on(client.submit(library_request(request), ATTEMPT_TIMEOUT)),
+            &request.call,
+        ) {
+            (Ok(Response::Value(KeyValue { value, .. })), Call::Get { .. }) => {
+                Ok(Call::Get { found: Some(String::from_utf8_lossy(&value).into_owned()) })
             }
-            (Ok(Response::Written { .. }), asked) => Ok(told(asked, true)),
-            (Ok(reply), _) => panic!("it was answered with {reply:?}"),
-            (Err(failure), Asked::Get { .. }) if failure.code == Code::NotFound => {
-                Ok(Asked::Get { found: None })
+            (Ok(Response::Written { .. }), call) => Ok(with_result(call, true)),
+            (Ok(reply), _) => panic!("unexpected response: {reply:?}"),
+            (Err(failure), Call::Get { .. }) if failure.code == Code::NotFound => {
+                Ok(Call::Get { found: None })
             }
-            (Err(failure), Asked::PutIf { .. }) if failure.code == Code::ConditionFailed => {
-                Ok(told(&request.asked, false))
+            (Err(failure), Call::PutIf { .. }) if failure.code == Code::ConditionFailed => {
+                Ok(with_result(&request.call, false))
             }
             (Err(failure), _) => Err(failure.message),
         }
     }
 
-    fn turn_away(&mut self) {
+    fn reconnect(&mut self) {
         self.client = None;
-        self.nodes.turn();
+        self.nodes.advance();
     }
 }
 
-fn call(request: &Request) -> ClientRequest {
+/// Converts a request to the library's type.
+fn library_request(request: &Request) -> ClientRequest {
     let key = Bytes::from(request.key.clone());
     let put = |value: &String, condition| {
         ClientRequest::put_if(key.clone(), Bytes::from(value.clone()), condition)
             .with_id(Some(request.id.clone()))
     };
-    match &request.asked {
-        Asked::Get { .. } => ClientRequest::get(key, Consistency::Linearizable),
-        Asked::Put { value } => put(value, Condition::Always),
-        Asked::PutIf { holds: None, value, .. } => put(value, Condition::Absent),
-        Asked::PutIf { holds: Some(holds), value, .. } => {
-            put(value, Condition::Value(Bytes::from(holds.clone())))
+    match &request.call {
+        Call::Get { .. } => ClientRequest::get(key, Consistency::Linearizable),
+        Call::Put { value } => put(value, Condition::Always),
+        Call::PutIf { expected: None, value, .. } => put(value, Condition::Absent),
+        Call::PutIf { expected: Some(expected), value, .. } => {
+            put(value, Condition::Value(Bytes::from(expected.clone())))
         }
     }
 }
 
 /// Returns the command-line arguments for a request.
-fn words(request: &Request) -> Vec<String> {
+fn args(request: &Request) -> Vec<String> {
     let key = &request.key;
-    let line = match &request.asked {
-        Asked::Get { .. } => format!("get {key}"),
-        Asked::Put { value } => format!("put {key} {value} --request-id {}", request.id),
-        Asked::PutIf { holds: None, value, .. } => {
+    let line = match &request.call {
+        Call::Get { .. } => format!("get {key}"),
+        Call::Put { value } => format!("put {key} {value} --request-id {}", request.id),
+        Call::PutIf { expected: None, value, .. } => {
             format!("put {key} {value} --request-id {} --if-absent", request.id)
         }
-        Asked::PutIf { holds: Some(holds), value, .. } => {
-            format!("put {key} {value} --request-id {} --if-value {holds}", request.id)
+        Call::PutIf { expected: Some(expected), value, .. } => {
+            format!("put {key} {value} --request-id {} --if-value {expected}", request.id)
         }
     };
     line.split(' ').map(str::to_owned).collect()
 }
 
-fn told(asked: &Asked, done: bool) -> Asked {
-    match asked.clone() {
-        Asked::PutIf { holds, value, .. } => Asked::PutIf { holds, value, told: Some(done) },
-        asked => asked,
+/// Returns a write with its result filled in. Only a compare-and-swap has one.
+fn with_result(call: &Call, succeeded: bool) -> Call {
+    match call.clone() {
+        Call::PutIf { expected, value, .. } => {
+            Call::PutIf { expected, value, succeeded: Some(succeeded) }
+        }
+        call => call,
     }
 }
 
 /// Parses the JSON response to a request.
-fn judge(asked: &Asked, answer: &str) -> Told {
+fn parse_response(call: &Call, response: &str) -> Attempt {
     let json: serde_json::Value =
-        serde_json::from_str(answer).map_err(|_| format!("it was answered with {answer:?}"))?;
-    match (json["error"]["code"].as_str(), asked) {
-        (None, Asked::Get { .. }) if json["ok"] == true => {
-            Ok(Asked::Get { found: json["value"].as_str().map(str::to_owned) })
+        serde_json::from_str(response).map_err(|_| format!("invalid JSON: {response:?}"))?;
+    match (json["error"]["code"].as_str(), call) {
+        (None, Call::Get { .. }) if json["ok"] == true => {
+            Ok(Call::Get { found: json["value"].as_str().map(str::to_owned) })
         }
-        (None, asked) if json["ok"] == true => Ok(told(asked, true)),
-        (Some("not_found"), Asked::Get { .. }) => Ok(Asked::Get { found: None }),
-        (Some("condition_failed"), Asked::PutIf { .. }) => Ok(told(asked, false)),
-        _ => Err(json["error"]["message"].as_str().unwrap_or(answer).to_owned()),
+        (None, call) if json["ok"] == true => Ok(with_result(call, true)),
+        (Some("not_found"), Call::Get { .. }) => Ok(Call::Get { found: None }),
+        (Some("condition_failed"), Call::PutIf { .. }) => Ok(with_result(call, false)),
+        _ => Err(json["error"]["message"].as_str().unwrap_or(response).to_owned()),
     }
 }
 
 /// Uses the `paxos` command, which logs in to any available node for each request.
-pub struct Program {
+pub struct CommandLine {
     pub nodes: Nodes,
 }
 
-impl Way for Program {
-    fn ask(&mut self, request: &Request) -> Told {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_paxos"));
-        program.env_remove("SSH_AUTH_SOCK").arg("-F").arg(&self.nodes.config);
-        program
+impl Transport for CommandLine {
+    fn send(&mut self, request: &Request) -> Attempt {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
+        command.env_remove("SSH_AUTH_SOCK").arg("-F").arg(&self.nodes.config);
+        command
             .args(["--to", &self.nodes.names().join(",")])
-            .args(words(request))
+            .args(args(request))
             .args(["-o", "json"]);
-        program.args(["--timeout", &format!("{}s", TRY_LIMIT.as_secs())]);
-        let ran = program.stdin(Stdio::null()).output().map_err(|error| error.to_string())?;
-        judge(&request.asked, &String::from_utf8_lossy(&ran.stdout))
+        command.args(["--timeout", &format!("{}s", ATTEMPT_TIMEOUT.as_secs())]);
+        let output = command.stdin(Stdio::null()).output().map_err(|error| error.to_string())?;
+        parse_response(&request.call, &String::from_utf8_lossy(&output.stdout))
     }
 
-    fn turn_away(&mut self) {}
+    fn reconnect(&mut self) {}
 }
 
 /// Uses a long-running `ssh NODE paxos batch` session.
 pub struct Session {
     nodes: Nodes,
-    open: Option<Open>,
+    connection: Option<Connection>,
 }
 
-struct Open {
+/// A running `ssh` process.
+struct Connection {
     node: String,
     ssh: Child,
-    lines: Option<(ChildStdin, Lines<BufReader<ChildStdout>>)>,
+    pipes: Option<(ChildStdin, Lines<BufReader<ChildStdout>>)>,
 }
 
 impl Session {
     pub fn new(nodes: Nodes) -> Session {
-        Session { nodes, open: None }
+        Session { nodes, connection: None }
     }
 }
 
-impl Open {
-    fn start(config: &PathBuf, node: &str) -> Result<Open, String> {
+impl Connection {
+    fn start(config: &PathBuf, node: &str) -> Result<Connection, String> {
         let mut ssh = Command::new("ssh");
         ssh.env_remove("SSH_AUTH_SOCK").arg("-F").arg(config);
         // Timeouts and keepalives detect a partitioned node, which just goes silent.
         ssh.args(["-o", "ConnectTimeout=5", "-o", "BatchMode=yes"]);
         ssh.args(["-o", "ServerAliveInterval=2", "-o", "ServerAliveCountMax=2"]);
-        ssh.args([node, "paxos", "batch", "--timeout", &format!("{}s", TRY_LIMIT.as_secs())]);
+        ssh.args([node, "paxos", "batch", "--timeout", &format!("{}s", ATTEMPT_TIMEOUT.as_secs())]);
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut ssh = ssh.spawn().map_err(|error| format!("cannot run ssh: {error}"))?;
-        let stdin = ssh.stdin.take().expect("it was piped");
-        let stdout = ssh.stdout.take().expect("it was piped");
-        Ok(Open {
+        let stdin = ssh.stdin.take().expect("the stream is piped");
+        let stdout = ssh.stdout.take().expect("the stream is piped");
+        Ok(Connection {
             node: node.to_owned(),
             ssh,
-            lines: Some((stdin, BufReader::new(stdout).lines())),
+            pipes: Some((stdin, BufReader::new(stdout).lines())),
         })
     }
 
-    fn ask(&mut self, line: &str) -> Option<String> {
-        let (stdin, stdout) = self.lines.as_mut()?;
+    /// Sends one line and returns the response, or `None` if the session has closed.
+    fn send(&mut self, line: &str) -> Option<String> {
+        let (stdin, stdout) = self.pipes.as_mut()?;
         stdin.write_all(format!("{line}\n").as_bytes()).ok()?;
         stdin.flush().ok()?;
         stdout.next()?.ok()
     }
 }
 
-impl Drop for Open {
+impl Drop for Connection {
     fn drop(&mut self) {
         // Closing the input makes `ssh` exit only if the node is reachable, so kill it too.
-        self.lines = None;
-        let _ended_already = self.ssh.kill();
-        let _it_is_our_child = self.ssh.wait();
+        self.pipes = None;
+        let _already_exited = self.ssh.kill();
+        let _reaped = self.ssh.wait();
     }
 }
 
-impl Way for Session {
-    fn ask(&mut self, request: &Request) -> Told {
-        let mut open = match self.open.take() {
-            Some(open) => open,
-            None => Open::start(&self.nodes.config, &self.nodes.names()[0])?,
+impl Transport for Session {
+    fn send(&mut self, request: &Request) -> Attempt {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Connection::start(&self.nodes.config, &self.nodes.names()[0])?,
         };
-        let answer = open.ask(&words(request).join(" "));
-        let answer = answer.ok_or_else(|| format!("the session at {} ended", open.node))?;
-        self.open = Some(open);
-        judge(&request.asked, &answer)
+        let response = connection.send(&args(request).join(" "));
+        let response =
+            response.ok_or_else(|| format!("the session at {} has closed", connection.node))?;
+        self.connection = Some(connection);
+        parse_response(&request.call, &response)
     }
 
-    fn turn_away(&mut self) {
-        self.open = None;
-        self.nodes.turn();
+    fn reconnect(&mut self) {
+        self.connection = None;
+        self.nodes.advance();
     }
 }

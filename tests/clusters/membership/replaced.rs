@@ -5,7 +5,7 @@
 //! `PAXOS_TEST_TIME_LIMITS=1 cargo test --release --test clusters replaced:: -- --ignored`
 
 use crate::history::{Clients, Pace};
-use crate::linearizable::{Event, unexplained};
+use crate::linearizable::{Event, non_linearizable_keys};
 use crate::membership::joining::{PAUSE_MAX, wait_for_acceptors, write_inventory};
 use crate::permit;
 use std::collections::BTreeMap;
@@ -109,6 +109,6 @@ fn five_nodes_are_replaced_shrunk_to_three_grown_to_seven_and_lose_a_disk() {
     );
     check(&cluster, &writes);
     assert!(events.iter().all(|event| event.ended.is_some()), "an outcome is unknown");
-    assert_eq!(unexplained(&events), Vec::<&str>::new());
+    assert_eq!(non_linearizable_keys(&events), Vec::<&str>::new());
     support::time_limits::check("the longest pause of the writers", pause, PAUSE_MAX);
 }

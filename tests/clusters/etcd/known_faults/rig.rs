@@ -6,9 +6,7 @@
 
 use super::{equal_stores, put_op, retried};
 use crate::etcd::{Server, block_on};
-use crate::wall_clock::soak::proxy::{Network, Ports};
-use crate::wall_clock::soak::rig::inventory;
-use crate::wall_clock::soak::stream::Shape;
+use crate::proxy::{Ports, Proxy, Shape, inventory};
 use paxos_ssh::internal::etcd::client::Client;
 use paxos_ssh::internal::etcd::messages::{Done, TxnRequest};
 use paxos_ssh::internal::etcd::methods::Method;
@@ -20,7 +18,7 @@ const SNAPSHOT_AFTER_MIB: usize = 64;
 
 pub(super) struct Rig {
     pub(super) cluster: Cluster,
-    network: Network,
+    network: Proxy,
 }
 
 fn cut() -> Shape {
@@ -46,14 +44,14 @@ pub(super) fn with_rig(test: impl AsyncFnOnce(&Rig, &[Client])) {
 impl Rig {
     fn found() -> Rig {
         let cluster = Cluster::undeployed(NODES.to_vec());
-        let ports = NODES.map(|_| Ports { known: free_port(), own: free_port() });
-        let network = Network::around(&cluster, &ports);
+        let ports = NODES.map(|_| Ports { advertised: free_port(), real: free_port() });
+        let network = Proxy::for_cluster(&cluster, &ports);
         cluster.deploy_inventory(&inventory(&ports));
         let mut config = fs::read_to_string(cluster.ssh_config()).unwrap();
-        for (node, Ports { known, own }) in ports.iter().enumerate() {
-            config = config.replace(&format!("Port {known}\n"), &format!("Port {own}\n"));
-            network.shape(
-                network.clients(),
+        for (node, Ports { advertised, real }) in ports.iter().enumerate() {
+            config = config.replace(&format!("Port {advertised}\n"), &format!("Port {real}\n"));
+            network.set_shape(
+                network.client_index(),
                 node,
                 Shape { reset_per_mille: 1000, ..Shape::default() },
             );
@@ -78,8 +76,8 @@ impl Rig {
 
     fn shape_links(&self, node: usize, incoming: Shape, outgoing: Shape) {
         for peer in peers(node) {
-            self.network.shape(peer, node, incoming);
-            self.network.shape(node, peer, outgoing);
+            self.network.set_shape(peer, node, incoming);
+            self.network.set_shape(node, peer, outgoing);
         }
     }
 

@@ -17,7 +17,7 @@ use support::Cluster;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-/// Connections to the node.
+/// The number of connections to the node.
 const CONNECTIONS: usize = 16;
 
 /// Calls in flight per connection. The total exceeds what the node will queue.
@@ -28,74 +28,74 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcomes of the calls.
 #[derive(Debug, Default, Clone)]
-pub struct Told {
+pub struct Outcomes {
     /// Calls that succeeded.
-    pub done: usize,
+    pub succeeded: usize,
     /// Calls that were rejected because of overload, or timed out.
     pub refused: usize,
     /// The peak number of calls in flight.
-    pub most_under_way: usize,
-    /// Errors that no client should get here.
-    pub other: Vec<String>,
+    pub peak_in_flight: usize,
+    /// Errors that overload does not explain.
+    pub unexpected: Vec<String>,
 }
 
 /// A flood that continues until it is stopped.
-pub struct Flood {
+pub struct RequestFlood {
     runtime: Runtime,
     stop: Arc<AtomicBool>,
-    told: Arc<Mutex<Told>>,
-    /// Kept open until the flood ends.
+    outcomes: Arc<Mutex<Outcomes>>,
+    /// The connections, which must stay open until the flood ends.
     connections: Vec<Connection>,
     callers: Vec<JoinHandle<()>>,
 }
 
-impl Flood {
-    /// Half of the calls write, half read linearizably.
-    pub fn start(cluster: &Cluster, node: &str) -> Flood {
+impl RequestFlood {
+    /// Starts flooding a node. Half of the calls are writes, and half are linearizable reads.
+    pub fn start(cluster: &Cluster, node: &str) -> RequestFlood {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        let runtime = runtime.expect("threads can be started");
-        let config = SshConfig::load(&cluster.ssh_config()).expect("the controller wrote it");
-        let node = config.node(node, None).expect("it is in the file");
+        let runtime = runtime.expect("the runtime starts");
+        let config = SshConfig::load(&cluster.ssh_config()).expect("ssh_config is valid");
+        let node = config.node(node, None).expect("ssh_config lists the node");
         let settings = Settings::default();
         let stop = Arc::new(AtomicBool::new(false));
-        let told = Arc::new(Mutex::new(Told::default()));
-        let under_way = Arc::new(AtomicUsize::new(0));
+        let outcomes = Arc::new(Mutex::new(Outcomes::default()));
+        let in_flight = Arc::new(AtomicUsize::new(0));
         let (mut connections, mut callers) = (Vec::new(), Vec::new());
-        for connection in 0..CONNECTIONS {
-            let (open, client) = runtime.block_on(async {
-                let dialled = client::dial(&node.endpoint, &node.identity, &settings).await;
-                let open = dialled.unwrap_or_else(|error| panic!("{error}"));
-                let client = RpcClient::open(&open).await.expect("the channel opens");
-                (open, client)
+        for index in 0..CONNECTIONS {
+            let (connection, client) = runtime.block_on(async {
+                let connecting = client::dial(&node.endpoint, &node.identity, &settings).await;
+                let connection = connecting.unwrap_or_else(|error| panic!("{error}"));
+                let client = RpcClient::open(&connection).await.expect("the channel opens");
+                (connection, client)
             });
-            connections.push(open);
+            connections.push(connection);
             for caller in 0..CALLS {
                 let caller = Caller {
                     client: client.clone(),
-                    call: call(connection * CALLS + caller),
+                    call: call(index * CALLS + caller),
                     stop: Arc::clone(&stop),
-                    told: Arc::clone(&told),
-                    under_way: Arc::clone(&under_way),
+                    outcomes: Arc::clone(&outcomes),
+                    in_flight: Arc::clone(&in_flight),
                 };
                 callers.push(runtime.spawn(caller.run()));
             }
         }
-        Flood { runtime, stop, told, connections, callers }
+        RequestFlood { runtime, stop, outcomes, connections, callers }
     }
 
     /// Stops the flood, waits for the calls in flight, and returns the outcomes.
-    pub fn stop(mut self) -> Told {
+    pub fn stop(mut self) -> Outcomes {
         self.stop.store(true, Ordering::Relaxed);
         for caller in self.callers.drain(..) {
             self.runtime.block_on(caller).expect("no caller panics");
         }
         self.connections.clear();
-        self.told.lock().expect("no caller panics").clone()
+        self.outcomes.lock().expect("no caller panics").clone()
     }
 }
 
 /// Stops the calling tasks if a test fails.
-impl Drop for Flood {
+impl Drop for RequestFlood {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -111,33 +111,34 @@ fn call(number: usize) -> ClientRequest {
     }
 }
 
+/// A task that repeats one call, with one attempt in flight at a time.
 struct Caller {
     client: RpcClient,
     call: ClientRequest,
     stop: Arc<AtomicBool>,
-    told: Arc<Mutex<Told>>,
-    under_way: Arc<AtomicUsize>,
+    outcomes: Arc<Mutex<Outcomes>>,
+    in_flight: Arc<AtomicUsize>,
 }
 
 impl Caller {
     async fn run(self) {
         while !self.stop.load(Ordering::Relaxed) {
-            let now = self.under_way.fetch_add(1, Ordering::Relaxed) + 1;
-            let answer = self.client.submit(self.call.clone(), TIMEOUT).await;
-            self.under_way.fetch_sub(1, Ordering::Relaxed);
-            let mut told = self.told.lock().expect("no caller panics");
-            told.most_under_way = told.most_under_way.max(now);
-            match answer {
-                Ok(_) => told.done += 1,
+            let count = self.in_flight.fetch_add(1, Ordering::Relaxed) + 1;
+            let response = self.client.submit(self.call.clone(), TIMEOUT).await;
+            self.in_flight.fetch_sub(1, Ordering::Relaxed);
+            let mut outcomes = self.outcomes.lock().expect("no caller panics");
+            outcomes.peak_in_flight = outcomes.peak_in_flight.max(count);
+            match response {
+                Ok(_) => outcomes.succeeded += 1,
                 Err(RpcError::Failed(failure)) => match failure.code {
-                    // Nothing was written under the key yet.
-                    Code::NotFound => told.done += 1,
-                    Code::Busy | Code::UnknownOutcome | Code::NoQuorum => told.refused += 1,
-                    _ => told.other.push(failure.to_text()),
+                    // A read of an absent key has succeeded too.
+                    Code::NotFound => outcomes.succeeded += 1,
+                    Code::Busy | Code::UnknownOutcome | Code::NoQuorum => outcomes.refused += 1,
+                    _ => outcomes.unexpected.push(failure.to_text()),
                 },
-                Err(RpcError::Lost(_)) => told.refused += 1,
+                Err(RpcError::Lost(_)) => outcomes.refused += 1,
                 // The channel is broken, so every further call would fail without yielding.
-                Err(error) => return told.other.push(error.to_string()),
+                Err(error) => return outcomes.unexpected.push(error.to_string()),
             }
         }
     }

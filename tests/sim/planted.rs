@@ -116,7 +116,7 @@ impl Case {
                 check_elections(&ballots);
             }
             Case::Partitions(seed) => connectivity::recover_all(seed, &Trace::off()),
-            Case::OldLog(seed) => drop(amnesia::forget(seed, 5, &Trace::off())),
+            Case::OldLog(seed) => drop(amnesia::restore_and_fence(seed, 5, &Trace::off())),
             Case::Schedule(index, seed) => schedules::ALL[index].0(seed, &Trace::off()),
         }
     }

@@ -9,3 +9,6 @@ pub mod members;
 pub mod requests;
 pub mod sites;
 pub mod storage;
+
+/// One hour, for a fault that must last until the end of a scenario.
+pub const FOREVER_MICROS: u64 = 3_600_000_000;

@@ -38,7 +38,7 @@ pub use scheduler::Action;
 
 use crate::checks::conduct::Conduct;
 use crate::checks::{Checks, Machine};
-use crate::scenarios::storage::damaged_memory::Memory;
+use crate::scenarios::storage::damaged_memory::MemoryCorruption;
 use crate::stats::Stats;
 use crate::trace::Trace;
 use crate::world::clients::Clients;
@@ -103,7 +103,7 @@ pub struct World {
     pub faults_enabled: bool,
     pub damage: DamageTracker,
     /// The stores in which a value was corrupted in memory.
-    pub memory: Memory,
+    pub memory: MemoryCorruption,
     pub checks: Checks,
     /// The checks of each single step of a process.
     conduct: Conduct,
@@ -157,7 +157,7 @@ impl World {
             version_raise: None,
             faults_enabled: true,
             damage: DamageTracker::new(&params),
-            memory: Memory::default(),
+            memory: MemoryCorruption::default(),
             checks: Checks::new(&params),
             conduct: Conduct::default(),
             stats: Stats::default(),

@@ -21,7 +21,7 @@ impl World {
 
     /// Returns whether no disk and no store was ever damaged.
     pub fn is_intact(&self) -> bool {
-        !self.damage.has_damage() && self.memory.tainted.is_empty()
+        !self.damage.has_damage() && self.memory.corrupted.is_empty()
     }
 
     /// Checks that a process's latest step followed the protocol's rules.

@@ -40,7 +40,7 @@ impl World {
     /// Runs one step of the operator, and schedules the next step if needed.
     pub fn step_operator(&mut self) {
         // The operator also discards stores that were corrupted in memory.
-        let has_damaged_stores = self.tend_stores();
+        let has_damaged_stores = self.repair_corrupted_stores();
         let stores = self.nodes.values().filter_map(SimNode::store);
         let version = stores.map(Store::cluster_version).max();
         let is_raised = version.is_some_and(|version| version >= self.params.version);

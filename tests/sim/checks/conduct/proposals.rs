@@ -6,7 +6,7 @@
 
 use super::{Input, Step};
 use crate::checks::digest;
-use crate::scenarios::members::addresses::is_right;
+use crate::scenarios::members::addresses::is_correct_address;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
@@ -135,8 +135,9 @@ impl Term {
             step.breaks("changes the members twice under one ballot");
         }
         let found_in = |members: &Configuration| {
-            let is_found =
-                |id: &NodeId| members.member(*id).is_some_and(|it| is_right(&it.name, &it.address));
+            let is_found = |id: &NodeId| {
+                members.member(*id).is_some_and(|it| is_correct_address(&it.name, &it.address))
+            };
             next.acceptors().filter(is_found).count()
         };
         let needed = found_in(step.replica.governing()).min(next.quorums().campaign());

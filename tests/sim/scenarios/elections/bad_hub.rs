@@ -5,6 +5,7 @@
 //! transfer leadership would therefore cause a useless pause.
 
 use crate::runner::Runner;
+use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
@@ -12,17 +13,15 @@ use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// How long the baseline throughput is measured while all disks work.
-const WELL: Duration = Duration::from_secs(4);
+const BASELINE_DURATION: Duration = Duration::from_secs(4);
 
 /// How long the disk does not work.
-const BAD: Duration = Duration::from_secs(20);
+const FAULT_DURATION: Duration = Duration::from_secs(20);
 
 /// The minimum throughput during the fault, as a percentage of the baseline.
-const GOES_ON_PERCENT: u64 = 75;
+const THROUGHPUT_PERCENT_MIN: u64 = 75;
 
-const FOREVER_MICROS: u64 = 3_600_000_000;
-
-fn writes(world: &World) -> u64 {
+fn total_writes(world: &World) -> u64 {
     (1..=3).map(|id| world.clients.completed_writes(id)).sum()
 }
 
@@ -30,19 +29,17 @@ fn writes(world: &World) -> u64 {
 pub fn schedule(seed: u64, trace: &Trace) {
     let mut world = World::new(seed, Params::fault_free(3), trace);
     world.run_until_stable_leader();
-    let (hub, _) = world.common_leader().expect("it is stable");
+    let (hub, _) = world.common_leader().expect("the leader is stable");
     let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != hub).collect();
     world.cut_for((others[0], others[1]), FOREVER_MICROS);
     world.cut_for((others[1], others[0]), FOREVER_MICROS);
     for id in 1..=3 {
         world.add_client_at(id, NodeId(id));
     }
-    let settled = world.now() + Duration::from_millis(500);
-    world.run(settled, |_| false);
-    let before = writes(&world);
-    let until = world.now() + WELL;
-    world.run(until, |_| false);
-    let well = writes(&world) - before;
+    world.run_for(Duration::from_millis(500));
+    let before = total_writes(&world);
+    world.run_for(BASELINE_DURATION);
+    let baseline = total_writes(&world) - before;
     if world.random.per_mille(500) {
         world.trace(&format!("the disk of {hub} is full"));
         world.nodes[&hub].disk.set_full(true);
@@ -51,14 +48,17 @@ pub fn schedule(seed: u64, trace: &Trace) {
         let until = world.now_micros() + FOREVER_MICROS;
         world.disk_hangs_until.insert(hub, until);
     }
-    let before = writes(&world);
-    let until = world.now() + BAD;
-    world.run(until, |_| false);
-    let bad = writes(&world) - before;
-    let due = well * BAD.as_millis() as u64 / WELL.as_millis() as u64 * GOES_ON_PERCENT / 100;
-    assert!(bad >= due, "[liveness] {bad} writes beside a bad disk, and {due} were due");
+    let before = total_writes(&world);
+    world.run_for(FAULT_DURATION);
+    let during_fault = total_writes(&world) - before;
+    let expected =
+        baseline * FAULT_DURATION.as_millis() as u64 / BASELINE_DURATION.as_millis() as u64;
+    let required = expected * THROUGHPUT_PERCENT_MIN / 100;
+    assert!(during_fault >= required, "[liveness] {during_fault} writes, expected {required}");
 }
 
+/// The leader's disk fails while the followers cannot reach each other. Throughput must stay at
+/// `THROUGHPUT_PERCENT_MIN` of the baseline or above.
 pub fn a_hub_with_a_bad_disk_keeps_serving(runner: &Runner) {
     const SEEDS: u64 = 6;
     runner.for_each_seed(SEEDS, schedule);

@@ -6,6 +6,7 @@
 //! chosen again. A restart would not help, because it would reload the same votes.
 
 use crate::runner::Runner;
+use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
@@ -19,15 +20,13 @@ const WINDOW: u32 = 4;
 const OPEN_VOTES: &str = "open votes";
 
 /// How long the other nodes run while the lagging acceptor is down.
-const AHEAD: Duration = Duration::from_secs(1);
+const DOWNTIME: Duration = Duration::from_secs(1);
 
 /// The deadline for the lagging acceptor to reach its limit.
-const TAKEN_MAX: Duration = Duration::from_secs(20);
+const FULL_WITHIN: Duration = Duration::from_secs(20);
 
 /// The deadline for writes to succeed again.
-const SERVED_MAX: Duration = Duration::from_secs(10);
-
-const FOREVER_MICROS: u64 = 3_600_000_000;
+const SERVED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Returns whether an acceptor has reached the limit for votes far ahead of its chosen slots. That
 /// limit is three of the four windows that it can hold.
@@ -43,39 +42,39 @@ pub fn schedule(seed: u64, trace: &Trace) {
     params.window = WINDOW;
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
-    let (leader, _) = world.common_leader().expect("it is stable");
+    let (leader, _) = world.common_leader().expect("the leader is stable");
     let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
-    let (laggard, witness) = (others[0], others[1]);
+    let (laggard, follower) = (others[0], others[1]);
     for id in 1..=8 {
         world.add_client_at(id, leader);
     }
-    assert!(world.crash_for(laggard, FOREVER_MICROS), "it ran");
-    let ahead = world.now() + AHEAD;
-    world.run(ahead, |_| false);
+    assert!(world.crash_for(laggard, FOREVER_MICROS), "the node was running");
+    world.run_for(DOWNTIME);
     // Make the lagging acceptor necessary for a quorum, but prevent it from catching up.
-    assert!(world.crash_for(witness, FOREVER_MICROS), "it ran");
+    assert!(world.crash_for(follower, FOREVER_MICROS), "the node was running");
     world.start(laggard);
     world.network.withholds_log_from = Some(laggard);
-    let taken = world.now() + TAKEN_MAX;
-    let is_taken = world.run(taken, |world| is_full(world, laggard));
-    assert!(is_taken, "the laggard's room is never taken: {:?}", world.statuses());
+    let deadline = world.now() + FULL_WITHIN;
+    let has_filled = world.run(deadline, |world| is_full(world, laggard));
+    assert!(has_filled, "the acceptor never reached its limit: {:?}", world.statuses());
     // Run until the leader can make no more progress.
-    let stuck = world.now() + Duration::from_millis(100);
-    world.run(stuck, |_| false);
-    assert!(world.crash_for(leader, FOREVER_MICROS), "it led");
+    world.run_for(Duration::from_millis(100));
+    assert!(world.crash_for(leader, FOREVER_MICROS), "the leader was running");
     world.network.withholds_log_from = None;
-    world.start(witness);
+    world.start(follower);
     world.clients.stop_all();
-    for id in [laggard, witness] {
+    // Add 10 to get client ids that are still unused.
+    for id in [laggard, follower] {
         world.add_client_at(10 + id.0, id);
     }
-    let bound = world.now() + SERVED_MAX;
-    let served = world.run(bound, |world| {
-        [laggard, witness].iter().all(|id| world.clients.completed_writes(10 + id.0) >= 3)
+    let deadline = world.now() + SERVED_WITHIN;
+    let served = world.run(deadline, |world| {
+        [laggard, follower].iter().all(|id| world.clients.completed_writes(10 + id.0) >= 3)
     });
-    assert!(served, "[liveness] a majority that can talk stands still: {:?}", world.statuses());
+    assert!(served, "[liveness] a connected majority serves no writes: {:?}", world.statuses());
 }
 
+/// Writes must resume after a failover that needs the votes of an acceptor at its limit.
 pub fn an_acceptor_full_of_votes_votes_for_them_again(runner: &Runner) {
     const SEEDS: u64 = 20;
     runner.for_each_seed(SEEDS, schedule);

@@ -13,32 +13,31 @@ use std::time::Duration;
 
 const SEEDS: u64 = 4;
 
-const CLIENTS: usize = 6;
+const CLIENT_NODES: usize = 6;
 
 /// How long the cluster is observed. This is many times a client node's heartbeat timeout.
-const WATCHED: Duration = Duration::from_secs(12);
+const OBSERVATION: Duration = Duration::from_secs(12);
 
 /// The interval between status checks. Any bad state that lasts longer is detected.
-const GLANCE_EVERY: Duration = Duration::from_millis(70);
+const CHECK_INTERVAL: Duration = Duration::from_millis(70);
 
-fn watch(seed: u64, trace: &Trace) {
+fn check_all_nodes_stay_healthy(seed: u64, trace: &Trace) {
     let mut params = Params::fault_free(3);
-    params.roles.extend([NodeRoles::CLIENT; CLIENTS]);
+    params.roles.extend([NodeRoles::CLIENT; CLIENT_NODES]);
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     // One client node handles requests, and the others stay idle.
     world.add_client_at(1, NodeId(4));
-    let end = world.now() + WATCHED;
+    let end = world.now() + OBSERVATION;
     while world.now() < end {
-        let glance = world.now() + GLANCE_EVERY;
-        world.run(glance, |_| false);
+        world.run_for(CHECK_INTERVAL);
         for node in world.nodes.values() {
             let (cluster, name) = ("sim".to_owned(), format!("node{}", node.id.0));
             let identity = Identity { cluster, cluster_id: None, node: name, id: node.id };
-            let status = node.driver.as_ref().expect("it runs").node_status(&identity);
+            let status = node.driver.as_ref().expect("the node is running").node_status(&identity);
             assert_eq!(status.health, Health::Healthy, "{}: {}", status.node, status.why);
-            let silent = status.members.iter().find(|member| member.state != PeerState::Up);
-            assert!(silent.is_none(), "{} sees {silent:?}", status.node);
+            let unresponsive = status.members.iter().find(|member| member.state != PeerState::Up);
+            assert!(unresponsive.is_none(), "{} sees {unresponsive:?}", status.node);
         }
     }
     assert!(
@@ -47,6 +46,7 @@ fn watch(seed: u64, trace: &Trace) {
     );
 }
 
+/// In a cluster without faults, every node must always be healthy and see every member as up.
 pub fn a_quiet_leader_and_quiet_clients_are_not_lost(runner: &Runner) {
-    runner.for_each_seed(SEEDS, watch);
+    runner.for_each_seed(SEEDS, check_all_nodes_stay_healthy);
 }

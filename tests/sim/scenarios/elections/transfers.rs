@@ -8,10 +8,12 @@ use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
+/// A link that the transfer needs is down for the first 50 ms. The transfer must still succeed.
 pub fn a_transfer_succeeds_when_a_link_comes_up_after_the_request() {
     let [leader, next, other] = [1, 2, 3].map(NodeId);
+    // Each case is the node that receives the request, and the link that is cut (from, to).
     let cases = [(other, (other, leader)), (other, (leader, next)), (leader, (next, leader))];
-    for (asked, link) in cases {
+    for (node, link) in cases {
         let mut world = World::new(1, Params::fault_free(3), &Trace::off());
         world.make_leader(leader);
         world.network.cut(link);
@@ -20,24 +22,26 @@ pub fn a_transfer_succeeds_when_a_link_comes_up_after_the_request() {
             world.run_for(Duration::from_secs(2));
         }
         let (pending, reply) = Pending::new();
-        let deadline = world.deadline_in(asked, Duration::from_secs(5));
-        world.deliver_event(asked, Event::Transfer(Transfer { to: Some(next), deadline, reply }));
+        let deadline = world.deadline_in(node, Duration::from_secs(5));
+        world.deliver_event(node, Event::Transfer(Transfer { to: Some(next), deadline, reply }));
         world.run_for(Duration::from_millis(50));
         world.network.restore(link);
-        assert_eq!(pending.wait(&mut world).ok(), Some(next), "asked at {asked}, cut {link:?}");
+        assert_eq!(pending.wait(&mut world).ok(), Some(next), "sent to {node}, cut {link:?}");
     }
 }
 
+/// A transfer to an isolated node is still pending when leadership moves to another node. The new
+/// leader must stay after the isolated node reconnects.
 pub fn an_old_request_does_not_undo_a_newer_transfer() {
-    let [leader, away, next] = [1, 2, 3].map(NodeId);
+    let [leader, isolated, next] = [1, 2, 3].map(NodeId);
     let mut world = World::new(1, Params::fault_free(3), &Trace::off());
     world.make_leader(leader);
-    let links = [(leader, away), (next, away), (away, leader), (away, next)];
+    let links = [(leader, isolated), (next, isolated), (isolated, leader), (isolated, next)];
     links.into_iter().for_each(|link| world.network.cut(link));
     world.run_for(Duration::from_secs(2));
     let deadline = world.deadline_in(leader, Duration::from_secs(60));
-    let old = Transfer { to: Some(away), deadline, reply: Box::new(|_| ()) };
-    world.deliver_event(leader, Event::Transfer(old));
+    let old_request = Transfer { to: Some(isolated), deadline, reply: Box::new(|_| ()) };
+    world.deliver_event(leader, Event::Transfer(old_request));
     world.make_leader(next);
     links.into_iter().for_each(|link| world.network.restore(link));
     world.run_for(Duration::from_secs(30));

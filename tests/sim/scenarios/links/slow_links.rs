@@ -2,6 +2,7 @@
 //! for a failed leader, and must not resend values that are still in transit.
 
 use crate::runner::Runner;
+use crate::stats::distribution;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
@@ -13,61 +14,62 @@ use std::time::Duration;
 const BYTES_PER_SECOND: u64 = 3_750_000;
 
 /// The warm-up time, after which the links are saturated.
-const FILLED: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(5);
 
 /// How long throughput is measured.
-const WRITING: Duration = Duration::from_secs(60);
+const MEASUREMENT: Duration = Duration::from_secs(60);
 
 /// The minimum throughput of acknowledged values, as a percentage of the link's bandwidth. Each
 /// value has to cross each leader-to-follower link only once.
-const CARRIED_PERCENT: u64 = 80;
+const THROUGHPUT_PERCENT_MIN: u64 = 80;
+
+/// The number of extra campaigns allowed, because candidates may compete in the first election.
+const EXTRA_CAMPAIGNS_MAX: u64 = 4;
 
 /// Returns the throughput of acknowledged values, as a percentage of the link's bandwidth.
-pub fn write(seed: u64, trace: &Trace) -> u64 {
+pub fn measure_throughput(seed: u64, trace: &Trace) -> u64 {
     let mut params = Params::fault_free(3);
     params.bytes_per_second = Some(BYTES_PER_SECOND);
     params.large_value_every = Some(1);
     params.segment_bytes = LARGE_VALUE_SEGMENT_BYTES;
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
-    let led = world.common_leader();
+    let first_leader = world.common_leader();
     for id in 1..=3 {
         world.add_client_at(id, NodeId(id));
     }
-    let filled = world.now() + FILLED;
-    world.run(filled, |_| false);
+    world.run_for(WARM_UP);
     let writes = |world: &World| (1..=3).map(|id| world.clients.completed_writes(id)).sum::<u64>();
     let before = writes(&world);
-    let until = world.now() + WRITING;
-    let lost = world.run(until, |world| {
+    let until = world.now() + MEASUREMENT;
+    let is_deposed = world.run(until, |world| {
         let leader = world.newest_leader();
-        leader != led.map(|(id, _)| id) || world.checks.elections.campaigns() > 1 + CAMPAIGNS_MAX
+        leader != first_leader.map(|(id, _)| id)
+            || world.checks.elections.campaigns() > 1 + EXTRA_CAMPAIGNS_MAX
     });
-    assert!(!lost, "[elections] a full line cost the leadership: {:?}", world.statuses());
-    let carried = (writes(&world) - before) * VALUE_BYTES_MAX as u64;
-    carried * 100 / (BYTES_PER_SECOND * WRITING.as_secs())
+    assert!(!is_deposed, "[elections] congestion caused an election: {:?}", world.statuses());
+    let bytes_written = (writes(&world) - before) * VALUE_BYTES_MAX as u64;
+    bytes_written * 100 / (BYTES_PER_SECOND * MEASUREMENT.as_secs())
 }
-
-/// The number of extra campaigns allowed, because candidates may compete in the first election.
-const CAMPAIGNS_MAX: u64 = 4;
 
 /// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
 pub fn schedule(seed: u64, trace: &Trace) {
-    let percent = write(seed, trace);
-    assert!(percent >= CARRIED_PERCENT, "[liveness] values take {percent} % of a full line");
+    let percent = measure_throughput(seed, trace);
+    assert!(percent >= THROUGHPUT_PERCENT_MIN, "[liveness] throughput is only {percent} %");
 }
 
+/// Three clients write the largest values. The leader must stay, and throughput must reach
+/// `THROUGHPUT_PERCENT_MIN` of the bandwidth.
 pub fn large_values_fill_a_narrow_line_and_cost_no_leader(runner: &Runner) {
-    use crate::stats::distribution;
     const SEEDS: u64 = 4;
     let percent = runner.for_each_seed(SEEDS, |seed, trace| {
-        let percent = write(seed, trace);
-        assert!(percent >= CARRIED_PERCENT, "[liveness] values take {percent} % of a full line");
+        let percent = measure_throughput(seed, trace);
+        assert!(percent >= THROUGHPUT_PERCENT_MIN, "[liveness] throughput is only {percent} %");
         percent
     });
     println!(
-        "values of a megabyte over 30 Mbit/s, percent of the line: {}",
+        "values of a megabyte over 30 Mbit/s, percent of the bandwidth: {}",
         distribution(&percent)
     );
 }

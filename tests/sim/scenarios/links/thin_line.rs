@@ -1,8 +1,9 @@
 //! Tests a follower on a low-bandwidth link. A burst of writes makes it fall behind, and later
 //! writes use 40% of the bandwidth. It can catch up only if each value is sent to it about once.
 
-use super::large_packets::cluster;
+use super::large_packets::start_cluster;
 use crate::runner::Runner;
+use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
 use crate::world::requests::{TIMEOUT, put};
 use std::time::Duration;
@@ -17,21 +18,22 @@ const VALUE_BYTES: u64 = 400_000;
 const BURSTS: [u64; 2] = [30, 100];
 
 /// The limit on the bytes sent to the follower, as a percentage of the bytes written.
-const RECEIVED_MAX: u64 = 120;
+const SENT_PERCENT_MAX: u64 = 120;
 
+/// Runs the catch-up scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, trace: &Trace) {
-    let (mut world, [leader, follower, _]) = cluster(seed, trace);
+    let (mut world, [leader, follower, _]) = start_cluster(seed, trace);
     world.network.downlink_limits.insert(follower, BYTES_PER_SECOND);
     let burst = BURSTS[seed as usize % BURSTS.len()];
-    let large = || put("large", vec![0; VALUE_BYTES as usize]);
+    let large_put = || put("large", vec![0; VALUE_BYTES as usize]);
     for _ in 0..burst {
-        world.write_at(leader, large()).expect("the other two are a quorum");
+        world.write_at(leader, large_put()).expect("the other two nodes are a quorum");
     }
-    let refusal = world.read_at(follower).expect_err("it is far behind").to_string();
+    let refusal = world.read_at(follower).expect_err("the follower is far behind").to_string();
     assert!(refusal.contains("s behind the others); use another node"), "{refusal}");
     // Compute the deadline from the most bytes that the follower may receive per value.
-    let cost = VALUE_BYTES * RECEIVED_MAX / 100;
-    let seconds_max = burst * cost / (BYTES_PER_SECOND - cost) + 1;
+    let bytes_per_value = VALUE_BYTES * SENT_PERCENT_MAX / 100;
+    let seconds_max = burst * bytes_per_value / (BYTES_PER_SECOND - bytes_per_value) + 1;
     let mut written = burst;
     while world.applied(follower) < world.applied(leader) {
         let seconds = written - burst;
@@ -40,15 +42,19 @@ pub fn schedule(seed: u64, trace: &Trace) {
             "[liveness] {follower} stays behind: {:?}",
             world.statuses()
         );
-        world.write_at(leader, large()).expect("the other two are a quorum");
+        world.write_at(leader, large_put()).expect("the other two nodes are a quorum");
         world.run_for(Duration::from_secs(1));
         written += 1;
     }
     let percent = world.network.downlink_bytes[&follower] * 100 / (written * VALUE_BYTES);
-    assert!(percent <= RECEIVED_MAX, "[liveness] {follower} got {percent} % of what was written");
+    assert!(
+        percent <= SENT_PERCENT_MAX,
+        "[liveness] {follower} got {percent} % of the bytes written"
+    );
     assert_eq!(world.newest_leader(), Some(leader));
 }
 
+/// After a burst of writes, the follower must catch up without receiving many values twice.
 pub fn each_value_crosses_a_thin_line_about_once(runner: &Runner) {
     runner.for_each_seed(BURSTS.len() as u64, schedule);
 }
@@ -58,22 +64,24 @@ pub fn each_value_crosses_a_thin_line_about_once(runner: &Runner) {
 pub fn large_promise(seed: u64, trace: &Trace) {
     const BYTES_PER_SECOND: u64 = 100_000;
     const VALUE_BYTES: u64 = 1_000_000;
-    let (mut world, [leader, first, second]) = cluster(seed, trace);
-    world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
+    let (mut world, [leader, first, second]) = start_cluster(seed, trace);
+    world.write_at(leader, put("small", "v")).expect("the cluster is healthy");
+    // Drop the followers' votes, so that the leader never learns that the value is chosen.
     [first, second].into_iter().for_each(|follower| world.network.cut((follower, leader)));
     world.send_write(leader, put("large", vec![0; VALUE_BYTES as usize]), None, TIMEOUT);
     world.run_for(Duration::from_millis(50));
     let chosen = world.applied(first);
     world.network.downlink_limits.extend([(first, BYTES_PER_SECOND), (second, BYTES_PER_SECOND)]);
-    assert!(world.crash_for(leader, 3_600_000_000), "it ran");
-    let bytes_max = 2 * VALUE_BYTES * RECEIVED_MAX / 100;
-    let bound = world.now() + Duration::from_secs(bytes_max / BYTES_PER_SECOND);
-    let is_chosen = world.run(bound, |world| world.applied(first) > chosen);
+    assert!(world.crash_for(leader, FOREVER_MICROS), "the node was running");
+    let bytes_max = 2 * VALUE_BYTES * SENT_PERCENT_MAX / 100;
+    let deadline = world.now() + Duration::from_secs(bytes_max / BYTES_PER_SECOND);
+    let is_chosen = world.run(deadline, |world| world.applied(first) > chosen);
     assert!(is_chosen, "[liveness] the value is not chosen: {:?}", world.statuses());
     let bytes: u64 = world.network.downlink_bytes.values().sum();
     assert!(bytes <= bytes_max, "[liveness] {bytes} bytes were sent");
 }
 
+/// A candidate must wait for a promise that takes ten seconds to arrive, and not request it again.
 pub fn a_campaign_waits_for_a_large_promise(runner: &Runner) {
     runner.for_each_seed(10, large_promise);
 }

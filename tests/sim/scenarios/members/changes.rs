@@ -2,10 +2,9 @@
 //! only a few round trips, so random faults rarely hit it.
 
 use crate::runner::Runner;
-use crate::scenarios::members::voters::{name, params};
-use crate::scenarios::requests::lost_proposal::{
-    FOREVER_MICROS, MOMENT, Reader, read, rest, write,
-};
+use crate::scenarios::FOREVER_MICROS;
+use crate::scenarios::members::voters::{membership_params, node_name};
+use crate::scenarios::requests::lost_proposal::{MOMENT, ReadKind, start_read, start_write};
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NEWEST_VERSION, NodeRoles, Params};
@@ -16,91 +15,112 @@ use paxos_ssh::paxos::replica::Replica;
 use std::time::Duration;
 
 /// Enough for an election and a change.
-const SETTLED: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 fn replica(world: &World, id: NodeId) -> &Replica<Bytes> {
-    world.nodes[&id].driver.as_ref().and_then(|driver| driver.replica()).expect("it runs")
+    world.nodes[&id]
+        .driver
+        .as_ref()
+        .and_then(|driver| driver.replica())
+        .expect("the node is running")
 }
 
-fn wait(world: &mut World, what: &str, is_done: impl FnMut(&mut World) -> bool) {
-    let until = world.now() + SETTLED;
-    assert!(world.run(until, is_done), "[liveness] {what}: {:?}", world.statuses());
+/// Runs until `is_done`. Panics with the message `failure` after `SETTLE_TIME`.
+fn wait_until(world: &mut World, failure: &str, is_done: impl FnMut(&mut World) -> bool) {
+    let until = world.now() + SETTLE_TIME;
+    assert!(world.run(until, is_done), "[liveness] {failure}: {:?}", world.statuses());
 }
 
-fn others(world: &World, of: NodeId) -> Vec<NodeId> {
-    world.nodes.keys().copied().filter(|id| *id != of).collect()
+/// Returns all nodes except `node`.
+fn others(world: &World, node: NodeId) -> Vec<NodeId> {
+    world.nodes.keys().copied().filter(|id| *id != node).collect()
 }
 
-fn proposes_no_more(id: NodeId) -> MemberChange {
-    MemberChange::Demote { name: name(id), to: RoleSet { proposer: false, ..RoleSet::ALL } }
+fn remove_proposer_role(id: NodeId) -> MemberChange {
+    MemberChange::Demote { name: node_name(id), to: RoleSet { proposer: false, ..RoleSet::ALL } }
 }
 
-/// Runs until a node other than `of` becomes the leader, and returns that node.
-fn successor(world: &mut World, of: NodeId) -> NodeId {
-    wait(world, "no other leader", |world| world.newest_leader().is_some_and(|id| id != of));
-    world.newest_leader().expect("it leads")
+/// Runs until a node other than `node` becomes the leader, and returns that node.
+fn wait_for_new_leader(world: &mut World, node: NodeId) -> NodeId {
+    wait_until(world, "no new leader was elected", |world| {
+        world.newest_leader().is_some_and(|id| id != node)
+    });
+    world.newest_leader().expect("a leader was elected")
 }
 
 /// Requests a change, and runs until the leader learns that the change is chosen.
 fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
     world.request_change(leader, change);
-    wait(world, "no change", |world| replica(world, leader).configurations().newest().number.0 > 1);
+    wait_until(world, "the change was not chosen", |world| {
+        replica(world, leader).configurations().newest().number.0 > 1
+    });
 }
 
 /// Two successive leaders each propose a change to the same configuration, and then fail. The third
 /// leader recovers both changes. Only the change in the lower slot may take effect.
 fn an_overtaken_change_has_no_effect(seed: u64, version: u16, trace: &Trace) {
-    let mut world = World::new(seed, Params { version, ..params(&[]) }, trace);
+    let mut world = World::new(seed, Params { version, ..membership_params(&[]) }, trace);
     let first = world.run_until_version_raised();
-    write(&mut world, first, 0);
-    rest(&mut world, MOMENT);
+    start_write(&mut world, first, 0);
+    world.run_for(MOMENT);
     world.isolate(first, FOREVER_MICROS);
     // These writes push the first leader's change into a slot after the second leader's no-op and
     // change.
-    (1..=2).for_each(|number| write(&mut world, first, number));
-    rest(&mut world, MOMENT);
+    (1..=2).for_each(|number| start_write(&mut world, first, number));
+    world.run_for(MOMENT);
     world.request_change(first, MemberChange::Quorums { phase1: 3, phase2: 1 });
 
-    let second = successor(&mut world, first);
-    rest(&mut world, MOMENT);
+    let second = wait_for_new_leader(&mut world, first);
+    world.run_for(MOMENT);
     others(&world, second).into_iter().for_each(|other| world.network.cut((other, second)));
-    world.request_change(second, proposes_no_more(first));
-    rest(&mut world, MOMENT);
+    world.request_change(second, remove_proposer_role(first));
+    world.run_for(MOMENT);
     world.crash_for(second, FOREVER_MICROS);
     world.network.heal();
-    rest(&mut world, SETTLED);
+    world.run_for(SETTLE_TIME);
 
+    // Only the second leader's change may count: configuration 2, with the quorums unchanged.
     for id in others(&world, second) {
-        for when in ["as it runs", "by its log"] {
+        for when in ["before a restart", "after a restart"] {
             let newest = replica(&world, id).configurations().newest();
-            let found = (newest.number.0, newest.quorums().phase1());
-            assert!(found == (2, 2), "[members] {id}, {when}, has {newest:?}");
+            let number_and_quorum = (newest.number.0, newest.quorums().phase1());
+            assert!(number_and_quorum == (2, 2), "[members] {id}, {when}, has {newest:?}");
             world.crash(id);
             world.start(id);
         }
     }
 }
 
+/// The leader must reject a change while an earlier change is chosen but not yet in effect.
 fn a_second_change_waits_for_the_first(seed: u64, trace: &Trace) {
-    let mut world = World::new(seed, params(&[]), trace);
+    let mut world = World::new(seed, membership_params(&[]), trace);
     let leader = world.run_until_version_raised();
     let followers = others(&world, leader);
-    begin_change(&mut world, leader, proposes_no_more(followers[0]));
-    world.request_change(leader, proposes_no_more(followers[1]));
-    rest(&mut world, SETTLED);
-    assert_eq!(world.checks.members.newest().1.number.0, 2, "[members] the second one is refused");
+    begin_change(&mut world, leader, remove_proposer_role(followers[0]));
+    world.request_change(leader, remove_proposer_role(followers[1]));
+    world.run_for(SETTLE_TIME);
+    assert_eq!(
+        world.checks.members.newest().1.number.0,
+        2,
+        "[members] the second change was accepted"
+    );
 }
 
 /// A new leader must not propose a change until its first no-op is chosen, because it cannot know
 /// whether another change is in progress.
 fn a_change_waits_for_the_first_noop(seed: u64, trace: &Trace) {
-    let mut world = World::new(seed, params(&[]), trace);
-    let lost = world.run_until_version_raised();
-    world.crash_for(lost, FOREVER_MICROS);
-    let leader = successor(&mut world, lost);
-    world.request_change(leader, proposes_no_more(lost));
-    assert!(!replica(&world, leader).is_changing(), "[members] a change before the first no-op");
-    wait(&mut world, "no change", |world| world.checks.members.newest().1.number.0 == 2);
+    let mut world = World::new(seed, membership_params(&[]), trace);
+    let old_leader = world.run_until_version_raised();
+    world.crash_for(old_leader, FOREVER_MICROS);
+    let leader = wait_for_new_leader(&mut world, old_leader);
+    world.request_change(leader, remove_proposer_role(old_leader));
+    assert!(
+        !replica(&world, leader).is_changing(),
+        "[members] the change preceded the first no-op"
+    );
+    wait_until(&mut world, "the change was not chosen", |world| {
+        world.checks.members.newest().1.number.0 == 2
+    });
 }
 
 /// A leader must not serve reads with the old quorums after they have changed. Under the old
@@ -108,29 +128,36 @@ fn a_change_waits_for_the_first_noop(seed: u64, trace: &Trace) {
 /// leader without it. An extra learner counts the votes that complete the change, and informs those
 /// nodes.
 fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
-    let params =
-        Params { phase1: 3, phase2: 1, batch_max_micros: 0, ..params(&[NodeRoles::LEARNER]) };
+    let params = Params {
+        phase1: 3,
+        phase2: 1,
+        batch_max_micros: 0,
+        ..membership_params(&[NodeRoles::LEARNER])
+    };
     let mut world = World::new(seed, params, trace);
     let leader = world.run_until_version_raised();
-    rest(&mut world, MOMENT);
-    world.disk_hangs_until.insert(leader, (world.now() + SETTLED).as_micros() as u64);
+    world.run_for(MOMENT);
+    world.disk_hangs_until.insert(leader, (world.now() + SETTLE_TIME).as_micros() as u64);
     begin_change(&mut world, leader, MemberChange::Quorums { phase1: 2, phase2: 2 });
     world.isolate(leader, FOREVER_MICROS);
-    let next = successor(&mut world, leader);
+    let next = wait_for_new_leader(&mut world, leader);
     let revision =
         |world: &World| world.nodes[&next].driver.as_ref()?.store().map(|s| s.revision());
-    write(&mut world, next, 0);
-    wait(&mut world, "nothing is written", |world| revision(world) > Some(0));
+    start_write(&mut world, next, 0);
+    wait_until(&mut world, "the write was not applied", |world| revision(world) > Some(0));
 
     // Read just before the old leader's disk recovers, at which point the leader applies everything
     // that it proposed.
-    let left =
+    let remaining =
         Duration::from_micros(world.disk_hangs_until[&leader]).saturating_sub(world.now() + MOMENT);
-    rest(&mut world, left);
-    let answer = read(&mut world, leader, Reader::Own);
-    rest(&mut world, SETTLED);
-    let told = answer.lock().unwrap().take();
-    assert!(told != Some(Ok(())), "[acknowledged] {leader} serves a read without the last write");
+    world.run_for(remaining);
+    let pending = start_read(&mut world, leader, ReadKind::Local);
+    world.run_for(SETTLE_TIME);
+    let response = pending.take();
+    assert!(
+        response != Some(Ok(())),
+        "[acknowledged] {leader} serves a read without the last write"
+    );
 }
 
 /// Runs every case for one seed, and panics on failure.
@@ -145,6 +172,7 @@ pub fn schedule(seed: u64, trace: &Trace) {
     a_read_waits_for_the_next_ballot(seed, trace);
 }
 
+/// Membership changes must take effect one at a time, and must never cause a stale read.
 pub fn changes_of_members_meet_other_changes_leaders_and_reads(runner: &Runner) {
     const SEEDS: u64 = 10;
     runner.for_each_seed(SEEDS, schedule);

@@ -9,8 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// More leadership transfer requests than a node's queue can hold.
-const WISHES: usize = 100;
+const REQUESTS: usize = 100;
 
+/// A node without a leader must queue only some transfer requests, and reject the rest as busy.
+/// Every request must get a response in the end.
 pub fn leadership_transfer_requests_do_not_pile_up() {
     let mut world = World::new(1, Params::fault_free(3), &Trace::off());
     let node = NodeId(1);
@@ -19,17 +21,18 @@ pub fn leadership_transfer_requests_do_not_pile_up() {
         world.network.cut((peer, node));
     }
     world.run(Duration::from_secs(1), |_| false);
-    let told: Arc<Mutex<Vec<Result<NodeId, RequestError>>>> = Arc::default();
-    for _ in 0..WISHES {
-        let slot = Arc::clone(&told);
-        let reply = Box::new(move |told| slot.lock().unwrap().push(told));
+    let responses: Arc<Mutex<Vec<Result<NodeId, RequestError>>>> = Arc::default();
+    for _ in 0..REQUESTS {
+        let destination = Arc::clone(&responses);
+        let reply = Box::new(move |response| destination.lock().unwrap().push(response));
         let deadline = world.default_deadline(node);
         world.deliver_event(node, Event::Transfer(Transfer { to: None, deadline, reply }));
     }
-    let busy = told.lock().unwrap().len();
-    assert!((1..WISHES).contains(&busy), "{busy} of {WISHES} were turned away");
-    assert!(told.lock().unwrap().iter().all(|told| matches!(told, Err(RequestError::Busy(_)))));
-    let later = world.now() + Duration::from_secs(5);
-    world.run(later, |_| false);
-    assert_eq!(told.lock().unwrap().len(), WISHES, "a wish was never answered");
+    let busy = responses.lock().unwrap().len();
+    assert!((1..REQUESTS).contains(&busy), "{busy} of {REQUESTS} were rejected");
+    assert!(
+        responses.lock().unwrap().iter().all(|result| matches!(result, Err(RequestError::Busy(_))))
+    );
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(responses.lock().unwrap().len(), REQUESTS, "a request got no response");
 }

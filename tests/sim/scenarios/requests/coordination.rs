@@ -19,37 +19,41 @@ const SEEDS: u64 = 10;
 const TTL: Duration = Duration::from_secs(20);
 const LEASE: LeaseId = LeaseId(7);
 
-/// Uses a single node without faults, so that nearly all time is spent on random transactions.
+/// The results of random transactions and watches must match the reference model. A single node
+/// without faults is used, so that nearly all time is spent on transactions.
 pub fn the_store_agrees_with_a_naive_model(runner: &Runner) {
     let coordination = ActorLoad { transaction_clients: 6, watchers: 3, ..ActorLoad::default() };
     let params = Params { coordination, ..Params::fault_free(1) };
     let total = runner.sum_stats(SEEDS, |seed, trace| history(seed, params.clone(), trace));
     println!("{:?}", total.coordination);
-    assert!(total.coordination["transactions"] > 1_000 * total.seeds, "few transactions");
+    assert!(total.coordination["transactions"] > 1_000 * total.seeds, "too few transactions ran");
 }
 
 /// Runs a simulation with random faults in which two clients undo the writes of two other clients.
-fn with_undoers(seed: u64, trace: &Trace) -> Stats {
+fn run_with_undo_clients(seed: u64, trace: &Trace) -> Stats {
     // Skip older cluster versions, which do not support transactions.
     let mut random = Random::new(seed);
-    let mut shapes = std::iter::repeat_with(|| Params::draw(&mut random));
-    let mut params = shapes.find(|params| params.version >= COORDINATION_VERSION).unwrap();
+    let mut candidates = std::iter::repeat_with(|| Params::draw(&mut random));
+    let mut params = candidates.find(|params| params.version >= COORDINATION_VERSION).unwrap();
     params.coordination =
         ActorLoad { transaction_clients: 2, undo_clients: 2, ..params.coordination };
     history(seed, params, trace)
 }
 
+/// Runs the undo scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
 pub fn undo_schedule(seed: u64, trace: &Trace) {
-    with_undoers(seed, trace);
+    run_with_undo_clients(seed, trace);
 }
 
+/// `undo` must never overwrite a concurrent write. The simulator's checks detect that, and this
+/// function checks that the race occurred often enough.
 pub fn undo_races_with_writers_and_overwrites_none(runner: &Runner) {
-    let total = runner.sum_stats(5 * SEEDS, with_undoers);
+    let total = runner.sum_stats(5 * SEEDS, run_with_undo_clients);
     println!("{:?}", total.coordination);
     let count = |what| total.coordination.get(what).copied().unwrap_or(0);
     let has_raced = count("undone") > total.seeds && count("undo raced") > total.seeds;
-    assert!(has_raced || total.seeds < SEEDS, "hardly an undo has met a writer");
+    assert!(has_raced || total.seeds < SEEDS, "too few undos raced with a writer");
 }
 
 /// Starts three nodes and grants a lease that is never renewed. Also returns the time of the grant
@@ -61,50 +65,57 @@ fn with_lease(seed: u64, trace: &Trace) -> (World, Duration) {
         stores.all(|store| store.cluster_version() == NEWEST_VERSION)
     };
     assert!(world.run(TTL, is_raised), "[liveness] the version is not raised");
-    let (asked, grant) = (
+    let (granted_at, grant) = (
         world.now(),
         Request::GrantLease { id: Some(LEASE), ttl_seconds: 20, note: String::new() },
     );
     let granted = world.send_request(NodeId(1), grant).wait(&mut world);
     assert!(matches!(granted, Ok(Ok(_))), "{granted:?}");
     world.run_for(Duration::from_millis(100));
-    (world, asked)
+    (world, granted_at)
 }
 
-fn is_gone(world: &mut World) -> bool {
+/// Returns whether any up-to-date store has dropped the lease.
+fn has_lease_expired(world: &mut World) -> bool {
     let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
     stores.any(|store| store.lease(LEASE).is_none() && store.cluster_version() == NEWEST_VERSION)
 }
 
+/// The leader crashes ten times. The lease must still expire less than 4 s after its TTL.
 pub fn ten_elections_do_not_reset_a_lease(runner: &Runner) {
-    let lived = runner.for_each_seed(SEEDS, |seed, trace| {
-        let (mut world, asked) = with_lease(seed, trace);
+    let lifetimes = runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, granted_at) = with_lease(seed, trace);
         for _ in 0..10 {
             assert!(world.run(world.now() + TTL, |world| world.common_leader().is_some()));
-            let leader: Machine = world.newest_leader().expect("it was just seen");
+            let leader: Machine = world.newest_leader().expect("a leader was elected");
             world.crash_for(leader, 700_000);
             world.run_for(Duration::from_millis(1_500));
         }
-        world.run(asked + 2 * TTL, is_gone);
-        world.now() - asked
+        world.run(granted_at + 2 * TTL, has_lease_expired);
+        world.now() - granted_at
     });
-    println!("a lease of {TTL:?} lived {lived:?}");
-    let is_in_time = |lived: &Duration| (TTL..TTL + Duration::from_secs(4)).contains(lived);
-    assert!(lived.iter().all(is_in_time), "[leases] it lived {lived:?}");
+    println!("a lease of {TTL:?} lived {lifetimes:?}");
+    let is_in_time = |lifetime: &Duration| (TTL..TTL + Duration::from_secs(4)).contains(lifetime);
+    assert!(lifetimes.iter().all(is_in_time), "[leases] the lease lived {lifetimes:?}");
 }
 
+/// The quorum is lost for a minute. Excluding that outage, the lease must last for its TTL, give or
+/// take 4 s.
 pub fn an_outage_takes_little_from_a_lease(runner: &Runner) {
     const OUTAGE: Duration = Duration::from_secs(60);
-    let lived = runner.for_each_seed(SEEDS, |seed, trace| {
-        let (mut world, asked) = with_lease(seed, trace);
+    let lifetimes = runner.for_each_seed(SEEDS, |seed, trace| {
+        let (mut world, granted_at) = with_lease(seed, trace);
         for node in [1, 2] {
             world.crash_for(NodeId(node), OUTAGE.as_micros() as u64);
         }
         world.run_for(OUTAGE + Duration::from_secs(1));
-        world.run(asked + OUTAGE + 2 * TTL, is_gone);
-        world.now() - asked - OUTAGE
+        world.run(granted_at + OUTAGE + 2 * TTL, has_lease_expired);
+        world.now() - granted_at - OUTAGE
     });
-    println!("a lease of {TTL:?} lived {lived:?} beside an outage of {OUTAGE:?}");
-    let four = Duration::from_secs(4);
-    assert!(lived.iter().all(|it| (TTL - four..TTL + four).contains(it)), "[leases] {lived:?}");
+    println!("a lease of {TTL:?} lived {lifetimes:?} excluding an outage of {OUTAGE:?}");
+    let tolerance = Duration::from_secs(4);
+    assert!(
+        lifetimes.iter().all(|lifetime| (TTL - tolerance..TTL + tolerance).contains(lifetime)),
+        "[leases] {lifetimes:?}"
+    );
 }

@@ -16,10 +16,10 @@ use support::random::Random;
 const SEEDS: u64 = 8;
 
 /// How long clients are idle: enough for all sessions to expire, even by the slowest clock.
-const AWAY: Duration = Duration::from_nanos(SESSION_TTL / 10 * 18);
+const IDLE_DURATION: Duration = Duration::from_nanos(SESSION_TTL / 10 * 18);
 
 /// How long clients run again before faults resume.
-const BACK: Duration = Duration::from_secs(1);
+const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The extra time allowed for the first session to open, because a slow disk may take more than a
 /// second per sync.
@@ -27,7 +27,7 @@ const OPENED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Runs the scenario, and returns how many sessions were opened between the clients' return and the
 /// next faults.
-fn come_back(seed: u64, trace: &Trace) -> u64 {
+fn idle_and_resume(seed: u64, trace: &Trace) -> u64 {
     let mut params = Params::draw(&mut Random::new(seed));
     params.large_value_every = None;
     let mut world = World::new(seed, params, trace);
@@ -35,17 +35,16 @@ fn come_back(seed: u64, trace: &Trace) -> u64 {
     world.heal();
     world.clients.stop_all();
     world.stop_actors();
-    let home = world.now() + AWAY;
-    world.run(home, |_| false);
+    world.run_for(IDLE_DURATION);
     let before = world.checks.validity.sessions();
     for client in 0..world.params.clients {
         world.add_client(client);
     }
-    let back = world.now() + BACK;
-    world.run(back, |_| false);
+    let warm_up_end = world.now() + WARM_UP;
+    world.run_for(WARM_UP);
     let has_opened = |world: &mut World| world.checks.validity.sessions() > before;
     if !has_opened(&mut world) {
-        world.run(back + OPENED_WITHIN, has_opened);
+        world.run(warm_up_end + OPENED_WITHIN, has_opened);
     }
     let opened = world.checks.validity.sessions() - before;
     world.faults_enabled = true;
@@ -55,8 +54,9 @@ fn come_back(seed: u64, trace: &Trace) -> u64 {
     opened
 }
 
+/// After the idle period, nodes must open new sessions, and the history must pass all checks.
 pub fn sessions_that_ended_by_age_are_opened_again(runner: &Runner) {
-    let opened = runner.for_each_seed(SEEDS, come_back);
-    println!("sessions opened after {AWAY:?} of silence, in each seed: {opened:?}");
-    assert!(opened.iter().all(|opened| *opened > 0), "a session outlived its age");
+    let opened = runner.for_each_seed(SEEDS, idle_and_resume);
+    println!("sessions opened after {IDLE_DURATION:?} without requests, in each seed: {opened:?}");
+    assert!(opened.iter().all(|opened| *opened > 0), "an expired session was reused");
 }

@@ -16,90 +16,86 @@ use std::time::Duration;
 const SEEDS: u64 = 20;
 
 /// How long clients write while one node is down.
-const MISSED: Duration = Duration::from_millis(300);
+const LOAD_DURATION: Duration = Duration::from_millis(300);
 
 /// How long two nodes may take to agree on a leader after both were started.
-const LED_WITHIN: Duration = Duration::from_secs(10);
+const ELECTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long the disk hangs.
-const HANG: Duration = Duration::from_secs(5);
+const HANG_DURATION: Duration = Duration::from_secs(5);
 
 /// How long the lagging node can reach only the leader, so that it fetches from the leader.
-const ALONE_MICROS: u64 = 200_000;
+const PARTITION_MICROS: u64 = 200_000;
 
 /// The deadline for the leader to detect the hung disk and transfer leadership. It is half of
-/// `HANG`.
-const HANDED_OVER_WITHIN: Duration = Duration::from_millis(2_500);
+/// `HANG_DURATION`.
+const TRANSFERRED_WITHIN: Duration = Duration::from_millis(2_500);
 
 /// How often the test checks that the leader is responsive.
-const ASK_EVERY: Duration = Duration::from_millis(50);
-
-fn rest(world: &mut World, length: Duration) {
-    let end = world.now() + length;
-    world.run(end, |_| false);
-}
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns whether a node responds immediately to a query that needs no disk access.
-fn answers(world: &mut World, machine: NodeId) -> bool {
-    let answered = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&answered);
-    let reply = Box::new(move |_| told.store(true, Ordering::Relaxed));
+fn is_responsive(world: &mut World, machine: NodeId) -> bool {
+    let has_responded = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_responded);
+    let reply = Box::new(move |_| flag.store(true, Ordering::Relaxed));
     world.deliver_event(machine, Event::Recall(Recall { since: u64::MAX, reply }));
-    answered.load(Ordering::Relaxed)
+    has_responded.load(Ordering::Relaxed)
 }
 
 /// Sets up two freshly restarted nodes, and a third node that is down and far behind. Returns the
 /// leader, the follower and the lagging node.
-fn lag(world: &mut World) -> [NodeId; 3] {
+fn set_up_lagging_node(world: &mut World) -> [NodeId; 3] {
     world.run_until_stable_leader();
-    let (leader, _) = world.common_leader().expect("it is stable");
+    let (leader, _) = world.common_leader().expect("the leader is stable");
     let mut others = (1..=3).map(NodeId).filter(|id| *id != leader);
     let (other, laggard) = (others.next().unwrap(), others.next().unwrap());
     world.crash(laggard);
     world.add_client_at(leader.0, leader);
-    rest(world, MISSED);
+    world.run_for(LOAD_DURATION);
     world.clients.stop_all();
-    rest(world, MISSED);
+    world.run_for(LOAD_DURATION);
     // A restarted node has none of the old entries in memory.
     for machine in [leader, other] {
         world.crash(machine);
-        assert!(world.start(machine), "its disk is sound");
+        assert!(world.start(machine), "the node starts");
     }
-    let bound = world.now() + LED_WITHIN;
-    let led = world.run(bound, |world| world.newest_leader().is_some());
-    assert!(led, "[liveness] nobody leads: {:?}", world.statuses());
-    rest(world, MISSED);
-    let now = world.newest_leader().expect("it had no reason to go");
-    [now, if now == leader { other } else { leader }, laggard]
+    let deadline = world.now() + ELECTED_WITHIN;
+    let is_elected = world.run(deadline, |world| world.newest_leader().is_some());
+    assert!(is_elected, "[liveness] no leader was elected: {:?}", world.statuses());
+    world.run_for(LOAD_DURATION);
+    let new_leader = world.newest_leader().expect("there is still a leader");
+    [new_leader, if new_leader == leader { other } else { leader }, laggard]
 }
 
 /// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, trace: &Trace) {
     let mut world = World::new(seed, Params::fault_free(3), trace);
-    let [leader, other, laggard] = lag(&mut world);
+    let [leader, other, laggard] = set_up_lagging_node(&mut world);
     world.add_client_at(other.0, other);
     world.trace(&format!("the disk of {leader}, which leads, hangs"));
-    let until = world.now() + HANG;
+    let until = world.now() + HANG_DURATION;
     world.disk_hangs_until.insert(leader, until.as_micros() as u64);
-    world.cut_for((laggard, other), ALONE_MICROS);
-    world.cut_for((other, laggard), ALONE_MICROS);
-    assert!(world.start(laggard), "its disk is sound");
-    let deadline = world.now() + HANDED_OVER_WITHIN;
+    world.cut_for((laggard, other), PARTITION_MICROS);
+    world.cut_for((other, laggard), PARTITION_MICROS);
+    assert!(world.start(laggard), "the node starts");
+    let deadline = world.now() + TRANSFERRED_WITHIN;
     while world.now() < deadline {
-        rest(&mut world, ASK_EVERY);
-        let answers = answers(&mut world, leader);
-        assert!(answers, "[liveness] {leader} stands still because its disk hangs");
+        world.run_for(POLL_INTERVAL);
+        let is_responsive = is_responsive(&mut world, leader);
+        assert!(is_responsive, "[liveness] {leader} is blocked by its hung disk");
     }
     let replica = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
-    let leads_now = replica.expect("it runs").status().leader;
-    let moved = leads_now.is_some_and(|now| now != leader);
-    assert!(moved, "[liveness] {leader} did not hand over: {:?}", world.statuses());
+    let current_leader = replica.expect("the node is running").status().leader;
+    let moved = current_leader.is_some_and(|id| id != leader);
+    assert!(moved, "[liveness] {leader} is still the leader: {:?}", world.statuses());
     let before = world.clients.completed_writes(other.0);
-    rest(&mut world, HANDED_OVER_WITHIN / 5);
-    assert!(world.clients.completed_writes(other.0) > before, "[liveness] nothing is written");
+    world.run_for(TRANSFERRED_WITHIN / 5);
+    assert!(world.clients.completed_writes(other.0) > before, "[liveness] no write succeeded");
     world.heal_and_check();
 }
 
+/// The leader must stay responsive while a read of its log hangs, and must transfer leadership.
 pub fn a_leader_whose_disk_hangs_goes_on_ticking(runner: &Runner) {
     runner.for_each_seed(SEEDS, schedule);
 }

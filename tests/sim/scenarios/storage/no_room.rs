@@ -28,7 +28,7 @@ const VALUE_BYTES: usize = 500;
 const SNAPSHOT_AFTER: u64 = 2 * 1024;
 
 /// The free space on each disk, which is too little for a snapshot.
-const ROOM: usize = 1024;
+const FREE_BYTES: usize = 1024;
 
 /// Far more values than fit on the disk.
 const VALUES_MAX: usize = 3_000;
@@ -36,8 +36,8 @@ const VALUES_MAX: usize = 3_000;
 /// The number of deletions per node. They use only a fraction of the space reserved for deletions.
 const DELETIONS: usize = 8;
 
-/// Longer than any request takes.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The deadline for nodes to accept data again after space is freed.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(5);
 
 fn key(number: usize) -> Bytes {
     Bytes::from(format!("key{number}"))
@@ -49,13 +49,13 @@ fn put(number: usize) -> Operation {
 }
 
 /// Returns the problems listed in a node's status.
-fn why(world: &World, at: NodeId) -> String {
-    world.status_at(at).expect("it runs").why
+fn problems(world: &World, node: NodeId) -> String {
+    world.status_at(node).expect("the node is running").why
 }
 
 /// Writes values to the nodes in turn until a write is rejected for lack of space. Returns the
 /// number of values written.
-fn fill(world: &mut World) -> usize {
+fn fill_disks(world: &mut World) -> usize {
     for number in 0..VALUES_MAX {
         match world.write_at(NODES[number % NODES.len()], put(number)) {
             Ok(Outcome::Written { .. }) => {}
@@ -63,9 +63,10 @@ fn fill(world: &mut World) -> usize {
             other => panic!("[liveness] {other:?}: {:?}", world.statuses()),
         }
     }
-    panic!("{VALUES_MAX} values found room");
+    panic!("the disks are not full after {VALUES_MAX} values");
 }
 
+/// Runs the scenario for one seed, and panics on failure.
 fn schedule(seed: u64, trace: &Trace) {
     let params = Params {
         snapshot_after: SNAPSHOT_AFTER,
@@ -74,18 +75,20 @@ fn schedule(seed: u64, trace: &Trace) {
     };
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
+    // Write until the nodes have taken their first snapshots.
     let mut written = 0;
     while world.stats.snapshots < NODES.len() as u64 {
         let outcome = world.write_at(NODES[0], put(written));
         assert!(matches!(outcome, Ok(Outcome::Written { .. })), "{outcome:?}");
         written += 1;
     }
-    NODES.iter().for_each(|id| world.nodes[id].disk.set_free_bytes(Some(ROOM)));
-    let written = fill(&mut world);
+    NODES.iter().for_each(|id| world.nodes[id].disk.set_free_bytes(Some(FREE_BYTES)));
+    let written = fill_disks(&mut world);
     assert!(written > 3 * DELETIONS, "{written} values are too few to delete some");
-    for (at, node) in NODES.into_iter().enumerate() {
+    // Every node must serve deletions and reads, reject new data, and report the reason.
+    for (index, node) in NODES.into_iter().enumerate() {
         for number in 0..DELETIONS {
-            let key = key(at * DELETIONS + number);
+            let key = key(index * DELETIONS + number);
             let delete = Operation::delete(key, Condition::Always);
             let outcome = world.write_at(node, delete);
             assert!(matches!(outcome, Ok(Outcome::Deleted { .. })), "[space] {outcome:?}");
@@ -93,15 +96,21 @@ fn schedule(seed: u64, trace: &Trace) {
         assert_eq!(world.read_at(node), Ok(()));
         let refused = world.write_at(node, put(written));
         assert!(matches!(refused, Err(RequestError::NoSpace { .. })), "[space] {refused:?}");
-        let why = why(&world, node);
-        assert!(why.contains("was not written") && why.contains("no data can be added"), "{why}");
+        let problems = problems(&world, node);
+        assert!(problems.contains("was not written"), "{problems}");
+        assert!(problems.contains("no data can be added"), "{problems}");
     }
+    // Free the space. Writes and snapshots must work again.
     NODES.iter().for_each(|id| world.nodes[id].disk.set_free_bytes(None));
-    let (before, bound) = (world.stats.snapshots, world.now() + PATIENCE);
-    let recovered = world.run(bound, |world| {
-        NODES.iter().all(|id| !why(world, *id).contains("no data can be added"))
+    let (before, deadline) = (world.stats.snapshots, world.now() + RECOVERED_WITHIN);
+    let recovered = world.run(deadline, |world| {
+        NODES.iter().all(|id| !problems(world, *id).contains("no data can be added"))
     });
-    assert!(recovered, "[liveness] there is room, and {}", why(&world, NODES[0]));
+    assert!(
+        recovered,
+        "[liveness] space is free, but the status is: {}",
+        problems(&world, NODES[0])
+    );
     for number in 0..VALUES_MAX {
         let outcome = world.write_at(NODES[number % NODES.len()], put(number));
         assert!(matches!(outcome, Ok(Outcome::Written { .. })), "[space] {outcome:?}");
@@ -109,9 +118,11 @@ fn schedule(seed: u64, trace: &Trace) {
             return world.heal_and_check();
         }
     }
-    panic!("[liveness] no snapshot is written although there is room");
+    panic!("[liveness] no snapshot is written although space is free");
 }
 
+/// Nodes with full disks must reject new data but accept deletions, and recover when space is
+/// freed.
 pub fn nodes_without_room_for_a_snapshot_take_deletions(runner: &Runner) {
     runner.for_each_seed(SEEDS, schedule);
 }

@@ -16,19 +16,19 @@ use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
 use std::time::Duration;
 
-const LIMIT: u64 = 256 << 10;
+const STORE_LIMIT: u64 = 256 << 10;
 
-/// Twice as many request ids as fit in `LIMIT`.
+/// Twice as many request ids as fit in `STORE_LIMIT`.
 const IDS: u64 = 1_600;
 
-fn write(world: &mut World, at: Machine, id: u64) -> Result<Outcome, RequestError> {
+fn write_with_id(world: &mut World, at: Machine, id: u64) -> Result<Outcome, RequestError> {
     world.send_write(at, put("counter", "v"), Some(format!("id-{id}")), TIMEOUT).wait(world)
 }
 
 fn check_memory(world: &World) {
     for store in world.nodes.values().filter_map(|node| node.driver.as_ref()?.store()) {
-        if store.memory() > LIMIT + LIMIT / 8 {
-            violated("space", &format!("a store takes {} bytes of {LIMIT}", store.memory()));
+        if store.memory() > STORE_LIMIT + STORE_LIMIT / 8 {
+            violated("space", &format!("a store takes {} bytes of {STORE_LIMIT}", store.memory()));
         }
     }
 }
@@ -36,43 +36,58 @@ fn check_memory(world: &World) {
 /// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, trace: &Trace) {
     let mut world =
-        World::new(seed, Params { store_limit: Some(LIMIT), ..Params::fault_free(3) }, trace);
+        World::new(seed, Params { store_limit: Some(STORE_LIMIT), ..Params::fault_free(3) }, trace);
     world.run_until_version_raised();
     let at = world.random_machine();
-    let first = write(&mut world, at, 0);
-    let refused = (1..IDS).filter(|id| write(&mut world, at, *id).is_err()).count();
+    let first = write_with_id(&mut world, at, 0);
+    let refused = (1..IDS).filter(|id| write_with_id(&mut world, at, *id).is_err()).count();
     check_memory(&world);
     assert!(refused > 0, "the ids never reached their budget");
-    assert!(matches!(write(&mut world, at, IDS), Err(RequestError::Busy(_))));
-    assert_eq!(write(&mut world, at, 0), first, "[sessions] a repetition needs no room");
-    let fill = |world: &mut World, from: u64| {
-        let is_taken = |key: &u64| world.write_at(at, put(key.to_string(), vec![0; 4096])).is_ok();
-        (from..).take_while(is_taken).count() as u64
+    assert!(matches!(write_with_id(&mut world, at, IDS), Err(RequestError::Busy(_))));
+    assert_eq!(
+        write_with_id(&mut world, at, 0),
+        first,
+        "[sessions] a retry got a different outcome"
+    );
+    // Adds 4 KiB values until the store rejects one, and returns how many were added.
+    let fill_store = |world: &mut World, from: u64| {
+        let is_accepted =
+            |key: &u64| world.write_at(at, put(key.to_string(), vec![0; 4096])).is_ok();
+        (from..).take_while(is_accepted).count() as u64
     };
-    let keys = fill(&mut world, 0);
+    let keys = fill_store(&mut world, 0);
     check_memory(&world);
-    assert!(keys * 4096 > LIMIT / 3, "[space] the ids leave room for {keys} keys");
+    assert!(keys * 4096 > STORE_LIMIT / 3, "[space] only {keys} keys fit alongside the ids");
+    // Let the ids expire. Data can then use their space.
     world.run_for(Duration::from_nanos(REQUEST_ID_KEPT_MIN) + 2 * TIMEOUT);
-    assert!(write(&mut world, at, IDS).is_ok(), "[space] old ids stay");
-    let keys = keys + fill(&mut world, keys);
+    assert!(write_with_id(&mut world, at, IDS).is_ok(), "[space] the old ids did not expire");
+    let keys = keys + fill_store(&mut world, keys);
     check_memory(&world);
-    assert!(keys * 4096 > LIMIT * 7 / 8, "[space] the data gets {keys} keys of its limit");
+    assert!(keys * 4096 > STORE_LIMIT * 7 / 8, "[space] only {keys} keys fit in the store");
 }
 
+/// A node without a store cannot check the budget for request ids, so the leader must reject the
+/// new ids that this node forwards. Retries and writes without an id must still succeed.
 pub fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
     let roles = vec![NodeRoles::ALL, NodeRoles::CLIENT];
-    let params = Params { roles, store_limit: Some(LIMIT), ..Params::fault_free(1) };
+    let params = Params { roles, store_limit: Some(STORE_LIMIT), ..Params::fault_free(1) };
     let mut world = World::new(0, params, &Trace::off());
     let leader = world.run_until_version_raised();
-    let client = *world.nodes.keys().last().expect("there are two");
-    let is_taken = |id: &u64| matches!(write(&mut world, client, *id), Ok(Outcome::Written { .. }));
-    let taken = (0..IDS).take_while(is_taken).count();
+    let client = *world.nodes.keys().last().expect("there are two nodes");
+    let is_accepted =
+        |id: &u64| matches!(write_with_id(&mut world, client, *id), Ok(Outcome::Written { .. }));
+    let accepted = (0..IDS).take_while(is_accepted).count();
     check_memory(&world);
-    assert_eq!(write(&mut world, client, IDS), Ok(Outcome::RequestIdsFull));
-    assert_eq!(write(&mut world, client, 0), Ok(Outcome::Written { revision: 1 }), "a repetition");
-    assert!(taken > 0 && world.write_at(leader, put("key", "value")).is_ok());
+    assert_eq!(write_with_id(&mut world, client, IDS), Ok(Outcome::RequestIdsFull));
+    assert_eq!(
+        write_with_id(&mut world, client, 0),
+        Ok(Outcome::Written { revision: 1 }),
+        "a retry failed"
+    );
+    assert!(accepted > 0 && world.write_at(leader, put("key", "value")).is_ok());
 }
 
+/// A flood of request ids must be rejected at its budget, and must leave space for data.
 pub fn request_ids_stay_within_their_budget_and_keep_no_data_out(runner: &Runner) {
     runner.for_each_seed(2, schedule);
 }

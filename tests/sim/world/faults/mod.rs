@@ -152,7 +152,7 @@ impl World {
         let duration_micros = self.random.between(DURATION_MICROS.0, DURATION_MICROS.1);
         let was_injected = match kind {
             // After a memory corruption, the remaining copies of the data must stay intact.
-            FaultKind::Damage | FaultKind::SilentLoss if !self.memory.tainted.is_empty() => false,
+            FaultKind::Damage | FaultKind::SilentLoss if !self.memory.corrupted.is_empty() => false,
             FaultKind::MemoryCorruption => self.damage_memory(),
             FaultKind::Damage => self.inject_damage(duration_micros),
             FaultKind::SilentLoss => self.inject_silent_loss(duration_micros),

@@ -2,7 +2,7 @@
 //! uses. The process and the simulator share a [`MachineState`], through which the simulator sets
 //! the time and the state of the links.
 
-use crate::scenarios::members::addresses::is_right;
+use crate::scenarios::members::addresses::is_correct_address;
 use paxos_ssh::internal::node::Peers;
 use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::state::world::{SlotTask, World as Runtime};
@@ -85,7 +85,11 @@ impl Peers for SimPeers {
     }
 
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
-        Some(if is_right(&peer.name, &peer.address) { Reach::Reached } else { Reach::Unreached })
+        Some(if is_correct_address(&peer.name, &peer.address) {
+            Reach::Reached
+        } else {
+            Reach::Unreached
+        })
     }
 
     fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {

@@ -2,7 +2,7 @@
 //! steps is a separate simulation event, so a crash can occur between any two steps.
 
 use crate::checks::Machine;
-use crate::scenarios::storage::damaged_memory::{DAMAGED, is_damaged};
+use crate::scenarios::storage::damaged_memory::{CORRUPTED_VALUE, is_damaged};
 use crate::world::node::{ProcessId, SNAPSHOT_DIRECTORY};
 use crate::world::{Action, World};
 use paxos_ssh::disk::snapshots::SnapshotEvent;
@@ -89,7 +89,7 @@ impl World {
                 // Check that the node did not discard a correct store to load this snapshot.
                 self.check_discarded();
                 // A value that was corrupted in memory spreads with the snapshot.
-                self.memory.tainted.extend(is_damaged(&store.view()).then_some(machine));
+                self.memory.corrupted.extend(is_damaged(&store.view()).then_some(machine));
             }
             // Count the chunks that are sent after healing, which extend the recovery deadline.
             if let SnapshotEvent::Piece(to, chunk) = &event
@@ -142,9 +142,9 @@ impl World {
             return;
         };
         self.checks.copies.snapshot(machine, slot);
-        let is_tainted = self.memory.tainted.contains(&machine)
-            && file.windows(DAMAGED.len()).any(|bytes| bytes == DAMAGED);
-        if has_store && !self.damage.is_damaged(machine) && !is_tainted {
+        let is_corrupted = self.memory.corrupted.contains(&machine)
+            && file.windows(CORRUPTED_VALUE.len()).any(|bytes| bytes == CORRUPTED_VALUE);
+        if has_store && !self.damage.is_damaged(machine) && !is_corrupted {
             self.checks.snapshots.taken(machine, slot, &file);
         }
     }

@@ -74,11 +74,11 @@ fn run(options: &Options) -> Result<bool, String> {
         return Ok(true);
     }
     if options.plans {
-        generated::files::print_plans(seeds.unwrap_or_default());
+        generated::nemesis::print_plans(seeds.unwrap_or_default());
         return Ok(true);
     }
     if !options.check.is_empty() {
-        return generated::files::check_files(&options.check, options.timeline);
+        return generated::nemesis::check_files(&options.check, options.timeline);
     }
     if let Some(ssh_config) = &options.rust_client {
         return generated::rust_client::serve(ssh_config).map(|()| true);

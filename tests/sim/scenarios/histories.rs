@@ -3,7 +3,7 @@
 //! a deadline.
 
 use crate::runner::Runner;
-use crate::scenarios::health::judge;
+use crate::scenarios::health::partial_failures;
 use crate::stats::{Stats, distribution, percentile};
 use crate::trace::Trace;
 use crate::world::World;
@@ -20,10 +20,10 @@ const FEWER_SEEDS: u64 = 200;
 /// Of the acceptors that silently lose data, at least one in this many must be fenced (barred from
 /// voting). The loss goes undetected if no peer saw the lost promise or vote, or if that peer is
 /// unreachable.
-const FENCED_OF: u64 = 4;
+const FENCED_ONE_IN: u64 = 4;
 
 /// The share of histories that have one long partial failure instead of many short faults.
-const HALF_DEAD_PER_MILLE: u64 = 40;
+const PARTIAL_FAILURE_PER_MILLE: u64 = 40;
 
 /// Runs one history: injects faults, heals them, and runs the final checks.
 pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
@@ -61,22 +61,27 @@ pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
 
 /// Runs one seed of the default scenario. `--hunt` also uses this to search for deliberate bugs.
 pub fn ordinary(seed: u64, trace: &Trace) -> Stats {
-    if Random::new(!seed).per_mille(HALF_DEAD_PER_MILLE) {
-        return judge::history(seed, trace);
+    if Random::new(!seed).per_mille(PARTIAL_FAILURE_PER_MILLE) {
+        return partial_failures::history(seed, trace);
     }
     history(seed, Params::for_default_scenario(seed), trace)
 }
 
+/// The default scenario. Each history checks safety and liveness itself. The assertions here check
+/// that the histories together cover enough situations, and that elections are quick.
 pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
     let began = Instant::now();
     let total = runner.sum_stats(SEEDS, ordinary);
     total.print(began.elapsed());
     // A history with a long partial failure counts no writes, and may be replayed on its own.
     let is_replay = total.seeds == 1;
-    assert!(is_replay || total.acknowledged >= total.seeds, "the clients hardly got anything done");
-    assert!(total.given_up * 1_000 <= total.seeds, "the search of histories gives up too often");
-    let forgot = total.silent_losses;
-    println!("{forgot} acceptors lost memory unnoticed, and {} were fenced", total.fenced);
+    assert!(is_replay || total.acknowledged >= total.seeds, "too few writes were acknowledged");
+    assert!(
+        total.given_up * 1_000 <= total.seeds,
+        "too many linearizability searches were abandoned"
+    );
+    let silent_losses = total.silent_losses;
+    println!("{silent_losses} acceptors lost memory unnoticed, and {} were fenced", total.fenced);
     let Stats { at_newest_version, void, joined, left_lagging, .. } = total;
     println!(
         "{at_newest_version} histories reached the newest version; {void} entries were void, \
@@ -92,9 +97,9 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         // In a false clash, a restarted node mistakes one of its own earlier ballots for that of a
         // clone.
         let are_few = total.false_clashes * 100 <= total.seeds;
-        assert!(are_few, "[ballots] {} proposers clashed with nobody", total.false_clashes);
-        let is_noticed = total.fenced * FENCED_OF >= forgot;
-        assert!(is_noticed, "[fence] of {forgot} acceptors {} were fenced", total.fenced);
+        assert!(are_few, "[ballots] {} proposers reported a false clash", total.false_clashes);
+        let is_noticed = total.fenced * FENCED_ONE_IN >= silent_losses;
+        assert!(is_noticed, "[fence] of {silent_losses} acceptors {} were fenced", total.fenced);
         assert!(
             total.at_newest_version * 2 > total.seeds,
             "few histories reach the newest version"
@@ -102,33 +107,34 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         assert!(total.joined > 0, "no node joined");
         assert!(total.coordination.contains_key("large leases"), "no lease grew large");
         assert!(total.faults.contains_key("damage at rest"), "no log was damaged at rest");
-        assert!(total.confirmed >= total.seeds, "hardly anybody repeats what was answered");
+        assert!(total.confirmed >= total.seeds, "too few completed requests were retried");
     }
 }
 
+/// The simulator is deterministic: two runs of a seed have the same trace.
 pub fn one_seed_is_one_history(runner: &Runner) {
-    let tell = |seed| {
+    let trace_of = |seed| {
         let trace = Trace::full();
         history(seed, Params::for_default_scenario(seed), &trace);
         trace.text()
     };
     runner.for_each_seed(10, |seed, _| {
-        let (first, second) = (tell(seed), tell(seed));
+        let (first, second) = (trace_of(seed), trace_of(seed));
         let differs = first.lines().zip(second.lines()).find(|(a, b)| a != b);
         assert!(first == second, "seed {seed} differed between two runs: {differs:?}");
     });
-    assert_ne!(tell(1), tell(2), "the tape says nothing");
+    assert_ne!(trace_of(1), trace_of(2), "different seeds have the same trace");
 }
 
 /// Event recording must not affect the simulation, because a failing seed is rerun with recording
 /// enabled.
 pub fn recording_events_does_not_change_a_history(runner: &Runner) {
     runner.for_each_seed(5, |seed, _| {
-        let told = Trace::recent_events();
-        let with = history(seed, Params::for_default_scenario(seed), &told);
+        let trace = Trace::recent_events();
+        let with = history(seed, Params::for_default_scenario(seed), &trace);
         let without = history(seed, Params::for_default_scenario(seed), &Trace::off());
         assert_eq!((with.events, with.acknowledged), (without.events, without.acknowledged));
-        let text = told.text();
+        let text = trace.text();
         assert!(text.contains("Accept") && text.lines().count() > 100, "{text}");
     });
 }
@@ -141,8 +147,8 @@ pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
         history(seed, Params::with_excess_damage(&mut Random::new(seed)), trace)
     });
     total.print(began.elapsed());
-    let is_hard = total.lost_machines > total.seeds;
-    assert!(total.seeds < 100 || is_hard, "hardly anything was damaged");
+    let has_enough_damage = total.lost_machines > total.seeds;
+    assert!(total.seeds < 100 || has_enough_damage, "hardly anything was damaged");
 }
 
 /// Runs a proposer on two machines from a copied data directory. The two instances must issue
@@ -204,7 +210,7 @@ pub fn an_election_among_five_settles_soon(runner: &Runner) {
 /// Checks the median and the maximum of `ballots`, which holds the number of ballots that each
 /// election needed.
 pub fn check_elections(ballots: &[u64]) {
-    let (median, most) = (percentile(ballots, 500), percentile(ballots, 1_000));
+    let (median, max) = (percentile(ballots, 500), percentile(ballots, 1_000));
     assert!(median <= 2, "[elections] a storm of elections: {median} ballots in the median");
-    assert!(most <= 5, "[elections] a storm of elections: {most} ballots at worst");
+    assert!(max <= 5, "[elections] a storm of elections: {max} ballots at worst");
 }

@@ -1,13 +1,13 @@
 //! Scenarios for partial failures, in which a node runs but is degraded, and for heavy loads that
 //! resemble such failures.
 //!
-//! `catalogue` defines the faults, `clients` generates requests, and `judge` compares the clients'
-//! results with the health that the nodes report. `scripts/nemesis --health` runs the same checks
-//! on real processes. `generated` draws its faults from a seed instead of the catalogue.
+//! `partial_failures` injects one of the `faults`, and compares the results of the `clients` with
+//! the health that the nodes report. `scripts/nemesis --health` runs the same checks on real
+//! processes. `generated` draws its faults from a seed instead of a fixed list.
 
-mod catalogue;
 mod clients;
+mod faults;
 pub mod generated;
-pub mod judge;
 pub mod loads;
+pub mod partial_failures;
 pub mod probes;

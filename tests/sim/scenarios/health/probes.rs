@@ -1,4 +1,5 @@
-//! Tests when nodes probe, what the probes cost, and what the status says about them.
+//! Tests probes: the reads and writes with which a node measures its own latency. Checks when nodes
+//! probe, what the probes cost, and how the status reports their results.
 
 use crate::runner::Runner;
 use crate::trace::Trace;
@@ -13,71 +14,86 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The node that each case adds to three nodes with all roles.
-const EXTRA: NodeId = NodeId(4);
+const EXTRA_NODE: NodeId = NodeId(4);
 
-fn cluster(seed: u64, roles: NodeRoles, version: u16, trace: &Trace) -> (World, NodeId) {
+/// Starts three nodes and `EXTRA_NODE`, which gets `roles`. Returns the cluster and its leader.
+fn start_cluster(seed: u64, roles: NodeRoles, version: u16, trace: &Trace) -> (World, NodeId) {
     let mut params = Params { version, ..Params::fault_free(3) };
     params.roles.push(roles);
     params.phase1 += u16::from(roles.accepts);
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
     world.run_for(5 * SECOND);
-    let leader = world.newest_leader().expect("it is stable");
+    let leader = world.newest_leader().expect("the leader is stable");
     (world, leader)
 }
 
-fn why(world: &World, node: NodeId) -> String {
-    world.status_at(node).expect("it runs").why
+fn status_text(world: &World, node: NodeId) -> String {
+    world.status_at(node).expect("the node is running").why
 }
 
 pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
     let all_roles = [NodeRoles::ALL, NodeRoles::ACCEPTOR, NodeRoles::LEARNER, NodeRoles::CLIENT];
     runner.for_each_seed(3, |seed, trace| {
-        for (roles, version) in all_roles.into_iter().flat_map(|it| [(it, 3), (it, NEWEST_VERSION)])
+        for (roles, version) in
+            all_roles.into_iter().flat_map(|roles| [(roles, 3), (roles, NEWEST_VERSION)])
         {
-            let (mut world, leader) = cluster(seed, roles, version, trace);
-            world.write_at(EXTRA, put("k", "")).expect("[liveness] nothing is wrong yet");
+            let (mut world, leader) = start_cluster(seed, roles, version, trace);
+            world.write_at(EXTRA_NODE, put("k", "")).expect("[liveness] no fault is active yet");
+            // Every sync takes 1.8 s.
             world.params.slow_disks.extend((1..=4).map(|id| (id, 1_800_000)));
             for _ in 0..8 {
-                let write = world.send_write(EXTRA, put("k", ""), None, 4 * TIMEOUT);
-                write.wait(&mut world).expect("[liveness] it takes a few syncs");
+                let write = world.send_write(EXTRA_NODE, put("k", ""), None, 4 * TIMEOUT);
+                write.wait(&mut world).expect("[liveness] a write needs only a few syncs");
             }
-            let (case, text) = (format!("{roles:?} at version {version}"), why(&world, EXTRA));
+            let (case, text) =
+                (format!("{roles:?} at version {version}"), status_text(&world, EXTRA_NODE));
             assert!(text.split(';').next().unwrap().contains("writes take"), "{case}: {text}");
             world.params.slow_disks.clear();
             // A learner can apply a write before the leader does.
-            let revision_at = |node| world.status_at(node).expect("it runs").revision;
-            let revision = revision_at(leader).max(revision_at(EXTRA));
+            let revision_at = |node| world.status_at(node).expect("the node is running").revision;
+            let revision = revision_at(leader).max(revision_at(EXTRA_NODE));
             world.run_for(25 * SECOND);
-            assert_eq!(why(&world, EXTRA), "", "{case}: no further write is needed to recover");
-            assert_eq!(world.status_at(leader).expect("it runs").revision, revision, "{case}");
+            assert_eq!(
+                status_text(&world, EXTRA_NODE),
+                "",
+                "{case}: no further write is needed to recover"
+            );
+            assert_eq!(
+                world.status_at(leader).expect("the node is running").revision,
+                revision,
+                "{case}"
+            );
         }
     });
 }
 
 pub fn probes_write_nothing_in_an_idle_cluster(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
-        let (mut world, leader) = cluster(seed, NodeRoles::ACCEPTOR, NEWEST_VERSION, trace);
-        let before = world.applied(leader).expect("it runs");
+        let (mut world, leader) = start_cluster(seed, NodeRoles::ACCEPTOR, NEWEST_VERSION, trace);
+        let before = world.applied(leader).expect("the node is running");
         world.run_for(40 * SECOND);
         // While a session is open, the leader writes a timestamp every four seconds.
-        assert!(world.applied(leader).expect("it runs").0 - before.0 <= 10);
+        assert!(world.applied(leader).expect("the node is running").0 - before.0 <= 10);
     });
 }
 
 pub fn a_learner_probes_only_after_its_health_was_requested(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
-        let (mut world, leader) = cluster(seed, NodeRoles::LEARNER, NEWEST_VERSION, trace);
-        world.network.set_extra_delay((EXTRA, leader), 2_000_000);
+        let (mut world, leader) = start_cluster(seed, NodeRoles::LEARNER, NEWEST_VERSION, trace);
+        // Any probe of the learner takes at least 2 s.
+        world.network.set_extra_delay((EXTRA_NODE, leader), 2_000_000);
         let mut health_after = |event, seconds| {
-            world.deliver_event(EXTRA, event);
+            world.deliver_event(EXTRA_NODE, event);
             world.run_for(seconds * SECOND);
-            world.status_at(EXTRA).expect("it runs").health
+            world.status_at(EXTRA_NODE).expect("the node is running").health
         };
+        // `Resume` only lets time pass. The learner has not probed, so it notices no delay.
         assert_eq!(health_after(Event::Resume, 10), Health::Healthy);
         assert_eq!(health_after(Event::HealthRequested, 10), Health::Degraded);
         assert_eq!(health_after(Event::ProbeSlowAfter(3 * SECOND), 10), Health::Healthy);
         assert_eq!(health_after(Event::ProbeSlowAfter(SECOND), 10), Health::Degraded);
+        // Without further health requests, the learner stops probing.
         assert_eq!(health_after(Event::Resume, 40), Health::Healthy);
     });
 }

@@ -15,7 +15,7 @@ const MEASURED_AFTER: Duration = Duration::from_secs(13);
 /// Starts a cluster, elects a leader, and then adds latency between the nodes. Returns the cluster
 /// and its nodes, leader first. `round_trip(i, j)` gives the round-trip time in milliseconds
 /// between the nodes at indexes `i < j` of that list.
-fn spread(
+fn start_with_latency(
     seed: u64,
     params: Params,
     trace: &Trace,
@@ -25,11 +25,12 @@ fn spread(
     let leader = world.run_until_version_raised();
     let mut nodes: Vec<Machine> = world.nodes.keys().copied().collect();
     nodes.sort_by_key(|id| *id != leader);
-    set_distances(&mut world, &nodes, round_trip);
+    set_round_trips(&mut world, &nodes, round_trip);
     (world, nodes)
 }
 
-fn set_distances(world: &mut World, nodes: &[Machine], round_trip: impl Fn(usize, usize) -> u64) {
+/// Sets the round-trip time of each pair of `nodes`, as described at `start_with_latency`.
+fn set_round_trips(world: &mut World, nodes: &[Machine], round_trip: impl Fn(usize, usize) -> u64) {
     for (high, one) in nodes.iter().enumerate() {
         for (low, other) in nodes[..high].iter().enumerate() {
             world.network.set_round_trip((*one, *other), round_trip(low, high));

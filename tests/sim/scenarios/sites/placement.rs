@@ -1,7 +1,10 @@
 //! Tests automatic leader placement: when leadership moves to a node with lower latency, and when
 //! it stays.
+//!
+//! In each test, `nodes[0]` is the first leader. Round-trip times are in milliseconds, and are
+//! given as a function of two indexes into `nodes`, `low < high`.
 
-use super::{MEASURED_AFTER, set_distances, spread};
+use super::{MEASURED_AFTER, set_round_trips, start_with_latency};
 use crate::checks::Machine;
 use crate::runner::Runner;
 use crate::world::World;
@@ -14,14 +17,18 @@ use std::time::Duration;
 
 const SEEDS: u64 = 3;
 
-/// Returns round-trip times in which the node at index `place` is far from all others.
-fn remote(place: usize) -> impl Fn(usize, usize) -> u64 {
-    move |low, high| if low == place || high == place { 150 } else { 20 }
+/// The values of the setting `leader.moves`.
+const MOVES_ON: bool = true;
+const MOVES_OFF: bool = false;
+
+/// Returns round-trip times in which the node at `index` is far from all others.
+fn far_node(index: usize) -> impl Fn(usize, usize) -> u64 {
+    move |low, high| if low == index || high == index { 150 } else { 20 }
 }
 
 /// Sends writes and reads to `nodes` for `seconds`, and returns the leader afterwards. Panics if a
 /// request fails.
-fn serve(world: &mut World, nodes: &[Machine], seconds: u64) -> Machine {
+fn leader_after_load(world: &mut World, nodes: &[Machine], seconds: u64) -> Machine {
     let end = world.now() + Duration::from_secs(seconds);
     while world.now() < end {
         for at in nodes {
@@ -33,20 +40,24 @@ fn serve(world: &mut World, nodes: &[Machine], seconds: u64) -> Machine {
     world.newest_leader().expect("[liveness] no node has failed")
 }
 
-fn assert_all_say(world: &World, words: &str) {
+/// Asserts that every node's explanation of the leader's placement contains `expected`.
+fn assert_placement_text(world: &World, expected: &str) {
     for node in world.nodes.values() {
-        let said = node.driver.as_ref().unwrap().placement_text().unwrap_or_default();
-        assert!(said.contains(words), "{} says {said:?}, and not {words:?}", node.id);
+        let text = node.driver.as_ref().unwrap().placement_text().unwrap_or_default();
+        assert!(text.contains(expected), "{} reports {text:?}, which lacks {expected:?}", node.id);
     }
 }
 
+/// Requests a leadership transfer at the node `at`, and returns the new leader. Without `to`, the
+/// leader chooses its successor.
 fn transfer(world: &mut World, at: Machine, to: Option<Machine>) -> Machine {
     let ((pending, reply), deadline) = (Pending::new(), world.deadline_in(at, TIMEOUT));
     world.deliver_event(at, Event::Transfer(Transfer { to, deadline, reply }));
     pending.wait(world).expect("[liveness] no node has failed")
 }
 
-/// Applies the leader placement settings, with each node in its own zone.
+/// Applies the leader placement settings, with each node in its own zone. `zone` is the node whose
+/// zone is preferred.
 fn configure(world: &mut World, nodes: &[Machine], moves: bool, zone: Option<Machine>) {
     let mut leader = LeaderSettings::default();
     (leader.moves, leader.zone) = (moves, zone.map(|id| id.to_string()).unwrap_or_default());
@@ -66,21 +77,22 @@ pub fn the_leader_leaves_the_worst_site_after_a_minute(runner: &Runner) {
         // jitter.
         for (count, busy, delay_max_micros) in [(3, 3, 500), (3, 0, 500), (5, 2, 10_000)] {
             let params = Params { delay_max_micros, ..Params::fault_free(count) };
-            let (mut world, nodes) = spread(seed, params, trace, remote(0));
+            let (mut world, nodes) = start_with_latency(seed, params, trace, far_node(0));
             let busy = &nodes[nodes.len() - busy..];
-            assert_eq!(serve(&mut world, busy, 59), nodes[0]);
-            assert_ne!(serve(&mut world, busy, 60), nodes[0]);
-            assert_all_say(&world, &format!("ms under node{}", nodes[0].0));
+            assert_eq!(leader_after_load(&mut world, busy, 59), nodes[0]);
+            assert_ne!(leader_after_load(&mut world, busy, 60), nodes[0]);
+            assert_placement_text(&world, &format!("ms under node{}", nodes[0].0));
         }
     });
 }
 
 pub fn the_leader_follows_the_requests_once_in_ten_minutes(runner: &Runner) {
     runner.for_each_seed(1, |seed, trace| {
-        let (mut world, nodes) = spread(seed, Params::fault_free(5), trace, |_, _| 50);
-        assert_eq!(serve(&mut world, &nodes[1..2], 120), nodes[1]);
-        assert_eq!(serve(&mut world, &nodes[2..3], 530), nodes[1]);
-        assert_eq!(serve(&mut world, &nodes[2..3], 70), nodes[2]);
+        let (mut world, nodes) = start_with_latency(seed, Params::fault_free(5), trace, |_, _| 50);
+        assert_eq!(leader_after_load(&mut world, &nodes[1..2], 120), nodes[1]);
+        // The load moves to another node. The leader follows ten minutes after its last move.
+        assert_eq!(leader_after_load(&mut world, &nodes[2..3], 530), nodes[1]);
+        assert_eq!(leader_after_load(&mut world, &nodes[2..3], 70), nodes[2]);
     });
 }
 
@@ -93,16 +105,16 @@ pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner)
         {
             let params = Params { delay_max_micros, ..Params::fault_free(count) };
             let round_trip = |low, _| if low == 0 { far } else { near };
-            let (mut world, nodes) = spread(seed, params, trace, round_trip);
+            let (mut world, nodes) = start_with_latency(seed, params, trace, round_trip);
             let before = world.common_leader();
             for _ in 0..3 {
-                serve(&mut world, &nodes, 570);
+                leader_after_load(&mut world, &nodes, 570);
                 // Raise the leader's latency, but too briefly to trigger a move.
-                set_distances(&mut world, &nodes, |low, high| {
+                set_round_trips(&mut world, &nodes, |low, high| {
                     if low == 0 { 100 } else { round_trip(low, high) }
                 });
-                serve(&mut world, &nodes, 30);
-                set_distances(&mut world, &nodes, round_trip);
+                leader_after_load(&mut world, &nodes, 30);
+                set_round_trips(&mut world, &nodes, round_trip);
             }
             assert_eq!(world.common_leader(), before);
         }
@@ -111,52 +123,58 @@ pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner)
 
 pub fn a_leader_that_an_operator_named_stays_until_the_next_election(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
-        let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, remote(1));
+        let (mut world, nodes) =
+            start_with_latency(seed, Params::fault_free(3), trace, far_node(1));
         world.run_for(MEASURED_AFTER);
         transfer(&mut world, nodes[seed as usize % 3], Some(nodes[1]));
-        assert_eq!(serve(&mut world, &nodes, 150), nodes[1]);
-        assert_all_say(&world, "an operator chose it");
+        assert_eq!(leader_after_load(&mut world, &nodes, 150), nodes[1]);
+        assert_placement_text(&world, "an operator chose it");
+        // After another election, the leader may be moved again.
         let next = transfer(&mut world, nodes[1], None);
-        set_distances(&mut world, &nodes, remote(if next == nodes[0] { 0 } else { 2 }));
-        assert_ne!(serve(&mut world, &nodes, 120), next);
+        set_round_trips(&mut world, &nodes, far_node(if next == nodes[0] { 0 } else { 2 }));
+        assert_ne!(leader_after_load(&mut world, &nodes, 120), next);
     });
 }
 
 pub fn settings_keep_the_leader_or_bring_it_to_a_zone(runner: &Runner) {
     runner.for_each_seed(1, |seed, trace| {
-        let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, remote(0));
-        configure(&mut world, &nodes, false, Some(nodes[1]));
-        assert_eq!(serve(&mut world, &nodes, 120), nodes[0]);
-        configure(&mut world, &nodes, true, Some(nodes[0]));
-        assert_eq!(serve(&mut world, &nodes, 120), nodes[0]);
-        set_distances(&mut world, &nodes, |_, _| 0);
-        configure(&mut world, &nodes, true, Some(nodes[2]));
-        assert_eq!(serve(&mut world, &nodes, 120), nodes[2]);
-        assert_all_say(&world, "leader.zone");
+        let (mut world, nodes) =
+            start_with_latency(seed, Params::fault_free(3), trace, far_node(0));
+        configure(&mut world, &nodes, MOVES_OFF, Some(nodes[1]));
+        assert_eq!(leader_after_load(&mut world, &nodes, 120), nodes[0]);
+        configure(&mut world, &nodes, MOVES_ON, Some(nodes[0]));
+        assert_eq!(leader_after_load(&mut world, &nodes, 120), nodes[0]);
+        set_round_trips(&mut world, &nodes, |_, _| 0);
+        configure(&mut world, &nodes, MOVES_ON, Some(nodes[2]));
+        assert_eq!(leader_after_load(&mut world, &nodes, 120), nodes[2]);
+        assert_placement_text(&world, "leader.zone");
     });
 }
 
 pub fn a_leader_that_resigns_picks_the_best_placed_node(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
         for (far, near) in [(1, 2), (2, 1)] {
-            let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, remote(far));
+            let (mut world, nodes) =
+                start_with_latency(seed, Params::fault_free(3), trace, far_node(far));
             world.run_for(2 * MEASURED_AFTER);
             assert_eq!(transfer(&mut world, nodes[0], None), nodes[near]);
         }
     });
 }
 
+/// The preferred node steps down because its link is throttled or loses large packets. Leadership
+/// must return to that node only after the link has recovered.
 pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
-        for is_thin in [false, true] {
+        for is_throttled in [false, true] {
             let params = Params {
                 bytes_per_second: Some(100_000_000),
                 segment_bytes: LARGE_VALUE_SEGMENT_BYTES,
                 ..Params::fault_free(3)
             };
-            let (mut world, nodes) = spread(seed, params, trace, |_, _| 10);
-            configure(&mut world, &nodes, true, Some(nodes[0]));
-            if is_thin {
+            let (mut world, nodes) = start_with_latency(seed, params, trace, |_, _| 10);
+            configure(&mut world, &nodes, MOVES_ON, Some(nodes[0]));
+            if is_throttled {
                 world.network.uplink_limits.insert(nodes[0], 100_000);
             } else {
                 world.network.loses_large_packets.extend(nodes.iter().map(|to| (nodes[0], *to)));
@@ -164,11 +182,19 @@ pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(run
             world.send_write(nodes[1], put("big", vec![7; 1 << 19]), None, 4 * TIMEOUT);
             world.run_for(4 * TIMEOUT);
             for _ in 0..20 {
-                assert_ne!(serve(&mut world, &nodes[1..], 10), nodes[0], "thin: {is_thin}");
+                assert_ne!(
+                    leader_after_load(&mut world, &nodes[1..], 10),
+                    nodes[0],
+                    "throttled: {is_throttled}"
+                );
             }
             world.network.remove_bandwidth_limits();
             world.network.loses_large_packets.clear();
-            assert_eq!(serve(&mut world, &nodes, 200), nodes[0], "thin: {is_thin}");
+            assert_eq!(
+                leader_after_load(&mut world, &nodes, 200),
+                nodes[0],
+                "throttled: {is_throttled}"
+            );
         }
     });
 }
@@ -182,7 +208,7 @@ pub fn writes_at_a_learner_beside_a_voter_move_no_leader(runner: &Runner) {
             ..Params::fault_free(3)
         };
         let round_trip = |low, high| if (low, high) == (1, 3) { 0 } else { 100 };
-        let (mut world, nodes) = spread(seed, params, trace, round_trip);
+        let (mut world, nodes) = start_with_latency(seed, params, trace, round_trip);
         while world.now() < Duration::from_secs(120) {
             world.write_at(nodes[3], put("k", "")).expect("[liveness] no node has failed");
         }
@@ -199,9 +225,11 @@ fn two_sites(low: usize, high: usize) -> u64 {
     }
 }
 
+/// The second site gets about 2,000 writes within at most 45 s. The site of the leader gets one
+/// write per second.
 pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
-        let (mut world, nodes) = spread(seed, Params::fault_free(5), trace, two_sites);
+        let (mut world, nodes) = start_with_latency(seed, Params::fault_free(5), trace, two_sites);
         let (before, seconds) = (world.common_leader(), 45 - seed * 17 % 42);
         for second in 0..100 {
             let is_burst = (10..10 + seconds).contains(&second);
@@ -215,19 +243,22 @@ pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
     });
 }
 
-/// Delays a quarter of the round trips on some links, as retransmissions or queues do.
+/// Delays a quarter of the round trips on some links, as retransmissions or queues do. In the first
+/// case, the delays hide the gain of a move. In the second, only the delays suggest a gain. The
+/// leader must stay in both.
 pub fn slow_tails_can_prevent_a_move_but_cannot_cause_one(runner: &Runner) {
     runner.for_each_seed(1, |seed, trace| {
         for (to_leader, delayed) in [(150, vec![(1, 2)]), (20, vec![(0, 1), (0, 2)])] {
             let round_trip = |low, _| if low == 0 { to_leader } else { 20 };
-            let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, round_trip);
+            let (mut world, nodes) =
+                start_with_latency(seed, Params::fault_free(3), trace, round_trip);
             for _ in 0..25 {
                 for (extra, seconds) in [(0, 3), (120, 1)] {
-                    set_distances(&mut world, &nodes, |low, high| {
+                    set_round_trips(&mut world, &nodes, |low, high| {
                         round_trip(low, high)
                             + if delayed.contains(&(low, high)) { extra } else { 0 }
                     });
-                    assert_eq!(serve(&mut world, &nodes[1..2], seconds), nodes[0]);
+                    assert_eq!(leader_after_load(&mut world, &nodes[1..2], seconds), nodes[0]);
                 }
             }
         }
@@ -236,32 +267,40 @@ pub fn slow_tails_can_prevent_a_move_but_cannot_cause_one(runner: &Runner) {
 
 pub fn a_move_that_slows_requests_is_reverted_and_not_repeated(runner: &Runner) {
     runner.for_each_seed(1, |seed, trace| {
-        let (mut world, nodes) =
-            spread(seed, Params::fault_free(3), trace, |low, _| if low == 0 { 30 } else { 0 });
+        let (mut world, nodes) = start_with_latency(
+            seed,
+            Params::fault_free(3),
+            trace,
+            |low, _| if low == 0 { 30 } else { 0 },
+        );
         let busy = &nodes[1..2];
-        assert!((0..90).any(|_| serve(&mut world, busy, 1) != nodes[0]));
-        serve(&mut world, busy, 6);
-        assert_all_say(&world, "estimated");
-        set_distances(&mut world, &nodes, |_, _| 60);
-        assert_ne!(serve(&mut world, busy, 45), nodes[0]);
-        assert_eq!(serve(&mut world, busy, 20), nodes[0]);
-        assert_all_say(&world, "moved back");
+        // The leader moves to the site of the two other nodes.
+        assert!((0..90).any(|_| leader_after_load(&mut world, busy, 1) != nodes[0]));
+        leader_after_load(&mut world, busy, 6);
+        assert_placement_text(&world, "estimated");
+        // Requests become slower than before the move, so the leader moves back.
+        set_round_trips(&mut world, &nodes, |_, _| 60);
+        assert_ne!(leader_after_load(&mut world, busy, 45), nodes[0]);
+        assert_eq!(leader_after_load(&mut world, busy, 20), nodes[0]);
+        assert_placement_text(&world, "moved back");
         // Both nodes of the other site now promise a gain again.
-        set_distances(&mut world, &nodes, |low, _| if low == 0 { 30 } else { 0 });
-        assert_eq!(serve(&mut world, &[], 620), nodes[0]);
+        set_round_trips(&mut world, &nodes, |low, _| if low == 0 { 30 } else { 0 });
+        assert_eq!(leader_after_load(&mut world, &[], 620), nodes[0]);
     });
 }
 
+/// The node with the clients loses its link to the leader, in one or both directions. Leadership
+/// must move to the third node, which relays between them.
 pub fn the_leader_moves_towards_clients_that_it_has_no_link_to(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
-        let (mut world, nodes) = spread(seed, Params::fault_free(3), trace, |_, _| 40);
+        let (mut world, nodes) = start_with_latency(seed, Params::fault_free(3), trace, |_, _| 40);
         world.run_for(MEASURED_AFTER);
         let links = [(nodes[0], nodes[2]), (nodes[2], nodes[0])];
         let cut = [&links[..], &links[..1]][seed as usize % 2];
         cut.iter().for_each(|link| world.network.cut(*link));
         world.run_for(TIMEOUT);
-        assert_eq!(serve(&mut world, &nodes[2..], 75), nodes[1], "{cut:?}");
-        assert_eq!(serve(&mut world, &nodes[2..], 65), nodes[1]);
-        assert_all_say(&world, "the measured request latency is");
+        assert_eq!(leader_after_load(&mut world, &nodes[2..], 75), nodes[1], "{cut:?}");
+        assert_eq!(leader_after_load(&mut world, &nodes[2..], 65), nodes[1]);
+        assert_placement_text(&world, "the measured request latency is");
     });
 }

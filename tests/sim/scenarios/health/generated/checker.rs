@@ -1,8 +1,9 @@
 //! Compares what the clients experienced with what the nodes reported, and with what the oracle
 //! knows. `docs/internals/testing.md` lists the rules. All times are in milliseconds.
 //!
-//! This file checks the nodes. `verdicts` checks the interfaces that repeat what the nodes report,
-//! and `client_checks` the service that real clients get.
+//! This file checks the nodes, with one `check_` method per rule that returns the first violation.
+//! `claim_checks` checks exit codes, readiness endpoints and metrics, and `client_checks` checks
+//! the service that real clients get.
 
 use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
@@ -11,11 +12,15 @@ use crate::scenarios::health::clients::TTL;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::ops::Range;
 
+/// A node that serves no read for this long has an outage, and must report it.
 pub const OUTAGE: u64 = 10_000;
+/// The time within which failing writes, slow requests and a lower margin must be reported.
 pub const REPORTED_WITHIN: u64 = 15_000;
+/// The time within which the nodes must be healthy after the faults end.
 pub const HEALTHY_WITHIN: u64 = 30_000;
 
-/// A probe starts within two seconds and fails readiness after five. One second is added as slack.
+/// A node's *probe*, or test request, starts within two seconds, and makes the node unready if it
+/// takes five. One second is added as slack.
 pub const UNREADY_WITHIN: u64 = 8_000;
 
 /// A node's probes may notice a recovery this much earlier than its clients do.
@@ -44,15 +49,16 @@ const FAILING_ONE_IN: usize = 10;
 /// In a cluster of this age, the leader may move to a better site.
 const PLACEMENT_AFTER: u64 = 60_000;
 
+/// The kinds of rule that a run can violate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Failure {
+pub enum Violation {
     Status,
     Readiness,
     Margin,
     FalseAlarm,
     NoResumption,
     FailedRequests,
-    Verdict,
+    Claim,
     ClientRequest,
     ClientStream,
     ClientLock,
@@ -60,34 +66,34 @@ pub enum Failure {
     Panic,
 }
 
-impl Failure {
-    pub const ALL: [Failure; 11] = [
-        Failure::Status,
-        Failure::Readiness,
-        Failure::Margin,
-        Failure::FalseAlarm,
-        Failure::NoResumption,
-        Failure::FailedRequests,
-        Failure::Verdict,
-        Failure::ClientRequest,
-        Failure::ClientStream,
-        Failure::ClientLock,
-        Failure::Panic,
+impl Violation {
+    pub const ALL: [Violation; 11] = [
+        Violation::Status,
+        Violation::Readiness,
+        Violation::Margin,
+        Violation::FalseAlarm,
+        Violation::NoResumption,
+        Violation::FailedRequests,
+        Violation::Claim,
+        Violation::ClientRequest,
+        Violation::ClientStream,
+        Violation::ClientLock,
+        Violation::Panic,
     ];
 
     pub fn name(self) -> &'static str {
         match self {
-            Failure::Status => "untruthful status",
-            Failure::Readiness => "untruthful /readyz",
-            Failure::Margin => "margin",
-            Failure::FalseAlarm => "false alarm or leader change",
-            Failure::NoResumption => "no resumption",
-            Failure::FailedRequests => "failed requests",
-            Failure::Verdict => "untruthful verdict",
-            Failure::ClientRequest => "failed request of a client",
-            Failure::ClientStream => "silent or incomplete stream",
-            Failure::ClientLock => "lost lock of a client",
-            Failure::Panic => "panic",
+            Violation::Status => "untruthful status",
+            Violation::Readiness => "untruthful /readyz",
+            Violation::Margin => "margin",
+            Violation::FalseAlarm => "false alarm or leader change",
+            Violation::NoResumption => "no resumption",
+            Violation::FailedRequests => "failed requests",
+            Violation::Claim => "untruthful verdict",
+            Violation::ClientRequest => "failed request of a client",
+            Violation::ClientStream => "silent or incomplete stream",
+            Violation::ClientLock => "lost lock of a client",
+            Violation::Panic => "panic",
         }
     }
 }
@@ -98,37 +104,38 @@ pub type Finding = (u64, String);
 #[derive(Debug, Default)]
 pub struct Findings {
     /// The first violation of each kind.
-    pub violations: Vec<(Failure, Finding)>,
+    pub violations: Vec<(Violation, Finding)>,
     /// For each outage, the time until the node's status reported it, or `None` if it never did.
     pub report_delays: Vec<Option<u64>>,
 }
 
 pub fn check(plan: &Plan, history: &History) -> Findings {
     let checker = Checker { plan, history };
-    let mut found = vec![
-        (Failure::Margin, checker.hidden_margin()),
-        (Failure::FalseAlarm, checker.needless_election()),
-        (Failure::FalseAlarm, checker.election_storm()),
-        (Failure::Verdict, checker.false_verdict()),
+    let mut results = vec![
+        (Violation::Margin, checker.check_margin_reported()),
+        (Violation::FalseAlarm, checker.check_leader_stays()),
+        (Violation::FalseAlarm, checker.check_election_count()),
+        (Violation::Claim, checker.check_claims()),
     ];
-    found.extend(checker.client_failures());
+    results.extend(checker.check_clients());
     let mut report_delays = Vec::new();
     for node in plan.cluster.nodes() {
         for operation in Operation::SMALL {
-            found.push((Failure::Status, checker.hidden_outage(node, operation)));
-            found.push((Failure::Status, checker.hidden_slowness(node, operation)));
-            found.push((Failure::NoResumption, checker.interruption(node, operation)));
+            results.push((Violation::Status, checker.check_outage_reported(node, operation)));
+            results.push((Violation::Status, checker.check_slowness_reported(node, operation)));
+            results.push((Violation::NoResumption, checker.check_service_resumes(node, operation)));
         }
-        found.push((Failure::Readiness, checker.false_readiness(node)));
-        found.push((Failure::FalseAlarm, checker.false_alarm(node)));
-        found.push((Failure::FalseAlarm, checker.false_unreadiness(node)));
-        found.push((Failure::FailedRequests, checker.needless_failures(node)));
-        found.push((Failure::NoResumption, checker.lost_lock(node)));
+        results.push((Violation::Readiness, checker.check_unready_in_outage(node)));
+        results.push((Violation::FalseAlarm, checker.check_healthy_without_fault(node)));
+        results.push((Violation::FalseAlarm, checker.check_ready_while_serving(node)));
+        results.push((Violation::FailedRequests, checker.check_failure_rate(node)));
+        results.push((Violation::NoResumption, checker.check_lock_survives(node)));
         report_delays.extend(checker.report_delays(node));
     }
-    let mut violations: Vec<_> = found.into_iter().filter_map(|it| Some((it.0, it.1?))).collect();
+    let mut violations: Vec<_> =
+        results.into_iter().filter_map(|(kind, finding)| Some((kind, finding?))).collect();
     violations.sort();
-    violations.dedup_by_key(|(failure, _)| *failure);
+    violations.dedup_by_key(|(kind, _)| *kind);
     Findings { violations, report_delays }
 }
 
@@ -144,51 +151,59 @@ impl Checker<'_> {
 
     /// Returns the periods in which no request of this kind succeeded at a node.
     pub fn gaps(&self, node: NodeId, operation: Operation) -> Vec<(u64, u64)> {
-        self.history.gaps(node, |it| it.operation == operation && it.outcome == Outcome::Succeeded)
+        self.history.gaps(node, |request| {
+            request.operation == operation && request.outcome == Outcome::Succeeded
+        })
     }
 
-    /// Finds the first sample that `is_wrong` selects, at which a node should know of a gap because
-    /// it has been running for `length` of it. Returns the sample's time and the gap's age.
-    fn find_in(
+    /// Searches `gaps` for a sample that `is_violation` selects. Skips the first `length` of the
+    /// node's running time in each gap, which the node needs to notice the gap. Returns the time of
+    /// the sample, and the age of the gap as text.
+    fn find_in_gaps(
         &self,
         gaps: &[(u64, u64)],
-        (node, length): (NodeId, u64),
-        is_wrong: impl Fn(&Sample) -> bool,
+        node: NodeId,
+        length: u64,
+        is_violation: impl Fn(&Sample) -> bool,
     ) -> Option<(u64, String)> {
         gaps.iter().find_map(|(began, ended)| {
             let samples = self.history.between(began + STEP, ended.saturating_sub(RECOVERY_LEAD));
             let running = samples.iter().filter(|sample| sample.report(node).is_some());
-            let wrong = running.skip((length / STEP) as usize - 1).find(|it| is_wrong(it))?;
+            let wrong =
+                running.skip((length / STEP) as usize - 1).find(|sample| is_violation(sample))?;
             Some((wrong.at, seconds(wrong.at - began)))
         })
     }
 
-    /// Failing writes may be reported later, because a node probes writes only after one was slow.
-    fn hidden_outage(&self, node: NodeId, operation: Operation) -> Option<Finding> {
+    /// A node that serves no requests must not report that it is healthy. Failing writes may be
+    /// reported later than failing reads, because a node probes writes only after one was slow.
+    fn check_outage_reported(&self, node: NodeId, operation: Operation) -> Option<Finding> {
         let length = if operation == Operation::Read { OUTAGE } else { REPORTED_WITHIN };
         let gaps = self.gaps(node, operation);
-        let (at, age) = self.find_in(&gaps, (node, length), |it| it.is_healthy(node))?;
+        let (at, age) = self.find_in_gaps(&gaps, node, length, |sample| sample.is_healthy(node))?;
         Some((at, format!("{node} is healthy, but has served no {} for {age}", operation.name())))
     }
 
-    /// Probes bypass the queues in which writes may wait. Slow writes therefore count only if the
-    /// oracle knows that every write is slow. A node forgets its probes when it loses its leader.
-    fn hidden_slowness(&self, node: NodeId, operation: Operation) -> Option<Finding> {
+    /// A node whose requests are all slow must not report that it is healthy. Probes bypass the
+    /// queues in which writes may wait, so slow writes count only if the oracle knows that every
+    /// write is slow. A node that loses its leader is excused, because it then discards its probes.
+    fn check_slowness_reported(&self, node: NodeId, operation: Operation) -> Option<Finding> {
         let is_read = operation == Operation::Read;
         let limit = if is_read { CLEARLY_SLOW } else { SLOW };
-        let is_fast = |it: &Request| it.operation == operation && it.succeeded_within(limit);
-        let is_wrong = |sample: &Sample| {
+        let is_fast =
+            |request: &Request| request.operation == operation && request.succeeded_within(limit);
+        let is_violation = |sample: &Sample| {
             let Some(leader) = sample.leader.filter(|_| sample.is_healthy(node)) else {
                 return false;
             };
-            self.history.window(sample.at, REPORTED_WITHIN).iter().all(|it| {
-                it.leader == Some(leader)
-                    && it.report(node).is_none_or(|report| report.has_leader)
-                    && (is_read || self.oracle(it.at).fastest_write(leader) > SLOW + STEP)
+            self.history.window(sample.at, REPORTED_WITHIN).iter().all(|earlier| {
+                earlier.leader == Some(leader)
+                    && earlier.report(node).is_none_or(|report| report.has_leader)
+                    && (is_read || self.oracle(earlier.at).fastest_write(leader) > SLOW + STEP)
             })
         };
         let gaps = self.history.gaps(node, is_fast);
-        let (at, age) = self.find_in(&gaps, (node, REPORTED_WITHIN), is_wrong)?;
+        let (at, age) = self.find_in_gaps(&gaps, node, REPORTED_WITHIN, is_violation)?;
         Some((at, format!("{node} is healthy, but every {} was slow for {age}", operation.name())))
     }
 
@@ -198,31 +213,37 @@ impl Checker<'_> {
         sample.is_replicating.unwrap_or_else(|| sample.leader.is_some_and(may_be))
     }
 
-    /// A probe that completes after the clients' timeout makes a node ready for a while. So only a
-    /// node that stays ready for `UNREADY_WITHIN` is wrong.
-    fn false_readiness(&self, node: NodeId) -> Option<Finding> {
-        let is_wrong = |sample: &Sample| {
+    /// A node that serves no reads must become unready, unless the reads only wait for slow
+    /// replication that no other leader could avoid. A probe that completes after the clients'
+    /// timeout makes a node ready for a while, so only staying ready for `UNREADY_WITHIN` is a
+    /// violation.
+    fn check_unready_in_outage(&self, node: NodeId) -> Option<Finding> {
+        let is_violation = |sample: &Sample| {
             let window = self.history.window(sample.at, UNREADY_WITHIN);
-            let has_better_leader = |it: &Sample| {
-                self.oracle(it.at).service(node, it.leader) == Service::RequiredAfterFailover
+            let has_better_leader = |sample: &Sample| {
+                self.oracle(sample.at).service(node, sample.leader)
+                    == Service::RequiredAfterFailover
             };
             // Only in the last part of the window is the probe certainly overdue.
             let overdue = self.history.window(sample.at, UNREADY_WITHIN - 5_000);
-            window.iter().all(|it| it.is_ready(node))
-                && (!overdue.iter().any(|it| self.is_replicating(it))
+            window.iter().all(|sample| sample.is_ready(node))
+                && (!overdue.iter().any(|sample| self.is_replicating(sample))
                     || window.iter().all(has_better_leader))
         };
         let (at, age) =
-            self.find_in(&self.gaps(node, Operation::Read), (node, OUTAGE), is_wrong)?;
+            self.find_in_gaps(&self.gaps(node, Operation::Read), node, OUTAGE, is_violation)?;
         Some((at, format!("{node} is ready, but has served no read for {age}")))
     }
 
-    fn hidden_margin(&self) -> Option<Finding> {
+    /// The leader must not report that it is healthy after the *margin*, the number of further node
+    /// failures that the cluster tolerates, has fallen.
+    fn check_margin_reported(&self) -> Option<Finding> {
         let has_fallen = |at: &u64| self.oracle(*at).has_margin_fallen();
         let fell = self.plan.faults.iter().map(|fault| fault.begins).filter(has_fallen).min()?;
         self.history.between(fell + REPORTED_WITHIN, END - STEP).iter().find_map(|sample| {
             let leader = sample.leader.filter(|leader| sample.is_healthy(*leader))?;
-            let leads = |it: &Sample| it.leader == Some(leader) && it.report(leader).is_some();
+            let leads =
+                |sample: &Sample| sample.leader == Some(leader) && sample.report(leader).is_some();
             self.history.window(sample.at, INFORMED_WITHIN).iter().all(leads).then(|| {
                 let age = seconds(sample.at - fell);
                 (sample.at, format!("the leader {leader} is healthy {age} after the margin fell"))
@@ -235,32 +256,36 @@ impl Checker<'_> {
         self.history.between(0, first.unwrap_or(u64::MAX).saturating_sub(1))
     }
 
-    fn needless_election(&self) -> Option<Finding> {
+    /// Before the first fault, the leader may change only to move to a better site.
+    fn check_leader_stays(&self) -> Option<Finding> {
         let leader = self.history.samples.first()?.leader?;
-        let changed = self.before_faults().iter().find(|it| it.leader != Some(leader))?;
-        let has_sites = self.plan.cluster.sites.iter().any(|(site, _)| *site > 0);
+        let changed = self.before_faults().iter().find(|sample| sample.leader != Some(leader))?;
+        let has_sites = self.plan.cluster.sites.iter().any(|site| site.id > 0);
         let may_move = has_sites && self.history.started + changed.at >= PLACEMENT_AFTER;
         (!may_move).then(|| (changed.at, format!("{leader} stops leading without a fault")))
     }
 
-    fn election_storm(&self) -> Option<Finding> {
+    /// Harmless faults must not cause more than `HARMLESS_ELECTIONS_MAX` elections.
+    fn check_election_count(&self) -> Option<Finding> {
         let is_harmless = self.oracle(END - STEP).is_undisturbed();
-        let mut led = Vec::from_iter(self.history.samples.iter().filter(|it| it.leader.is_some()));
-        led.dedup_by_key(|sample| sample.ballot);
-        let at = led.get(1 + HARMLESS_ELECTIONS_MAX).filter(|_| is_harmless)?.at;
-        Some((at, format!("{} elections are held without a harmful fault", led.len() - 1)))
+        let mut terms =
+            Vec::from_iter(self.history.samples.iter().filter(|sample| sample.leader.is_some()));
+        terms.dedup_by_key(|sample| sample.ballot);
+        let at = terms.get(1 + HARMLESS_ELECTIONS_MAX).filter(|_| is_harmless)?.at;
+        Some((at, format!("{} elections are held without a harmful fault", terms.len() - 1)))
     }
 
-    /// A node whose disk or process has a fault may be unready, because it may be unable to vote.
-    fn false_unreadiness(&self, node: NodeId) -> Option<Finding> {
-        let is_wrong = |sample: &&Sample| {
+    /// A node that serves all reads quickly must be ready. A node whose disk or process has a fault
+    /// is excused, because it may be unable to vote.
+    fn check_ready_while_serving(&self, node: NodeId) -> Option<Finding> {
+        let is_violation = |sample: &&Sample| {
             let window = self.history.window(sample.at, UNREADY_WITHIN);
             let period = sample.at - UNREADY_WITHIN..=sample.at;
-            window.iter().all(|it| it.report(node).is_some_and(|report| !report.is_ready))
+            window.iter().all(|sample| sample.report(node).is_some_and(|report| !report.is_ready))
                 && self.history.all_succeed(node, Operation::Read, period, CLEARLY_FAST)
                 && self.oracle(sample.at).works(node)
         };
-        let at = self.history.between(UNREADY_WITHIN, u64::MAX).iter().find(is_wrong)?.at;
+        let at = self.history.between(UNREADY_WITHIN, u64::MAX).iter().find(is_violation)?.at;
         let length = seconds(UNREADY_WITHIN);
         Some((at, format!("{node} has been unready for {length}, but all its reads were fast")))
     }
@@ -281,15 +306,21 @@ impl Checker<'_> {
         self.history.between(0, END - STEP).chunk_by(is_same).filter_map(steady).collect()
     }
 
-    fn needless_failures(&self, node: NodeId) -> Option<Finding> {
+    /// In steady periods, at most one request in `FAILING_ONE_IN` may fail.
+    fn check_failure_rate(&self, node: NodeId) -> Option<Finding> {
         let periods = self.steady_periods(node);
-        let is_due = |it: &Request| {
-            periods.iter().any(|period| period.contains(&it.sent) && period.contains(&it.ended))
+        let must_succeed = |request: &Request| {
+            periods
+                .iter()
+                .any(|period| period.contains(&request.sent) && period.contains(&request.ended))
         };
         [Operation::Read, Operation::Write, Operation::Load].into_iter().find_map(|operation| {
-            let due = || self.history.requests_at(node, operation).filter(|it| is_due(it));
-            let failed = Vec::from_iter(due().filter(|it| it.outcome != Outcome::Succeeded));
-            let (count, name) = (due().count(), operation.name());
+            let required = || {
+                self.history.requests_at(node, operation).filter(|request| must_succeed(request))
+            };
+            let failed =
+                Vec::from_iter(required().filter(|request| request.outcome != Outcome::Succeeded));
+            let (count, name) = (required().count(), operation.name());
             let Request { ended, outcome, .. } = failed.get(count.div_ceil(FAILING_ONE_IN))?;
             Some((
                 *ended,
@@ -301,43 +332,51 @@ impl Checker<'_> {
     /// Returns whether some node lags, but is making progress.
     fn is_catching_up(&self, sample: &Sample) -> bool {
         let earlier = &self.history.window(sample.at, LAG)[0];
-        let newest = earlier.reports.iter().flatten().map(|it| it.chosen).max();
+        let newest = earlier.reports.iter().flatten().map(|report| report.chosen).max();
         self.plan.cluster.nodes().any(|node| {
-            let [then, now] = [earlier, sample].map(|it| it.report(node).map(|it| it.chosen));
+            let [then, now] =
+                [earlier, sample].map(|sample| sample.report(node).map(|report| report.chosen));
             then < now && now < newest
         })
     }
 
-    fn false_alarm(&self, node: NodeId) -> Option<Finding> {
+    /// Before the faults and after the recovery, a node must be healthy and ready. It is excused if
+    /// recent requests were slow, if a node has a reason to lag, or if the test machine lacks CPU.
+    fn check_healthy_without_fault(&self, node: NodeId) -> Option<Finding> {
         let is_intact = !self.plan.cluster.nodes().any(|node| self.plan.deletes_log_of(node));
         let recovered = self.history.between(END + HEALTHY_WITHIN, u64::MAX);
         let mut samples = self.before_faults().iter().chain(recovered.iter().filter(|_| is_intact));
         let is_excused = |at: u64| {
-            let is_recent = |it: &&Request| it.sent <= at + SLOW && at <= it.ended + OUTAGE;
+            let is_recent =
+                |request: &&Request| request.sent <= at + SLOW && at <= request.ended + OUTAGE;
             let mut recent = self.history.requests.iter().filter(is_recent);
             let may_lag = || !self.plan.faults.is_empty() || !self.oracle(at).is_undisturbed();
-            recent.any(|it| !it.succeeded_within(CLEARLY_FAST))
-                || (self.history.window(at, LAG).iter().any(|it| self.is_catching_up(it))
+            recent.any(|request| !request.succeeded_within(CLEARLY_FAST))
+                || (self.history.window(at, LAG).iter().any(|sample| self.is_catching_up(sample))
                     && may_lag())
         };
-        let lacks_cpu = |it: &Sample| {
-            self.history.is_machine_busy && it.report(node).is_some_and(|it| it.why.contains("CPU"))
+        let lacks_cpu = |sample: &Sample| {
+            self.history.is_machine_busy
+                && sample.report(node).is_some_and(|report| report.why.contains("CPU"))
         };
-        let is_fine = |it: &Sample| (it.is_healthy(node) || lacks_cpu(it)) && it.is_ready(node);
-        let alarm = samples.find(|it| !is_fine(it) && !is_excused(it.at))?;
+        let is_fine = |sample: &Sample| {
+            (sample.is_healthy(node) || lacks_cpu(sample)) && sample.is_ready(node)
+        };
+        let alarm = samples.find(|sample| !is_fine(sample) && !is_excused(sample.at))?;
         let why = alarm.report(node).map_or("no response", |report| &report.why);
         Some((alarm.at, format!("{node} is unhealthy or unready without a fault: {why}")))
     }
 
-    /// Returns whether one leader served itself and a phase-2 quorum mostly quickly in a window.
+    /// Returns whether the window begins and ends with the same leader, and both that leader and a
+    /// phase-2 quorum served at least half of their requests quickly.
     fn serves_quorum(&self, window: &[Sample]) -> bool {
         let (first, last) = (&window[0], &window[window.len() - 1]);
         let is_fast = |node: &NodeId| {
             Operation::SMALL.into_iter().all(|operation| {
-                let fast = self.history.requests.iter().filter(|it| {
-                    (it.node, it.operation) == (*node, operation)
-                        && (first.at..last.at).contains(&it.sent)
-                        && it.succeeded_within(SLOW)
+                let fast = self.history.requests.iter().filter(|request| {
+                    (request.node, request.operation) == (*node, operation)
+                        && (first.at..last.at).contains(&request.sent)
+                        && request.succeeded_within(SLOW)
                 });
                 2 * fast.count() as u64 >= (last.at - first.at) / operation.interval()
             })
@@ -360,8 +399,9 @@ impl Checker<'_> {
         weakest == Service::Required || !self.serves_quorum(window)
     }
 
-    /// The allowed time starts again when another fault begins.
-    fn interruption(&self, node: NodeId, operation: Operation) -> Option<Finding> {
+    /// A node that must serve has to resume within `resumes_within`. The allowed time starts again
+    /// when another fault begins.
+    fn check_service_resumes(&self, node: NodeId, operation: Operation) -> Option<Finding> {
         let allowed = resumes_within(self.plan) + operation.interval();
         let is_late = |sample: &&Sample| {
             let period = sample.at - allowed..sample.at;
@@ -378,8 +418,9 @@ impl Checker<'_> {
     }
 
     /// A lock must survive one interruption, but need not survive several in a row.
-    fn lost_lock(&self, node: NodeId) -> Option<Finding> {
-        let is_lost = |it: &&Sample| it.report(node).is_some_and(|report| report.has_lost_lock);
+    fn check_lock_survives(&self, node: NodeId) -> Option<Finding> {
+        let is_lost =
+            |sample: &&Sample| sample.report(node).is_some_and(|report| report.has_lost_lock);
         let at = self.history.samples.iter().find(is_lost)?.at;
         let must_survive = self.plan.faults.len() <= 1
             && self.plan.faults.iter().all(|fault| fault.phases.is_none())
@@ -388,16 +429,19 @@ impl Checker<'_> {
         must_survive.then(|| (at, format!("the client of {node} loses its lock")))
     }
 
-    /// Measures from the last small request that succeeded. Outages during which the process was
-    /// paused are left out, because a status request that gets no response shows them at once.
+    /// Returns, for each outage of a node, the time from the last successful small request until
+    /// the status reported the outage. Skips outages during which the process was paused, because
+    /// an unanswered status request reveals those at once.
     fn report_delays(&self, node: NodeId) -> Vec<Option<u64>> {
-        let is_served =
-            |it: &Request| it.operation != Operation::Load && it.outcome == Outcome::Succeeded;
+        let is_served = |request: &Request| {
+            request.operation != Operation::Load && request.outcome == Outcome::Succeeded
+        };
         let mut delays = Vec::new();
         for (began, ended) in self.history.gaps(node, is_served) {
             let samples = self.history.between(began, ended);
             let first = samples.iter().find(|sample| !sample.is_healthy(node));
-            if ended - began >= OUTAGE && samples.iter().all(|it| it.report(node).is_some()) {
+            if ended - began >= OUTAGE && samples.iter().all(|sample| sample.report(node).is_some())
+            {
                 delays.push(first.map(|sample| sample.at - began));
             }
         }

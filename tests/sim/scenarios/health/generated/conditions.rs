@@ -22,7 +22,8 @@ pub struct NodeConditions {
 impl Plan {
     pub fn node_conditions(&self, node: NodeId, now: u64) -> NodeConditions {
         let until = |kind| {
-            let faults = self.faults.iter().filter(|it| it.kind == kind && it.hits_node(node));
+            let faults =
+                self.faults.iter().filter(|fault| fault.kind == kind && fault.affects_node(node));
             faults.filter_map(|fault| fault.active_until(now)).max()
         };
         NodeConditions {

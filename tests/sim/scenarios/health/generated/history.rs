@@ -1,4 +1,5 @@
-//! What the clients experienced and what the nodes reported during one run.
+//! A *history* records what the clients experienced and what the nodes reported during one run.
+//! Times are in milliseconds. `scripts/nemesis --generated` writes these types as JSON.
 
 use super::plan::{END, Plan, STEP, seconds};
 use paxos_ssh::node::observe::status::Health;
@@ -18,9 +19,9 @@ pub struct History {
     pub samples: Vec<Sample>,
     /// The finished requests, in the order in which they finished.
     pub requests: Vec<Request>,
-    /// The verdicts of exit codes, readiness pages and metrics, in the order in which they ended.
+    /// The claims, in the order in which they ended.
     pub claims: Vec<Claim>,
-    /// What the real clients experienced. `requests` is the reference for them.
+    /// What the real clients experienced. The checker compares their results with `requests`.
     pub clients: Vec<ClientHistory>,
     /// The number of idle watches that delivered neither their initial event nor an error.
     pub silent_watches: u64,
@@ -28,6 +29,7 @@ pub struct History {
     pub is_machine_busy: bool,
 }
 
+/// The state of all nodes at one time.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Sample {
     pub at: u64,
@@ -42,10 +44,12 @@ pub struct Sample {
     pub reports: Vec<Option<Report>>,
 }
 
+/// The status of one node.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Report {
     #[serde(with = "HealthName")]
     pub health: Health,
+    /// The explanation of `health` in the status.
     pub why: String,
     pub is_ready: bool,
     pub has_leader: bool,
@@ -111,7 +115,8 @@ pub enum Outcome {
     Failed(String),
 }
 
-/// What an exit code, a readiness page or a metric says about the service.
+/// One statement by an exit code, a readiness endpoint or a metric about whether requests are being
+/// served.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Claim {
     pub name: String,
@@ -124,7 +129,8 @@ pub struct Claim {
     pub is_healthy: bool,
 }
 
-/// The process that makes a claim. A node speaks for itself, and the others for the whole cluster.
+/// The process that makes a claim. A node's claim is about that node, and the other claims are
+/// about the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
@@ -191,13 +197,14 @@ impl History {
     /// because it lacks the violations.
     pub fn validate(&self, plan: &Plan) -> Result<(), String> {
         let size = plan.cluster.size();
-        let fits = |(step, sample): (u64, &Sample)| {
+        let is_complete = |(step, sample): (u64, &Sample)| {
             sample.at == step * STEP && sample.reports.len() as u64 == size
         };
-        if self.end() < END || !(0..).zip(&self.samples).all(fits) {
+        if self.end() < END || !(0..).zip(&self.samples).all(is_complete) {
             return Err(format!("the history lacks a sample of {size} nodes for each {STEP} ms"));
         }
-        let has_requests = |node: &NodeId| self.requests.iter().any(|it| it.node == *node);
+        let has_requests =
+            |node: &NodeId| self.requests.iter().any(|request| request.node == *node);
         match plan.cluster.nodes().find(|node| !has_requests(node)) {
             Some(node) => Err(format!("the history has no requests at {node}")),
             None => Ok(()),
@@ -220,7 +227,9 @@ impl History {
     }
 
     pub fn requests_at(&self, node: NodeId, kind: Operation) -> impl Iterator<Item = &Request> {
-        self.requests.iter().filter(move |it| (it.node, it.operation) == (node, kind))
+        self.requests
+            .iter()
+            .filter(move |request| (request.node, request.operation) == (node, kind))
     }
 
     /// Returns whether a node got small requests throughout a period, and served each in `millis`.
@@ -231,23 +240,29 @@ impl History {
         period: RangeInclusive<u64>,
         millis: u64,
     ) -> bool {
-        let sent = || self.requests_at(node, operation).filter(|it| period.contains(&it.sent));
+        let sent =
+            || self.requests_at(node, operation).filter(|request| period.contains(&request.sent));
         let planned = (period.end() - period.start()) / operation.interval();
-        sent().count() as u64 + 1 >= planned && sent().all(|it| it.succeeded_within(millis))
+        sent().count() as u64 + 1 >= planned
+            && sent().all(|request| request.succeeded_within(millis))
     }
 
-    /// Returns the periods between the ends of those requests at a node that `counts` selects.
+    /// Returns the start and end of each period in which no request that `counts` selects ended at
+    /// `node`.
     pub fn gaps(&self, node: NodeId, counts: impl Fn(&Request) -> bool) -> Vec<(u64, u64)> {
-        let counted = self.requests.iter().filter(|it| it.node == node && counts(it));
+        let counted =
+            self.requests.iter().filter(|request| request.node == node && counts(request));
         let mut last = 0;
-        let ends = counted.map(|it| it.ended).chain([self.end()]);
+        let ends = counted.map(|request| request.ended).chain([self.end()]);
         // With real processes, the last requests may end after the last sample.
         ends.map(|end| (std::mem::replace(&mut last, end).min(end), end)).collect()
     }
 
-    /// Describes every change of a fault, the leader, a status, readiness or request outcomes.
+    /// Returns a time and a line of text for each change of a fault, the leader, a status, a claim
+    /// or the outcome of requests.
     pub fn timeline(&self, plan: &Plan) -> Vec<(u64, String)> {
         let (mut lines, mut states) = (Vec::new(), BTreeMap::new());
+        // Adds a line only if the subject's state has changed.
         let mut show = |at: u64, subject: String, state: String, detail: &str| {
             if states.get(&subject) != Some(&state) {
                 lines.push((at, format!("{subject}: {detail}")));
@@ -255,26 +270,26 @@ impl History {
             }
         };
         for sample in &self.samples {
-            let mut plain =
+            let mut show_state =
                 |subject, state: &str| show(sample.at, subject, state.to_owned(), state);
             for fault in plan.faults.iter().filter(|fault| sample.at >= fault.begins) {
-                plain(
+                show_state(
                     format!("FAULT {fault}"),
                     if fault.is_active(sample.at) { "on" } else { "off" },
                 );
             }
-            plain(
+            show_state(
                 "LEADER".to_owned(),
-                &sample.leader.map_or("none".to_owned(), |it| it.to_string()),
+                &sample.leader.map_or("none".to_owned(), |leader| leader.to_string()),
             );
             for node in plan.cluster.nodes() {
-                let status = sample.report(node).map_or("no response".to_owned(), |it| {
-                    let ready = if it.is_ready { "ready" } else { "NOT READY" };
-                    let lock = if it.has_lost_lock { ", lock lost" } else { "" };
-                    format!("{:?}, {ready}{lock}  {}", it.health, it.why)
+                let status = sample.report(node).map_or("no response".to_owned(), |report| {
+                    let ready = if report.is_ready { "ready" } else { "NOT READY" };
+                    let lock = if report.has_lost_lock { ", lock lost" } else { "" };
+                    format!("{:?}, {ready}{lock}  {}", report.health, report.why)
                 });
                 // A status whose figures alone have changed is not shown again.
-                let words = status.split(' ').filter(|it| !it.starts_with(char::is_numeric));
+                let words = status.split(' ').filter(|word| !word.starts_with(char::is_numeric));
                 show(sample.at, format!("{node} status"), words.collect(), status.trim_end());
             }
         }
@@ -287,11 +302,11 @@ impl History {
                 show(*at, format!("{name} reports"), text.clone(), text);
             }
         }
-        let at_nodes = self.requests.iter().map(|it| (it.node.to_string(), it));
-        let of_clients = self.clients.iter().flat_map(|client| {
+        let node_requests = self.requests.iter().map(|request| (request.node.to_string(), request));
+        let client_requests = self.clients.iter().flat_map(|client| {
             client.requests.iter().map(|request| (client.name.clone(), request))
         });
-        for (sender, request) in at_nodes.chain(of_clients) {
+        for (sender, request) in node_requests.chain(client_requests) {
             let (state, error) = match &request.outcome {
                 Outcome::Succeeded if request.succeeded_within(SLOW) => ("fast", ""),
                 Outcome::Succeeded => ("slow", ""),

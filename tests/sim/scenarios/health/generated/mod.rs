@@ -1,30 +1,30 @@
 //! Tests health reporting and recovery under generated faults.
 //!
-//! `draw` turns a seed into a `plan`: a cluster, faults and a load. `conditions` derives the
+//! `generator` turns a seed into a `plan`: a cluster, faults and a load. `conditions` derives the
 //! effects of the faults. `run` executes the plan over simulated TCP connections, and records a
 //! `history`. `checker` validates that history, with the help of an `oracle` that knows which
 //! quorums work.
 //!
-//! `scripts/nemesis --generated` uses the same plans and the same checker, through `files`. It also
-//! runs the real clients, among them `rust_client`.
+//! `scripts/nemesis --generated` uses the same plans and the same checker on real processes,
+//! through `nemesis`. That script also runs the real clients, among them `rust_client`.
 
 mod checker;
+pub mod checker_tests;
+mod claim_checks;
+pub mod client_check_tests;
 mod client_checks;
 mod conditions;
-mod draw;
-pub mod files;
-pub mod forged;
-pub mod forged_clients;
+mod generator;
 mod history;
+pub mod nemesis;
 mod oracle;
 mod plan;
+pub mod plan_tests;
 mod run;
 pub mod rust_client;
-pub mod tests;
-mod verdicts;
 
 use crate::runner::{FailedSeeds, Runner, in_parallel, panic_text};
-use checker::{Failure, Findings, check};
+use checker::{Findings, Violation, check};
 use history::History;
 use plan::{Plan, seconds};
 use std::collections::BTreeMap;
@@ -39,12 +39,12 @@ pub fn generated_faults(runner: &Runner) {
     let is_replay = seeds.end - seeds.start == 1;
     let runs = in_parallel(runner.threads, seeds, |seed| Some((seed, run_seed(seed, is_replay))));
     print_totals(&runs);
-    if let Some(&(seed, _)) = runs.iter().find(|(_, found)| !found.violations.is_empty()) {
+    if let Some(&(seed, _)) = runs.iter().find(|(_, findings)| !findings.violations.is_empty()) {
         resume_unwind(Box::new(FailedSeeds { replay: seed..seed + 1 }));
     }
 }
 
-/// Replays plans in which it is hard to report the truth.
+/// Replays plans in which an outage is hard for the nodes to detect.
 pub fn borderline_outages_are_reported() {
     let plans = [
         (30_195, "the clients' reads take just over the timeout"),
@@ -72,6 +72,8 @@ pub fn a_leader_without_a_disk_and_a_link_steps_down() {
     assert!(run_seed(31_281, false).violations.is_empty());
 }
 
+/// Runs and checks the plan of one seed, and prints any violations. A replay also prints its
+/// timeline.
 fn run_seed(seed: u64, is_replay: bool) -> Findings {
     let mut plan = Plan::draw(seed);
     let (history, findings) = match catch_unwind(AssertUnwindSafe(|| run::run(seed, &mut plan))) {
@@ -81,7 +83,7 @@ fn run_seed(seed: u64, is_replay: bool) -> Findings {
         }
         Err(panic) => {
             let text = panic_text(&*panic).lines().next().unwrap_or_default().to_owned();
-            let violations = vec![(Failure::Panic, (0, text))];
+            let violations = vec![(Violation::Panic, (0, text))];
             (History::default(), Findings { violations, ..Findings::default() })
         }
     };
@@ -102,8 +104,8 @@ fn run_seed(seed: u64, is_replay: bool) -> Findings {
 }
 
 fn describe(findings: &Findings) -> String {
-    let describe = |(failure, (at, what)): &(Failure, (u64, String))| {
-        format!("[{}] at {} {what}", failure.name(), seconds(*at))
+    let describe = |(kind, (at, message)): &(Violation, (u64, String))| {
+        format!("[{}] at {} {message}", kind.name(), seconds(*at))
     };
     Vec::from_iter(findings.violations.iter().map(describe)).join("; ")
 }
@@ -114,8 +116,8 @@ fn print_timeline(plan: &Plan, history: &History, findings: &Findings) {
     }
     println!("{plan}\ntime 0 is {} after the nodes started", seconds(history.started));
     let mut lines = history.timeline(plan);
-    for (failure, (at, what)) in &findings.violations {
-        lines.push((*at, format!("VIOLATION [{}] {what}", failure.name())));
+    for (kind, (at, message)) in &findings.violations {
+        lines.push((*at, format!("VIOLATION [{}] {message}", kind.name())));
     }
     lines.sort_by_key(|(at, _)| *at);
     for (at, line) in lines {
@@ -123,31 +125,34 @@ fn print_timeline(plan: &Plan, history: &History, findings: &Findings) {
     }
 }
 
+/// Prints how many seeds passed, which faults led to each kind of violation, and how quickly
+/// outages were reported.
 fn print_totals(runs: &[(u64, Findings)]) {
-    let passed = runs.iter().filter(|(_, found)| found.violations.is_empty()).count();
+    let passed = runs.iter().filter(|(_, findings)| findings.violations.is_empty()).count();
     println!("{passed} of {} seeds passed", runs.len());
     let plans = runs.iter().map(|(seed, _)| Plan::draw(*seed));
     let with_faults = Vec::from_iter(plans.filter(|plan| !plan.faults.is_empty()));
     let required = with_faults.iter().filter(|plan| oracle::requires_service(plan)).count();
     println!("service was required in {required} of {} plans with a fault", with_faults.len());
-    for failure in Failure::ALL {
+    for kind in Violation::ALL {
+        let has_kind =
+            |findings: &Findings| findings.violations.iter().any(|(other, _)| *other == kind);
         let mut by_faults: BTreeMap<String, usize> = BTreeMap::new();
-        for (seed, _) in runs.iter().filter(|run| run.1.violations.iter().any(|it| it.0 == failure))
-        {
+        for (seed, _) in runs.iter().filter(|(_, findings)| has_kind(findings)) {
             let mut names: Vec<_> =
-                Plan::draw(*seed).faults.iter().map(|it| it.kind.name()).collect();
+                Plan::draw(*seed).faults.iter().map(|fault| fault.kind.name()).collect();
             names.sort_unstable();
             names.dedup();
             let name = if names.is_empty() { "no fault".to_owned() } else { names.join(" and ") };
             *by_faults.entry(name).or_default() += 1;
         }
-        println!("{}: {}", failure.name(), by_faults.values().sum::<usize>());
+        println!("{}: {}", kind.name(), by_faults.values().sum::<usize>());
         for (faults, count) in by_faults {
             println!("{count:>6}  {faults}");
         }
     }
-    let outages = runs.iter().flat_map(|(seed, found)| {
-        found.report_delays.iter().map(move |delay| delay.map(|delay| (delay, *seed)))
+    let outages = runs.iter().flat_map(|(seed, findings)| {
+        findings.report_delays.iter().map(move |delay| delay.map(|delay| (delay, *seed)))
     });
     let mut delays: Vec<(u64, u64)> = outages.clone().flatten().collect();
     delays.sort_unstable();

@@ -25,6 +25,7 @@ const BACKGROUND_RATE: u64 = 10_000;
 /// The election timeout is ten round trips, within these default bounds.
 const ELECTION_TIMEOUT: (u64, u64) = (250, 2_000);
 
+/// The state of a node or a link, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Broken,
@@ -32,7 +33,7 @@ enum State {
     Working,
 }
 
-/// Whether a node must serve requests.
+/// Whether a node must serve requests, from the weakest requirement to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
     NotRequired,
@@ -62,17 +63,19 @@ pub fn requires_service(plan: &Plan) -> bool {
 }
 
 impl Oracle<'_> {
+    /// Returns whether a fault is active and is not intermittent.
     fn certainly_applies(&self, fault: &Fault) -> bool {
         fault.phases.is_none() && fault.is_active(self.now)
     }
 
+    /// Returns whether a fault is active, or the cluster may still be recovering from it.
     fn may_apply(&self, fault: &Fault) -> bool {
         fault.is_active(self.now) || (fault.begins..END + RECONNECTED_WITHIN).contains(&self.now)
     }
 
-    fn node(&self, node: NodeId) -> State {
+    fn node_state(&self, node: NodeId) -> State {
         let state = |fault: &Fault| match fault.kind {
-            _ if !fault.hits_node(node) || !self.may_apply(fault) => State::Working,
+            _ if !fault.affects_node(node) || !self.may_apply(fault) => State::Working,
             Kind::SlowSyncs { millis } if millis <= WORKING_SYNC_MAX => State::Working,
             Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog | Kind::Crash
                 if self.certainly_applies(fault) =>
@@ -86,24 +89,25 @@ impl Oracle<'_> {
 
     /// Returns whether the node's disk and process certainly work.
     pub fn works(&self, node: NodeId) -> bool {
-        self.node(node) == State::Working
+        self.node_state(node) == State::Working
     }
 
     /// Returns whether all nodes and links certainly work, and can carry the load.
     pub fn is_undisturbed(&self) -> bool {
         let nodes = || self.plan.cluster.nodes();
-        nodes().all(|one| nodes().all(|other| self.pair(one, other) == State::Working))
+        nodes().all(|one| nodes().all(|other| self.pair_state(one, other) == State::Working))
     }
 
     /// Returns whether values can be sent in one direction between two nodes.
-    fn direction(&self, (from, to): Link) -> State {
+    fn link_state(&self, (from, to): Link) -> State {
         let Plan { cluster, load, .. } = self.plan;
-        let limit = |link| self.plan.path(link, |it| self.certainly_applies(it)).packet_bytes_max;
+        let limit =
+            |link| self.plan.path(link, |fault| self.certainly_applies(fault)).packet_bytes_max;
         if limit((from, to)) < SEGMENT_BYTES || limit((to, from)) == 0 {
             return State::Broken;
         }
-        let worst = self.plan.path((from, to), |it| self.may_apply(it));
-        let round_trip = self.plan.round_trip((from, to), |it| self.may_apply(it));
+        let worst = self.plan.path((from, to), |fault| self.may_apply(fault));
+        let round_trip = self.plan.round_trip((from, to), |fault| self.may_apply(fault));
         let share = worst.bytes_per_second / (cluster.size() - 1).max(1);
         let capacity = share.min(u64::from(WINDOW_BYTES) * 1_000 / round_trip.max(1));
         let needed = load.bytes_per_second().max(load.value_bytes) + BACKGROUND_RATE;
@@ -115,23 +119,26 @@ impl Oracle<'_> {
     }
 
     /// Returns the worst state among two nodes and both directions between them.
-    fn pair(&self, one: NodeId, other: NodeId) -> State {
-        let link = self.direction((one, other)).min(self.direction((other, one)));
-        link.min(self.node(one)).min(self.node(other))
+    fn pair_state(&self, one: NodeId, other: NodeId) -> State {
+        let link = self.link_state((one, other)).min(self.link_state((other, one)));
+        link.min(self.node_state(one)).min(self.node_state(other))
     }
 
     fn has_working_quorum(&self, leader: NodeId, size: u64) -> bool {
-        let voters =
-            self.plan.cluster.voters().filter(|it| self.pair(leader, *it) == State::Working);
+        let voters = self
+            .plan
+            .cluster
+            .voters()
+            .filter(|voter| self.pair_state(leader, *voter) == State::Working);
         voters.count() as u64 >= size
     }
 
     /// Returns whether the leader's batches may reach a quorum, but only over uncertain links.
     pub fn may_replicate_slowly(&self, leader: NodeId) -> bool {
-        let has_quorum = |worst| {
-            let votes = |it: &NodeId| {
-                (self.node(*it) != State::Broken || self.plan.deletes_log_of(*it))
-                    && (*it == leader || self.direction((leader, *it)) >= worst)
+        let has_quorum = |state_min| {
+            let votes = |voter: &NodeId| {
+                (self.node_state(*voter) != State::Broken || self.plan.deletes_log_of(*voter))
+                    && (*voter == leader || self.link_state((leader, *voter)) >= state_min)
             };
             self.plan.cluster.voters().filter(votes).count() as u64 >= self.plan.cluster.phase2
         };
@@ -141,11 +148,13 @@ impl Oracle<'_> {
     /// Returns whether a node certainly reaches the leader. It must use a relay only if its own
     /// link delivers nothing.
     fn reaches(&self, node: NodeId, leader: NodeId) -> bool {
-        if !self.plan.cluster.roles(leader).learns && !self.share_learners(node, leader) {
+        if !self.plan.cluster.roles(leader).learns && !self.both_reach_learners(node, leader) {
             return false;
         }
-        let relays = |relay| self.pair(node, relay).min(self.pair(relay, leader)) == State::Working;
-        match self.pair(node, leader) {
+        let relays = |relay| {
+            self.pair_state(node, relay).min(self.pair_state(relay, leader)) == State::Working
+        };
+        match self.pair_state(node, leader) {
             State::Working => true,
             State::Uncertain => false,
             State::Broken => self.plan.cluster.proposers().any(relays),
@@ -153,31 +162,38 @@ impl Oracle<'_> {
     }
 
     /// Returns whether a learner runs, and whether two nodes certainly reach every running learner.
-    fn share_learners(&self, one: NodeId, other: NodeId) -> bool {
+    fn both_reach_learners(&self, one: NodeId, other: NodeId) -> bool {
         let learners = self.plan.cluster.learners();
-        let mut running = learners.filter(|it| self.node(*it) != State::Broken).peekable();
+        let mut running =
+            learners.filter(|learner| self.node_state(*learner) != State::Broken).peekable();
         running.peek().is_some()
-            && running.all(|it| self.pair(one, it).min(self.pair(other, it)) == State::Working)
+            && running.all(|learner| {
+                self.pair_state(one, learner).min(self.pair_state(other, learner)) == State::Working
+            })
     }
 
     /// Returns whether `node` must serve requests while `leader` leads.
     pub fn service(&self, node: NodeId, leader: Option<NodeId>) -> Service {
         let cluster = &self.plan.cluster;
         // A node without a store may keep using any store that still responds.
-        let is_uncertain = |store| self.pair(node, store) == State::Uncertain;
+        let is_uncertain = |store| self.pair_state(node, store) == State::Uncertain;
         if !cluster.roles(node).learns && cluster.learners().any(is_uncertain) {
             return Service::NotRequired;
         }
-        if let Some(leader) = leader.filter(|it| self.has_working_quorum(*it, cluster.phase2)) {
+        if let Some(leader) =
+            leader.filter(|leader| self.has_working_quorum(*leader, cluster.phase2))
+        {
             return if self.reaches(node, leader) {
                 Service::Required
             } else {
                 Service::NotRequired
             };
         }
-        let is_electable = |it: &NodeId| self.has_working_quorum(*it, cluster.election_quorum());
+        let is_electable =
+            |candidate: &NodeId| self.has_working_quorum(*candidate, cluster.election_quorum());
         let mut successors = cluster.proposers().filter(is_electable).peekable();
-        if successors.peek().is_some() && successors.all(|it| self.reaches(node, it)) {
+        if successors.peek().is_some() && successors.all(|successor| self.reaches(node, successor))
+        {
             Service::RequiredAfterFailover
         } else {
             Service::NotRequired
@@ -188,13 +204,16 @@ impl Oracle<'_> {
     /// leader. Returns `None` if it cannot elect one now.
     pub fn margin(&self) -> Option<u32> {
         let cluster = &self.plan.cluster;
+        // `lost` is a set of nodes, with one bit per node.
         let is_fatal = |lost: &u32| {
-            let is_left =
-                |it: &NodeId| lost >> (it.0 - 1) & 1 == 0 && self.node(*it) != State::Broken;
-            !cluster.learners().any(|it| is_left(&it))
-                || !cluster.proposers().filter(is_left).any(|leader| {
-                    let is_linked = |it: &NodeId| self.direction((leader, *it)) != State::Broken;
-                    let votes = cluster.voters().filter(is_left).filter(is_linked).count();
+            let survives = |node: &NodeId| {
+                lost >> (node.0 - 1) & 1 == 0 && self.node_state(*node) != State::Broken
+            };
+            !cluster.learners().any(|learner| survives(&learner))
+                || !cluster.proposers().filter(survives).any(|leader| {
+                    let is_reachable =
+                        |voter: &NodeId| self.link_state((leader, *voter)) != State::Broken;
+                    let votes = cluster.voters().filter(survives).filter(is_reachable).count();
                     votes as u64 >= cluster.election_quorum()
                 })
         };
@@ -203,7 +222,7 @@ impl Oracle<'_> {
 
     /// Returns whether the cluster has fewer spare votes or nodes than its configuration promises.
     pub fn has_margin_fallen(&self) -> bool {
-        self.plan.cluster.nodes().any(|node| self.node(node) == State::Broken)
+        self.plan.cluster.nodes().any(|node| self.node_state(node) == State::Broken)
             || self.margin() < Oracle { plan: self.plan, now: 0 }.margin()
     }
 

@@ -1,5 +1,5 @@
-//! The cluster, the faults and the load of one run. Times are in milliseconds since the clients
-//! started.
+//! A *plan* describes the cluster, the faults and the load of one run. Times are in milliseconds
+//! since the clients started.
 
 use crate::world::network::Link;
 use crate::world::params::NodeRoles;
@@ -13,9 +13,10 @@ pub const STEP: u64 = 100;
 /// The time at which the faults and the load end.
 pub const END: u64 = 35_000;
 
+/// The longest round trip between two sites without a fault.
 pub const ROUND_TRIP_MAX: u64 = 400;
 
-/// In a drawn fault, this node stands for the first leader: see `Plan::led_by`.
+/// In a generated fault, this id stands for the first leader. See `Plan::retarget_to_leader`.
 pub const LEADER: NodeId = NodeId(1);
 
 /// In a link or in the target of a fault, this id stands for the host of the real clients.
@@ -23,15 +24,16 @@ pub const CLIENT_HOST: NodeId = NodeId(0);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    pub cluster: Cluster,
+    pub cluster: Topology,
     pub faults: Vec<Fault>,
     pub load: Load,
-    pub clients: Clients,
+    pub clients: ClientHost,
 }
 
-/// What happens on the host of the real clients and their sidecar. The simulator has no such host.
+/// What happens on the host on which `scripts/nemesis` runs the real clients and their sidecar (a
+/// local proxy to the cluster). The simulator has no such host.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Clients {
+pub struct ClientHost {
     /// The first node in their ssh_config, and the only one that stock `ssh` uses.
     pub first_node: NodeId,
     /// A fault between this host and one node or all nodes.
@@ -42,25 +44,36 @@ pub struct Clients {
     pub idle_watches: u64,
 }
 
-impl Clients {
-    pub fn undisturbed(first_node: NodeId) -> Clients {
-        Clients { first_node, fault: None, sidecar_restart: None, idle_watches: 0 }
+impl ClientHost {
+    pub fn undisturbed(first_node: NodeId) -> ClientHost {
+        ClientHost { first_node, fault: None, sidecar_restart: None, idle_watches: 0 }
     }
 }
 
+/// The nodes of the cluster, with their roles, quorums and sites.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Cluster {
+pub struct Topology {
     pub acceptors: u64,
     /// The number of nodes that only vote. They have the highest ids.
     pub witnesses: u64,
-    /// The numbers of nodes that only propose, and that only learn. They have the lowest ids, and
-    /// exist only if all acceptors are witnesses.
-    pub separate: (u64, u64),
+    /// The number of nodes that only propose. They have the lowest ids. Separate proposers and
+    /// learners exist only if all acceptors are witnesses.
+    pub separate_proposers: u64,
+    /// The number of nodes that only learn. Their ids follow those of the separate proposers.
+    pub separate_learners: u64,
+    /// The quorum sizes of the two phases of Paxos: elections and replication.
     pub phase1: u64,
     pub phase2: u64,
-    /// Each node's site, and that site's share of the round trip to any other site.
-    pub sites: Vec<(u64, u64)>,
+    /// The site of each node.
+    pub sites: Vec<Site>,
     pub version: u16,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Site {
+    pub id: u64,
+    /// The round trip between two different sites is the sum of their shares.
+    pub round_trip_share: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -82,6 +95,7 @@ pub enum Kind {
     RandomLoss {
         per_mille: u64,
     },
+    /// Packets larger than `bytes_max` are lost.
     LossBySize {
         bytes_max: u64,
     },
@@ -127,8 +141,8 @@ pub struct Load {
 }
 
 impl Plan {
-    /// Renames the targets of the faults once the cluster has elected its first leader.
-    pub fn led_by(&mut self, leader: NodeId) {
+    /// Swaps `LEADER` and the elected `leader` in the targets of the faults.
+    pub fn retarget_to_leader(&mut self, leader: NodeId) {
         let rename = |node| match node {
             LEADER => leader,
             _ if node == leader => LEADER,
@@ -144,7 +158,7 @@ impl Plan {
     }
 
     pub fn deletes_log_of(&self, node: NodeId) -> bool {
-        self.faults.iter().any(|fault| fault.kind == Kind::DeletedLog && fault.hits_node(node))
+        self.faults.iter().any(|fault| fault.kind == Kind::DeletedLog && fault.affects_node(node))
     }
 
     /// Returns the conditions on a link under the faults that `applies` selects.
@@ -153,11 +167,12 @@ impl Plan {
         let faults = if link.0 == CLIENT_HOST || link.1 == CLIENT_HOST {
             self.clients.fault.as_slice()
         } else {
+            // Half of the round trip, converted to microseconds.
             path.delay_micros = path.delay_micros.max(self.cluster.round_trip(link) * 500);
             &self.faults
         };
         for fault in faults.iter().filter(|fault| applies(fault)) {
-            let Some(bottleneck) = fault.place_on(link) else { continue };
+            let Some(bottleneck) = fault.bottleneck_on(link) else { continue };
             match fault.kind {
                 Kind::LowBandwidth { bytes_per_second, queue_millis }
                     if bytes_per_second < path.bytes_per_second =>
@@ -188,16 +203,16 @@ impl Plan {
     /// Returns the time of a sync at a node under the faults that `applies` selects.
     pub fn sync_millis(&self, node: NodeId, applies: impl Fn(&Fault) -> bool) -> u64 {
         let millis = |fault: &Fault| match fault.kind {
-            Kind::SlowSyncs { millis } if fault.hits_node(node) && applies(fault) => millis,
+            Kind::SlowSyncs { millis } if fault.affects_node(node) && applies(fault) => millis,
             _ => 0,
         };
         self.faults.iter().map(millis).max().unwrap_or(0)
     }
 }
 
-impl Cluster {
+impl Topology {
     pub fn size(&self) -> u64 {
-        self.acceptors + self.separate.0 + self.separate.1
+        self.acceptors + self.separate_proposers + self.separate_learners
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
@@ -205,7 +220,7 @@ impl Cluster {
     }
 
     pub fn roles(&self, node: NodeId) -> NodeRoles {
-        let (proposers, learners) = self.separate;
+        let (proposers, learners) = (self.separate_proposers, self.separate_learners);
         match node.0 {
             id if id <= proposers => NodeRoles::PROPOSER,
             id if id <= proposers + learners => NodeRoles::LEARNER,
@@ -233,12 +248,12 @@ impl Cluster {
 
     pub fn round_trip(&self, (from, to): Link) -> u64 {
         let [one, other] = [from, to].map(|node| self.sites[node.0 as usize - 1]);
-        if one.0 == other.0 { 0 } else { one.1 + other.1 }
+        if one.id == other.id { 0 } else { one.round_trip_share + other.round_trip_share }
     }
 }
 
 impl Kind {
-    pub fn is_of_network(self) -> bool {
+    pub fn is_network_fault(self) -> bool {
         matches!(
             self,
             Kind::LowBandwidth { .. }
@@ -283,8 +298,8 @@ impl Fault {
     }
 
     /// Returns whether this is a fault of the node's disk or process.
-    pub fn hits_node(&self, node: NodeId) -> bool {
-        !self.kind.is_of_network()
+    pub fn affects_node(&self, node: NodeId) -> bool {
+        !self.kind.is_network_fault()
             && match self.target {
                 Target::Node(one) => node == one,
                 Target::Pair(one, other) => node == one || node == other,
@@ -293,8 +308,8 @@ impl Fault {
     }
 
     /// Returns the part of a link that this fault affects, if any.
-    pub fn place_on(&self, (from, to): Link) -> Option<Bottleneck> {
-        if from == to || !self.kind.is_of_network() {
+    pub fn bottleneck_on(&self, (from, to): Link) -> Option<Bottleneck> {
+        if from == to || !self.kind.is_network_fault() {
             return None;
         }
         let outgoing = self.direction != Direction::Incoming;
@@ -336,16 +351,16 @@ impl fmt::Display for Fault {
             Kind::Delay { millis } | Kind::SlowSyncs { millis } => write!(f, " ({millis} ms)")?,
             _ => {}
         }
-        let (of_node, of_pair) = match self.direction {
-            _ if !self.kind.is_of_network() => ("at", ("at", "and")),
+        let (node_preposition, (before_first, before_second)) = match self.direction {
+            _ if !self.kind.is_network_fault() => ("at", ("at", "and")),
             Direction::Outgoing => ("from", ("from", "to")),
             Direction::Incoming => ("to", ("to", "from")),
             Direction::Both => ("to and from", ("between", "and")),
         };
         match self.target {
-            Target::Node(node) => write!(f, " {of_node} {node}")?,
-            Target::Pair(one, other) => write!(f, " {} {one} {} {other}", of_pair.0, of_pair.1)?,
-            Target::All => write!(f, " {of_node} all nodes")?,
+            Target::Node(node) => write!(f, " {node_preposition} {node}")?,
+            Target::Pair(one, other) => write!(f, " {before_first} {one} {before_second} {other}")?,
+            Target::All => write!(f, " {node_preposition} all nodes")?,
         }
         write!(f, " after {}", seconds(self.begins))?;
         let Some((active, inactive)) = self.phases else { return Ok(()) };
@@ -359,11 +374,13 @@ impl fmt::Display for Plan {
             f.write_str("no fault; ")?;
         }
         self.faults.iter().try_for_each(|fault| write!(f, "{fault}; "))?;
-        let Cluster { acceptors, witnesses, phase1, phase2, version, .. } = self.cluster;
+        let Topology { acceptors, witnesses, phase1, phase2, version, .. } = self.cluster;
         let links = crate::world::tcp::links(self.cluster.size());
         let round_trip = links.map(|link| self.cluster.round_trip(link)).max().unwrap_or(0);
         let Load { writers, value_bytes, interval } = &self.load;
-        if let (proposers @ 1.., learners) = self.cluster.separate {
+        let (proposers, learners) =
+            (self.cluster.separate_proposers, self.cluster.separate_learners);
+        if proposers > 0 {
             write!(f, "separate proposers {proposers}, separate learners {learners}, ")?;
         }
         write!(
@@ -377,7 +394,7 @@ impl fmt::Display for Plan {
     }
 }
 
-impl fmt::Display for Clients {
+impl fmt::Display for ClientHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the clients on {CLIENT_HOST} prefer {}", self.first_node)?;
         self.fault.iter().try_for_each(|fault| write!(f, "; {fault}"))?;

@@ -3,7 +3,7 @@
 use super::checker::HEALTHY_WITHIN;
 use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
 use super::plan::{END, Plan, STEP};
-use crate::scenarios::health::clients::{Clients, TTL};
+use crate::scenarios::health::clients::{NodeClients, TTL};
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{COORDINATION_VERSION, LARGE_VALUE_SEGMENT_BYTES, Params};
@@ -43,7 +43,9 @@ fn poll<T: Send + 'static>(pending: Pending<T>) -> Poll {
 }
 
 impl Client {
-    fn work(&mut self, world: &mut World, now: u64, finished: &mut Vec<Request>) {
+    /// Moves completed and timed-out requests to `finished`, and sends the next request if it is
+    /// due.
+    fn step(&mut self, world: &mut World, now: u64, finished: &mut Vec<Request>) {
         let Client { node, operation, .. } = *self;
         self.pending.retain(|(sent, poll)| {
             let outcome = match poll() {
@@ -82,6 +84,7 @@ impl Client {
             world.deliver_event(node, Event::Read(Read { deadline, reply }));
             return poll(pending);
         }
+        // A node without a store forwards the read to a learner.
         let ((pending, reply), token) = (Pending::new(), world.next_lookup_token(node));
         let query = Query::Get { key: "small".into() };
         let lookup = Lookup { token, page: 0, linearizable: true, query, deadline, reply };
@@ -90,7 +93,9 @@ impl Client {
     }
 }
 
-fn clients(plan: &Plan) -> Vec<Client> {
+/// Creates a reader and a writer of small values for each node, and the writers of the load. Their
+/// first requests are spread evenly over one interval.
+fn create_clients(plan: &Plan) -> Vec<Client> {
     let mut clients = Vec::new();
     let mut add = |nodes: &[NodeId], operation, bytes: u64, interval: u64| {
         let value = Bytes::from(vec![7; bytes as usize]);
@@ -108,7 +113,7 @@ fn clients(plan: &Plan) -> Vec<Client> {
 }
 
 /// Starts the cluster, and waits until it has a leader and the planned cluster version.
-fn form(seed: u64, plan: &Plan) -> World {
+fn start_cluster(seed: u64, plan: &Plan) -> World {
     let cluster = &plan.cluster;
     let params = Params {
         roles: cluster.nodes().map(|node| cluster.roles(node)).collect(),
@@ -129,7 +134,8 @@ fn form(seed: u64, plan: &Plan) -> World {
     loop {
         world.run_for(Duration::from_secs(1));
         let is_formed = |status: NodeStatus| {
-            is_ready(&status) && status.cluster_version.is_none_or(|it| it == cluster.version)
+            is_ready(&status)
+                && status.cluster_version.is_none_or(|version| version == cluster.version)
         };
         if world.common_leader().is_some()
             && cluster.nodes().all(|node| world.status_at(node).is_some_and(is_formed))
@@ -154,7 +160,7 @@ fn apply_faults(world: &mut World, plan: &Plan, now: u64) {
         if conditions.is_log_deleted && !world.damage.stays_down(node) {
             world.delete_log(node);
         }
-        // The model of TCP cannot restart a process, so a pause takes the place of that.
+        // The TCP model cannot restart a process, so crashes and restarts are simulated as pauses.
         if conditions.is_paused || conditions.is_killed || conditions.is_restarting {
             world.pause(node);
         } else {
@@ -174,29 +180,32 @@ fn is_ready(status: &NodeStatus) -> bool {
         && !status.voteless.contains(&status.node)
 }
 
+/// Returns whether the leader has a batch in flight that can reach a quorum only over links that
+/// have a backlog, but are making progress.
 fn is_replicating(world: &World, leader: NodeId) -> bool {
-    let has_quorum = |worst| {
+    let has_quorum = |backlog_max| {
         let peers = world.nodes.keys().filter(|peer| **peer != leader);
-        let peers =
-            peers.filter(|peer| world.tcp.backlog((leader, **peer), world.now_micros()) <= worst);
+        let peers = peers
+            .filter(|peer| world.tcp.backlog((leader, **peer), world.now_micros()) <= backlog_max);
         let can_sync = |node: &&NodeId| {
-            world.disk_hangs_until.get(node).is_none_or(|it| *it < world.now_micros())
+            world.disk_hangs_until.get(node).is_none_or(|until| *until < world.now_micros())
         };
-        let voters = peers.chain([&leader]).filter(|it| world.is_awake(**it)).filter(can_sync);
-        voters.filter(|it| world.params.roles[it.0 as usize - 1].accepts).count()
+        let voters = peers.chain([&leader]).filter(|node| world.is_awake(**node)).filter(can_sync);
+        voters.filter(|node| world.params.roles[node.0 as usize - 1].accepts).count()
             >= world.params.phase2.into()
     };
     let replica = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
-    replica.is_some_and(|it| it.status().in_flight > 0)
+    replica.is_some_and(|replica| replica.status().in_flight > 0)
         && has_quorum(Backlog::Moving)
         && !has_quorum(Backlog::Empty)
 }
 
-fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
+fn take_sample(world: &World, lease_holders: &[NodeClients], at: u64) -> Sample {
     let report = |node: &NodeId| {
         let status = world.status_at(*node).filter(|_| world.is_awake(*node))?;
-        let has_lost_lock =
-            holders.iter().any(|it| it.at == *node && world.now() > it.renewed + TTL);
+        let has_lost_lock = lease_holders
+            .iter()
+            .any(|holder| holder.node == *node && world.now() > holder.last_renewal + TTL);
         let (is_ready, chosen) = (is_ready(&status), status.chosen.0);
         let has_leader = status.leader.is_some();
         Some(Report {
@@ -210,12 +219,14 @@ fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
     };
     let leader = world.newest_leader();
     let is_replicating = Some(leader.is_some_and(|leader| is_replicating(world, leader)));
-    let ballot = leader.and_then(|it| world.status_at(it)).map_or(0, |it| it.ballot.number.value());
+    let ballot = leader
+        .and_then(|leader| world.status_at(leader))
+        .map_or(0, |status| status.ballot.number.value());
     Sample { at, leader, ballot, is_replicating, reports: world.nodes.keys().map(report).collect() }
 }
 
-/// Returns what the exit code of `paxos health` would say, once a second.
-fn claim(sample: &Sample, node: NodeId) -> Option<Claim> {
+/// Returns the result that `paxos health` would give at a node, for one sample per second.
+fn health_claim(sample: &Sample, node: NodeId) -> Option<Claim> {
     let report = sample.report(node).filter(|_| sample.at.is_multiple_of(1_000))?;
     Some(Claim {
         name: format!("paxos health at {node}"),
@@ -233,9 +244,10 @@ fn has_recovered(plan: &Plan, history: &History) -> bool {
     let last = history.samples.last().expect("the run has begun");
     plan.cluster.nodes().filter(|node| !plan.deletes_log_of(*node)).all(|node| {
         let serves = |operation| {
-            let recent = history.requests.iter().rev().take_while(|it| it.ended >= END);
-            let mut own = recent.filter(|it| it.node == node && it.operation == operation);
-            own.any(|it| it.sent >= END && it.outcome == Outcome::Succeeded)
+            let recent = history.requests.iter().rev().take_while(|request| request.ended >= END);
+            let mut own =
+                recent.filter(|request| request.node == node && request.operation == operation);
+            own.any(|request| request.sent >= END && request.outcome == Outcome::Succeeded)
         };
         last.is_ready(node)
             && (is_damaged || last.is_healthy(node))
@@ -245,22 +257,23 @@ fn has_recovered(plan: &Plan, history: &History) -> bool {
 
 /// Executes a plan, after adapting its targets to the elected leader.
 pub fn run(seed: u64, plan: &mut Plan) -> History {
-    let mut world = form(seed, plan);
-    plan.led_by(world.newest_leader().expect("the cluster has formed"));
+    let mut world = start_cluster(seed, plan);
+    plan.retarget_to_leader(world.newest_leader().expect("the cluster has formed"));
     let with_leases =
         plan.cluster.learners().filter(|_| plan.cluster.version >= COORDINATION_VERSION);
-    let mut holders: Vec<Clients> = with_leases.map(|it| Clients::start(&mut world, it)).collect();
-    let mut clients = clients(plan);
+    let mut lease_holders: Vec<NodeClients> =
+        with_leases.map(|node| NodeClients::start(&mut world, node)).collect();
+    let mut clients = create_clients(plan);
     let mut history = History { started: world.now_micros() / 1_000, ..History::default() };
     for now in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {
-        let sample = observe(&world, &holders, now);
-        history.claims.extend(plan.cluster.nodes().filter_map(|node| claim(&sample, node)));
+        let sample = take_sample(&world, &lease_holders, now);
+        history.claims.extend(plan.cluster.nodes().filter_map(|node| health_claim(&sample, node)));
         history.samples.push(sample);
         for client in &mut clients {
-            client.work(&mut world, now, &mut history.requests);
+            client.step(&mut world, now, &mut history.requests);
         }
-        for holder in &mut holders {
-            if world.is_awake(holder.at) && world.now() <= holder.renewed + TTL {
+        for holder in &mut lease_holders {
+            if world.is_awake(holder.node) && world.now() <= holder.last_renewal + TTL {
                 holder.renew(&mut world);
             }
         }

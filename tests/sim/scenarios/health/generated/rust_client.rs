@@ -18,16 +18,16 @@ pub fn serve(ssh_config: &Path) -> Result<(), String> {
     for line in std::io::stdin().lines() {
         let (line, client) = (line.map_err(|error| error.to_string())?, client.clone());
         std::thread::spawn(move || {
-            let words = Vec::from_iter(line.split(' '));
-            let error = run(&client, &words).err().map(|error| error.to_string());
-            println!("{}", json!({"id": words[0], "error": error.unwrap_or_default()}));
+            let args = Vec::from_iter(line.split(' '));
+            let error = run(&client, &args).err().map(|error| error.to_string());
+            println!("{}", json!({"id": args[0], "error": error.unwrap_or_default()}));
         });
     }
     Ok(())
 }
 
-fn run(client: &Client, words: &[&str]) -> Result<(), Error> {
-    match *words {
+fn run(client: &Client, args: &[&str]) -> Result<(), Error> {
+    match *args {
         [_, "get", key] => client.get(key).map(drop),
         [_, "put", key] => client.put(key, "x").map(drop),
         [id, "watch", key, revision] => {
@@ -42,6 +42,6 @@ fn run(client: &Client, words: &[&str]) -> Result<(), Error> {
             println!("{}", json!({"id": id, "held": true}));
             Err(lock.lost())
         }
-        _ => panic!("unknown command {words:?}"),
+        _ => panic!("unknown command {args:?}"),
     }
 }

@@ -5,7 +5,7 @@ use crate::world::World;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-const THIN_BYTES_PER_SECOND: u64 = 100_000;
+const LOW_BYTES_PER_SECOND: u64 = 100_000;
 
 const SLOW_SYNC_MICROS: u64 = 900_000;
 
@@ -17,39 +17,43 @@ pub enum Fault {
     /// Large packets are lost both to and from the node.
     LargePacketsLost,
     /// Large packets are lost only from the node.
-    LaneCut,
-    ThinLine,
+    OutgoingLargePacketsLost,
+    LowBandwidth,
     SlowDisk,
     HungDisk,
     FullDisk,
-    TenthOfProcessor,
+    CpuStarvation,
 }
 
 impl Fault {
     pub const ALL: [Fault; 7] = [
         Fault::LargePacketsLost,
-        Fault::LaneCut,
-        Fault::ThinLine,
+        Fault::OutgoingLargePacketsLost,
+        Fault::LowBandwidth,
         Fault::SlowDisk,
         Fault::HungDisk,
         Fault::FullDisk,
-        Fault::TenthOfProcessor,
+        Fault::CpuStarvation,
     ];
 
     /// Returns whether the status text `why` describes this fault.
     pub fn is_described_by(self, why: &str) -> bool {
         match self {
-            Fault::LargePacketsLost | Fault::LaneCut => why.contains("large packets are lost"),
-            Fault::ThinLine => why.contains("KB/s"),
+            Fault::LargePacketsLost | Fault::OutgoingLargePacketsLost => {
+                why.contains("large packets are lost")
+            }
+            Fault::LowBandwidth => why.contains("KB/s"),
             Fault::SlowDisk => why.contains("ms to sync"),
             Fault::HungDisk => {
                 why.contains("not finished a write") || why.contains("stalled on a write")
             }
             Fault::FullDisk => why.contains("is full"),
-            Fault::TenthOfProcessor => why.contains("CPU time"),
+            Fault::CpuStarvation => why.contains("CPU time"),
         }
     }
 
+    /// Injects the fault at the node `at`. A hung disk recovers after `length`, CPU starvation is
+    /// applied by `run_period`, and the other faults last until `end_faults`.
     pub fn begin(self, world: &mut World, at: NodeId, length: Duration) {
         world.trace(&format!("{self:?} at {at}"));
         let peers: Vec<NodeId> = world.nodes.keys().copied().filter(|id| *id != at).collect();
@@ -58,10 +62,10 @@ impl Fault {
             Fault::LargePacketsLost => {
                 lossy.extend(peers.iter().flat_map(|peer| [(at, *peer), (*peer, at)]));
             }
-            Fault::LaneCut => lossy.extend(peers.iter().map(|peer| (at, *peer))),
-            Fault::ThinLine => {
-                world.network.downlink_limits.insert(at, THIN_BYTES_PER_SECOND);
-                world.network.uplink_limits.insert(at, THIN_BYTES_PER_SECOND);
+            Fault::OutgoingLargePacketsLost => lossy.extend(peers.iter().map(|peer| (at, *peer))),
+            Fault::LowBandwidth => {
+                world.network.downlink_limits.insert(at, LOW_BYTES_PER_SECOND);
+                world.network.uplink_limits.insert(at, LOW_BYTES_PER_SECOND);
             }
             Fault::SlowDisk => _ = world.params.slow_disks.insert(at.0, SLOW_SYNC_MICROS),
             Fault::HungDisk => {
@@ -70,14 +74,14 @@ impl Fault {
                     .insert(at, world.now_micros() + length.as_micros() as u64)
             }
             Fault::FullDisk => world.nodes[&at].disk.set_full(true),
-            Fault::TenthOfProcessor => {}
+            Fault::CpuStarvation => {}
         }
     }
 
     /// Runs the simulation for one `PERIOD` with the fault active.
-    pub fn rest(self, world: &mut World, at: NodeId) {
+    pub fn run_period(self, world: &mut World, at: NodeId) {
         world.run_for(PERIOD / 10);
-        if self == Fault::TenthOfProcessor {
+        if self == Fault::CpuStarvation {
             world.pause(at);
         }
         world.run_for(PERIOD * 9 / 10);

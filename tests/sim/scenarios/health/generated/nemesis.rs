@@ -28,6 +28,8 @@ pub fn print_plans(seeds: Range<u64>) {
     }
 }
 
+/// Converts a plan to JSON. Its `schedule` lists the conditions of the nodes and links at each time
+/// at which they change.
 fn to_json(seed: u64, plan: &Plan) -> Value {
     let Plan { cluster, load, clients, .. } = plan;
     let roles = cluster.nodes().map(|node| {
@@ -36,8 +38,9 @@ fn to_json(seed: u64, plan: &Plan) -> Value {
     });
     let mut schedule = Vec::from_iter((0..=END).step_by(STEP as usize).map(|now| {
         let nodes = Vec::from_iter(cluster.nodes().map(|node| plan.node_conditions(node, now)));
-        let of_clients = cluster.nodes().flat_map(|it| [(CLIENT_HOST, it), (it, CLIENT_HOST)]);
-        let links = links(cluster.size()).chain(of_clients);
+        let client_links =
+            cluster.nodes().flat_map(|node| [(CLIENT_HOST, node), (node, CLIENT_HOST)]);
+        let links = links(cluster.size()).chain(client_links);
         let links = links.filter_map(|link| link_to_json(plan, link, now));
         json!({"at": now, "nodes": nodes, "links": Vec::from_iter(links)})
     }));
@@ -87,12 +90,12 @@ fn link_to_json(plan: &Plan, link: Link, now: u64) -> Option<Value> {
 pub fn check_files(files: &[PathBuf], with_timeline: bool) -> Result<bool, String> {
     let mut runs = Vec::new();
     for file in files {
-        let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-        let text = std::fs::read(file).map_err(|error| failed(&error))?;
+        let file_error = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+        let text = std::fs::read(file).map_err(|error| file_error(&error))?;
         let Recording { seed, history } =
-            serde_json::from_slice(&text).map_err(|error| failed(&error))?;
+            serde_json::from_slice(&text).map_err(|error| file_error(&error))?;
         let plan = Plan::draw(seed);
-        history.validate(&plan).map_err(|error| failed(&error))?;
+        history.validate(&plan).map_err(|error| file_error(&error))?;
         let findings = check(&plan, &history);
         if with_timeline {
             print_timeline(&plan, &history, &findings);

@@ -23,7 +23,7 @@ pub struct Acknowledged {
     /// The highest revision acknowledged to any client.
     revision: u64,
     /// The write-once keys whose write was reported as definitely not applied.
-    refused: BTreeSet<Vec<u8>>,
+    rejected: BTreeSet<Vec<u8>>,
     /// The number of acknowledged writes, including writes to shared keys.
     count: u64,
     reads: u64,
@@ -44,57 +44,61 @@ impl Acknowledged {
     }
 
     /// Records that a change was acknowledged at this revision.
-    pub fn changed(&mut self, revision: u64) {
+    pub fn record_change(&mut self, revision: u64) {
         self.revision = self.revision.max(revision);
         self.count += 1;
     }
 
     /// Records an acknowledged write to a write-once key.
-    pub fn wrote(&mut self, key: &[u8], value: Bytes, revision: u64) {
-        self.changed(revision);
+    pub fn record_write(&mut self, key: &[u8], value: Bytes, revision: u64) {
+        self.record_change(revision);
         if self.writes.insert(key.to_vec(), (value, revision)).is_some() {
             violated("acknowledged", "one write was acknowledged twice");
         }
     }
 
     /// Records that the write to a write-once key was reported as definitely not applied.
-    pub fn refused(&mut self, key: &[u8]) {
-        self.refused.insert(key.to_vec());
+    pub fn record_rejection(&mut self, key: &[u8]) {
+        self.rejected.insert(key.to_vec());
     }
 
-    /// Checks a read that saw revision `seen`. `floor` was the highest acknowledged revision when
-    /// the read began.
-    pub fn read(&mut self, floor: u64, seen: u64) {
+    /// Checks a read that saw revision `seen`. `min_revision` was the highest acknowledged revision
+    /// when the read began.
+    pub fn check_read(&mut self, min_revision: u64, seen: u64) {
         self.reads += 1;
-        if seen < floor {
-            let what =
-                format!("a read saw revision {seen} though {floor} was acknowledged before it");
-            violated("acknowledged", &what);
+        if seen < min_revision {
+            let message = format!(
+                "a read saw revision {seen} though {min_revision} was acknowledged before it"
+            );
+            violated("acknowledged", &message);
         }
     }
 
     /// Checks a listing of the write-once keys that follow `after`. It must be sorted, and must
     /// contain every acknowledged write up to its revision.
-    pub fn listed(&self, after: &[u8], found: &Found) {
+    pub fn check_listing(&self, after: &[u8], page: &Found) {
         let mut last = after;
-        for record in &found.records {
+        for record in &page.records {
             if record.key[..] <= *last {
-                violated("acknowledged", &format!("a list has {:?} twice", record.key));
+                let message = format!("a listing repeats or misorders {:?}", record.key);
+                violated("acknowledged", &message);
             }
             last = &record.key;
         }
         let listed: BTreeMap<&[u8], &Record> =
-            found.records.iter().map(|record| (&record.key[..], record)).collect();
-        let end = if found.ended { Bound::Unbounded } else { Bound::Included(last.to_vec()) };
-        let due = self.writes.range((Bound::Excluded(after.to_vec()), end));
-        for (key, (value, revision)) in due.filter(|(_, (_, at))| *at <= found.revision) {
+            page.records.iter().map(|record| (&record.key[..], record)).collect();
+        let end = if page.ended { Bound::Unbounded } else { Bound::Included(last.to_vec()) };
+        let expected = self.writes.range((Bound::Excluded(after.to_vec()), end));
+        for (key, (value, revision)) in
+            expected.filter(|(_, (_, revision))| *revision <= page.revision)
+        {
             let name = String::from_utf8_lossy(key);
             match listed.get(&key[..]) {
-                None => violated("acknowledged", &format!("a list leaves out {name}")),
+                None => violated("acknowledged", &format!("a listing omits {name}")),
                 Some(record)
                     if record.value.as_ref() != Some(value) || record.revision != *revision =>
                 {
-                    violated("acknowledged", &format!("a list has another {name}"));
+                    violated("acknowledged", &format!("a listing has the wrong record for {name}"));
                 }
                 Some(_) => {}
             }
@@ -102,20 +106,20 @@ impl Acknowledged {
     }
 
     /// Checks that the final store contains every acknowledged write and no rejected write.
-    pub fn complete(&self, view: &StoreView) {
+    pub fn check_final_store(&self, view: &StoreView) {
         for (key, (value, revision)) in &self.writes {
             let name = String::from_utf8_lossy(key);
-            let Some(found) = view.get(key) else {
+            let Some(stored) = view.get(key) else {
                 violated("acknowledged", &format!("{name} was acknowledged and is lost"));
             };
-            if found.value[..] != value[..] || found.mod_revision != *revision {
-                violated("acknowledged", &format!("{name} is not as it was acknowledged"));
+            if stored.value[..] != value[..] || stored.mod_revision != *revision {
+                violated("acknowledged", &format!("{name} differs from its acknowledged write"));
             }
         }
-        for key in &self.refused {
+        for key in &self.rejected {
             if view.get(key).is_some() {
                 let name = String::from_utf8_lossy(key);
-                violated("acknowledged", &format!("{name} was said not to be applied, and it was"));
+                violated("acknowledged", &format!("{name} was rejected but applied"));
             }
         }
     }

@@ -15,58 +15,59 @@ use paxos_ssh::paxos::message::Entry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-type Held = (EntryDigest, Arc<Entry<Bytes>>);
+type DigestedEntry = (EntryDigest, Arc<Entry<Bytes>>);
 
 /// The entries that each node holds and has learned.
 #[derive(Default)]
 pub struct Agreement {
     /// For each slot, the entry that was learned first and the node that learned it.
     learned: BTreeMap<Slot, (EntryDigest, Machine)>,
-    nodes: BTreeMap<Machine, Node>,
+    nodes: BTreeMap<Machine, NodeLog>,
 }
 
 /// A log as the process sees it, and as it would be after a crash.
 #[derive(Default)]
-struct Node {
-    live: Values,
-    durable: Values,
+struct NodeLog {
+    live: LogState,
+    durable: LogState,
 }
 
 #[derive(Default, Clone)]
-struct Values {
+struct LogState {
     /// The last value logged for each slot that is not yet known to be chosen.
-    holds: BTreeMap<Slot, Held>,
+    unchosen: BTreeMap<Slot, DigestedEntry>,
+    /// All slots up to this one are chosen.
     chosen: Slot,
 }
 
-impl Values {
+impl LogState {
     /// Marks all slots up to `up_to` as chosen, and returns the newly chosen entries.
-    fn choose(&mut self, up_to: Slot) -> BTreeMap<Slot, Held> {
+    fn choose(&mut self, up_to: Slot) -> BTreeMap<Slot, DigestedEntry> {
         self.chosen = self.chosen.max(up_to);
-        let above = self.holds.split_off(&up_to.next());
-        std::mem::replace(&mut self.holds, above)
+        let later = self.unchosen.split_off(&up_to.next());
+        std::mem::replace(&mut self.unchosen, later)
     }
 }
 
 impl Agreement {
     /// Resets the machine to its durable state after a restart.
-    pub fn started(&mut self, machine: Machine) {
+    pub fn on_start(&mut self, machine: Machine) {
         let node = self.nodes.entry(machine).or_default();
         node.live = node.durable.clone();
     }
 
     /// The end of the prefix that the machine knows to be chosen.
-    pub fn chosen(&self, machine: Machine) -> Slot {
+    pub fn chosen_up_to(&self, machine: Machine) -> Slot {
         self.nodes.get(&machine).map_or(Slot(0), |node| node.live.chosen)
     }
 
     /// Discards the machine's state after its disk has lost data.
-    pub fn forgot(&mut self, machine: Machine) {
+    pub fn on_data_loss(&mut self, machine: Machine) {
         self.nodes.remove(&machine);
     }
 
     /// Records that the machine appended a value for `slot` to its log.
-    pub fn holds(
+    pub fn record_appended(
         &mut self,
         machine: Machine,
         slot: Slot,
@@ -75,43 +76,43 @@ impl Agreement {
     ) {
         let live = &mut self.nodes.entry(machine).or_default().live;
         if slot > live.chosen {
-            live.holds.insert(slot, (digest, Arc::clone(entry)));
+            live.unchosen.insert(slot, (digest, Arc::clone(entry)));
         }
     }
 
     /// Records that the machine's value for `slot` became durable.
-    pub fn holds_durably(&mut self, machine: Machine, slot: Slot, entry: &Arc<Entry<Bytes>>) {
+    pub fn record_durable(&mut self, machine: Machine, slot: Slot, entry: &Arc<Entry<Bytes>>) {
         let durable = &mut self.nodes.entry(machine).or_default().durable;
         if slot > durable.chosen {
-            durable.holds.insert(slot, (super::entry_digest(entry), Arc::clone(entry)));
+            durable.unchosen.insert(slot, (super::entry_digest(entry), Arc::clone(entry)));
         }
     }
 
     /// Records that the machine durably marked all slots up to `up_to` as chosen.
-    pub fn learned_durably(&mut self, machine: Machine, up_to: Slot) {
+    pub fn record_durably_chosen(&mut self, machine: Machine, up_to: Slot) {
         self.nodes.entry(machine).or_default().durable.choose(up_to);
     }
 
     /// Checks the installation of a snapshot: `slot` must be chosen, and must be ahead of the
     /// machine's log.
-    pub fn installed(&mut self, machine: Machine, slot: Slot) {
-        let known = self.learned.last_key_value().map_or(Slot(0), |(last, _)| *last);
-        if slot > known {
-            let what =
-                format!("{machine} goes on from slot {slot}, and {known} is the last chosen");
-            violated("agreement", &what);
+    pub fn check_installed_snapshot(&mut self, machine: Machine, slot: Slot) {
+        let last_chosen = self.learned.last_key_value().map_or(Slot(0), |(last, _)| *last);
+        if slot > last_chosen {
+            let message =
+                format!("{machine} installs slot {slot}, but only {last_chosen} is chosen");
+            violated("agreement", &message);
         }
         let live = &mut self.nodes.entry(machine).or_default().live;
         if slot <= live.chosen {
-            let what = format!("{machine} goes back to slot {slot}, and knew {}", live.chosen);
-            violated("agreement", &what);
+            let message = format!("{machine} installs slot {slot} after learning {}", live.chosen);
+            violated("agreement", &message);
         }
         live.choose(slot);
     }
 
     /// Checks a machine's claim that all slots up to `up_to` are chosen. Returns the entries that
     /// are new to the machine.
-    pub fn learned(
+    pub fn check_learned(
         &mut self,
         machine: Machine,
         up_to: Slot,
@@ -119,23 +120,25 @@ impl Agreement {
         let live = &mut self.nodes.entry(machine).or_default().live;
         let before = live.chosen;
         if up_to < before {
-            violated("agreement", &format!("{machine} knows {before} chosen, then only {up_to}"));
+            let message = format!("{machine} lowers its chosen slot from {before} to {up_to}");
+            violated("agreement", &message);
         }
-        let mut news = Vec::new();
+        let mut newly_learned = Vec::new();
         for (slot, (digest, entry)) in live.choose(up_to) {
-            let (known, first) = *self.learned.entry(slot).or_insert((digest, machine));
-            if known != digest {
-                violated(
-                    "agreement",
-                    &format!("{machine} and {first} learned different entries for slot {slot}"),
+            let (expected, first_learner) = *self.learned.entry(slot).or_insert((digest, machine));
+            if expected != digest {
+                let message = format!(
+                    "{machine} and {first_learner} learned different entries for slot {slot}"
                 );
+                violated("agreement", &message);
             }
-            news.push((slot, digest, entry));
+            newly_learned.push((slot, digest, entry));
         }
-        if news.len() as u64 != up_to.0 - before.0 {
-            let what = format!("{machine} says {before} to {up_to} is chosen, and has gaps there");
-            violated("agreement", &what);
+        if newly_learned.len() as u64 != up_to.0 - before.0 {
+            let message =
+                format!("{machine} marks {before} to {up_to} as chosen, but lacks entries");
+            violated("agreement", &message);
         }
-        news
+        newly_learned
     }
 }

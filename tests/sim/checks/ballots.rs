@@ -8,19 +8,23 @@ use super::{EntryDigest, Machine, violated};
 use paxos_ssh::paxos::ballot::{Ballot, Slot};
 use std::collections::BTreeMap;
 
+/// A machine, and the number of times that a process has started on it.
+type Process = (Machine, u64);
+
 /// The issuer, the leader and the proposals of each ballot.
 #[derive(Default)]
 pub struct Ballots {
-    issued: BTreeMap<Ballot, (Machine, u64)>,
-    incarnations: BTreeMap<u64, (Machine, u64)>,
-    leaders: BTreeMap<Ballot, (Machine, u64)>,
+    issued: BTreeMap<Ballot, Process>,
+    /// The process that uses each incarnation, a random id that is part of its ballots.
+    incarnations: BTreeMap<u64, Process>,
+    leaders: BTreeMap<Ballot, Process>,
     proposals: BTreeMap<(Ballot, Slot), EntryDigest>,
 }
 
 impl Ballots {
     /// Checks a ballot for which a process starts phase 1. `process_id` counts the machine's
     /// process starts.
-    pub fn issued(&mut self, ballot: Ballot, machine: Machine, process_id: u64) {
+    pub fn check_issued(&mut self, ballot: Ballot, machine: Machine, process_id: u64) {
         if let Some((other, _)) = self.issued.insert(ballot, (machine, process_id)) {
             violated("ballots", &format!("{ballot} was issued by {other} and now by {machine}"));
         }
@@ -32,7 +36,7 @@ impl Ballots {
     }
 
     /// Checks that a new leader issued its ballot itself, and is the only leader of that ballot.
-    pub fn leads(&mut self, ballot: Ballot, machine: Machine, process_id: u64) {
+    pub fn check_leader(&mut self, ballot: Ballot, machine: Machine, process_id: u64) {
         if self.issued.get(&ballot) != Some(&(machine, process_id)) {
             violated("ballots", &format!("{machine} leads under {ballot}, which it never issued"));
         }
@@ -42,11 +46,11 @@ impl Ballots {
     }
 
     /// Checks a proposal that was seen in a message or in a log.
-    pub fn proposed(&mut self, ballot: Ballot, slot: Slot, entry: EntryDigest) {
+    pub fn check_proposal(&mut self, ballot: Ballot, slot: Slot, entry: EntryDigest) {
         let known = *self.proposals.entry((ballot, slot)).or_insert(entry);
         if known != entry {
-            let what = format!("{ballot} proposed two values for slot {slot}");
-            violated("ballots", &what);
+            let message = format!("{ballot} proposed two values for slot {slot}");
+            violated("ballots", &message);
         }
     }
 }

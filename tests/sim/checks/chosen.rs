@@ -17,10 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Proposal = (EntryDigest, Ballot);
 
-fn check_proposal(slot: Slot, (value, chosen): Proposal, (proposed, ballot): Proposal) {
-    if ballot > chosen && proposed != value {
-        let what = format!("{ballot} proposes another value for slot {slot}, chosen by {chosen}");
-        violated("chosen", &what);
+/// Checks that the second proposal, if its ballot is higher, repeats the chosen first proposal.
+fn check_against_chosen(slot: Slot, (value, chosen_in): Proposal, (proposed, ballot): Proposal) {
+    if ballot > chosen_in && proposed != value {
+        let message =
+            format!("{ballot} proposes another value for slot {slot}, chosen in {chosen_in}");
+        violated("chosen", &message);
     }
 }
 
@@ -34,7 +36,7 @@ pub struct Chosen {
 
 impl Chosen {
     /// Counts a vote that became durable. `governing` is the configuration in effect for the slot.
-    pub fn voted(
+    pub fn count_vote(
         &mut self,
         voter: Voter,
         (slot, ballot): (Slot, Ballot),
@@ -43,18 +45,19 @@ impl Chosen {
     ) {
         let voters = self.votes.entry((slot, ballot)).or_default();
         voters.insert(voter);
-        let counted = voters.iter().filter(|(id, life)| governing.is_voter(*id, *life)).count();
+        let counted =
+            voters.iter().filter(|(id, generation)| governing.is_voter(*id, *generation)).count();
         if counted < governing.quorums().phase2() {
             return;
         }
         let (value, first) = *self.values.entry(slot).or_insert((entry, ballot));
         if value != entry {
-            let what = format!("slot {slot} was chosen twice, under {first} and under {ballot}");
-            violated("chosen", &what);
+            let message = format!("slot {slot} was chosen twice, under {first} and under {ballot}");
+            violated("chosen", &message);
         }
         let higher = self.proposals.get(&slot).into_iter().flat_map(|all| all.range(first..));
         for (ballot, proposed) in higher {
-            check_proposal(slot, (value, first), (*proposed, *ballot));
+            check_against_chosen(slot, (value, first), (*proposed, *ballot));
         }
     }
 
@@ -64,20 +67,22 @@ impl Chosen {
     }
 
     /// Checks a proposal that was seen in a message or in a log.
-    pub fn proposed(&mut self, slot: Slot, ballot: Ballot, entry: EntryDigest) {
+    pub fn check_proposal(&mut self, slot: Slot, ballot: Ballot, entry: EntryDigest) {
         self.proposals.entry(slot).or_default().insert(ballot, entry);
         if let Some(chosen) = self.values.get(&slot) {
-            check_proposal(slot, *chosen, (entry, ballot));
+            check_against_chosen(slot, *chosen, (entry, ballot));
         }
     }
 
     /// Checks that the entry that a node learned is the chosen entry.
-    pub fn learned(&self, machine: Machine, slot: Slot, entry: EntryDigest) {
+    pub fn check_learned(&self, machine: Machine, slot: Slot, entry: EntryDigest) {
         match self.values.get(&slot) {
-            None => violated("chosen", &format!("{machine} learned slot {slot}; nobody chose it")),
+            None => violated("chosen", &format!("{machine} learned unchosen slot {slot}")),
             Some((value, ballot)) if *value != entry => {
-                let what = format!("{machine} learned of slot {slot} what {ballot} did not choose");
-                violated("chosen", &what);
+                let message = format!(
+                    "{machine} learned a value for slot {slot} that {ballot} did not choose"
+                );
+                violated("chosen", &message);
             }
             Some(_) => {}
         }

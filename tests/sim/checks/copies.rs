@@ -30,7 +30,7 @@ const REPORTS_VERSION: u16 = 4;
 
 /// The highest slots that a machine ever reached.
 #[derive(Default, Clone, Copy)]
-struct Reached {
+struct Progress {
     /// The slot of the newest durable snapshot that contains the store's data.
     snapshot: Slot,
     /// The highest slot applied to the store.
@@ -44,13 +44,14 @@ struct Reached {
 /// The progress of each machine, and how far logs may be truncated.
 #[derive(Default)]
 pub struct Copies {
-    machines: BTreeMap<Machine, Reached>,
+    machines: BTreeMap<Machine, Progress>,
     /// The last slot that was checked.
     checked: Slot,
     /// Witnesses may drop entries up to this slot, according to a chosen truncation point.
     droppable: Slot,
     /// The highest slot up to which a leader has proposed dropping entries.
-    proposed: Slot,
+    proposed_droppable: Slot,
+    /// The highest cluster version of any store.
     version: u16,
     pub was_disk_full: bool,
     pub was_memory_damaged: bool,
@@ -59,82 +60,84 @@ pub struct Copies {
 }
 
 impl Copies {
-    fn of(&self, machine: Machine) -> Reached {
+    fn progress(&self, machine: Machine) -> Progress {
         self.machines.get(&machine).copied().unwrap_or_default()
     }
 
     /// Records that a snapshot with the store's data became durable on this machine.
-    pub fn snapshot(&mut self, machine: Machine, slot: Slot) {
-        let reached = self.machines.entry(machine).or_default();
-        reached.snapshot = reached.snapshot.max(slot);
+    pub fn record_snapshot(&mut self, machine: Machine, slot: Slot) {
+        let progress = self.machines.entry(machine).or_default();
+        progress.snapshot = progress.snapshot.max(slot);
     }
 
     /// Records a machine's applied slot, learned slot and cluster version.
-    pub fn applied(&mut self, machine: Machine, slot: Slot, learned: Slot, version: u16) {
-        let reached = self.machines.entry(machine).or_default();
-        reached.applied = reached.applied.max(slot);
-        reached.learned = reached.learned.max(learned);
+    pub fn record_applied(&mut self, machine: Machine, slot: Slot, learned: Slot, version: u16) {
+        let progress = self.machines.entry(machine).or_default();
+        progress.applied = progress.applied.max(slot);
+        progress.learned = progress.learned.max(learned);
         self.version = self.version.max(version);
     }
 
     /// Records that the machine's log durably marks `slot` as chosen.
-    pub fn logged(&mut self, machine: Machine, slot: Slot) {
-        let reached = self.machines.entry(machine).or_default();
-        reached.logged = reached.logged.max(slot);
+    pub fn record_durably_chosen(&mut self, machine: Machine, slot: Slot) {
+        let progress = self.machines.entry(machine).or_default();
+        progress.logged = progress.logged.max(slot);
     }
 
     /// Records an entry that an acceptor voted for, if it is a truncation point.
-    pub fn accepted(&mut self, entry: &Entry<Bytes>) {
+    pub fn record_vote(&mut self, entry: &Entry<Bytes>) {
         if let Payload::TruncationPoint(first) = entry.payload {
-            self.proposed = self.proposed.max(first.previous());
+            self.proposed_droppable = self.proposed_droppable.max(first.previous());
         }
     }
 
     /// Returns whether this machine has the data of all entries that witnesses may have dropped.
-    pub fn holds_all(&self, machine: Machine) -> bool {
-        let Reached { snapshot, applied, .. } = self.of(machine);
-        snapshot.max(applied) >= self.proposed
+    pub fn has_all_dropped_entries(&self, machine: Machine) -> bool {
+        let Progress { snapshot, applied, .. } = self.progress(machine);
+        snapshot.max(applied) >= self.proposed_droppable
     }
 
     /// Checks a learned truncation point or membership change. Must be called before the entry is
     /// reported to `members`.
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>, members: &Members) {
+    pub fn check_learned(&mut self, slot: Slot, entry: &Entry<Bytes>, members: &Members) {
         if slot <= self.checked {
             return;
         }
         self.checked = slot;
-        let now = members.governing(slot);
+        let current = members.governing(slot);
         match &entry.payload {
             Payload::TruncationPoint(first) if first.previous() > self.droppable => {
                 self.droppable = first.previous();
-                self.check_truncation(now);
+                self.check_truncation(current);
             }
             Payload::Configuration(next) if next.number > members.newest().1.number => {
-                self.check_change(now, next);
+                self.check_learner_removal(current, next);
             }
             _ => {}
         }
     }
 
-    fn check_truncation(&mut self, now: &Configuration) {
+    fn check_truncation(&mut self, current: &Configuration) {
         self.truncations += 1;
         // A cloned node has a second disk, and either instance may have reported its snapshot to
         // the leader.
-        let snapshot =
-            |id: Machine| self.of(id).snapshot.max(self.of(NodeId(id.0 + CLONE_OFFSET)).snapshot);
-        let holding = now.learners().filter(|id| snapshot(*id) >= self.droppable).count();
-        let needed = now.quorums().phase2().min(now.learners().count());
-        if holding < if self.was_disk_full { 1 } else { needed } {
+        let snapshot = |id: Machine| {
+            self.progress(id).snapshot.max(self.progress(NodeId(id.0 + CLONE_OFFSET)).snapshot)
+        };
+        let copies = current.learners().filter(|id| snapshot(*id) >= self.droppable).count();
+        let needed = current.quorums().phase2().min(current.learners().count());
+        if copies < if self.was_disk_full { 1 } else { needed } {
             let slot = self.droppable;
-            let what = format!("logs drop up to {slot}, which {holding} stores hold of {needed}");
-            violated("copies", &what);
+            let message =
+                format!("logs drop slot {slot} with {copies} of {needed} required copies");
+            violated("copies", &message);
         }
     }
 
-    fn check_change(&self, now: &Configuration, next: &Configuration) {
-        let Some(leaves) = now.learners().find(|id| !next.keeps_store(*id)) else { return };
-        let holds = |id: &Machine| {
-            let Reached { snapshot, applied, learned, logged } = self.of(*id);
+    fn check_learner_removal(&self, current: &Configuration, next: &Configuration) {
+        let Some(removed) = current.learners().find(|id| !next.keeps_store(*id)) else { return };
+        let has_copy = |id: &Machine| {
+            let Progress { snapshot, applied, learned, logged } = self.progress(*id);
             let durable = if self.version < REPORTS_VERSION {
                 applied.max(learned.min(logged))
             } else {
@@ -142,20 +145,20 @@ impl Copies {
             };
             snapshot.max(durable) >= self.droppable
         };
-        let staying = || next.learners().filter(|id| now.keeps_store(*id));
-        let (holding, slot) = (staying().filter(holds).count(), self.droppable);
-        let needed = next.quorums().phase2().min(staying().count());
-        if holding < if self.was_memory_damaged { 1 } else { needed } {
-            let what =
-                format!("{leaves} leaves, and {holding} stores of {needed} hold slot {slot}");
-            violated("copies", &what);
+        let remaining = || next.learners().filter(|id| current.keeps_store(*id));
+        let (copies, slot) = (remaining().filter(has_copy).count(), self.droppable);
+        let needed = next.quorums().phase2().min(remaining().count());
+        if copies < if self.was_memory_damaged { 1 } else { needed } {
+            let message =
+                format!("{removed} is removed with {copies} of {needed} copies of slot {slot}");
+            violated("copies", &message);
         }
     }
 
     /// Checks that the machine is allowed to drop its log entries up to `slot`.
-    pub fn drops(&self, machine: Machine, slot: Slot) {
-        if slot > self.droppable.max(self.of(machine).snapshot) {
-            violated("copies", &format!("{machine} drops up to {slot}, and no snapshot allows it"));
+    pub fn check_log_drop(&self, machine: Machine, slot: Slot) {
+        if slot > self.droppable.max(self.progress(machine).snapshot) {
+            violated("copies", &format!("{machine} drops slot {slot} without a snapshot"));
         }
     }
 }

@@ -14,17 +14,18 @@ use std::collections::BTreeMap;
 pub struct Digests {
     /// For each slot, the first digest seen and the node that had it.
     digests: BTreeMap<Slot, (u64, Machine)>,
+    /// The last applied slot and the digest of each store.
     applied: BTreeMap<Machine, (Slot, u64)>,
 }
 
 impl Digests {
     /// Resets a machine's progress, because a restarted process rebuilds its store.
-    pub fn started(&mut self, machine: Machine) {
+    pub fn on_start(&mut self, machine: Machine) {
         self.applied.remove(&machine);
     }
 
     /// Checks the digest of a store that has applied all slots up to `slot`.
-    pub fn applied(&mut self, machine: Machine, slot: Slot, digest: u64) {
+    pub fn check_store(&mut self, machine: Machine, slot: Slot, digest: u64) {
         let before = self.applied.insert(machine, (slot, digest));
         if before == Some((slot, digest)) {
             return;

@@ -23,14 +23,15 @@ struct Log {
 }
 
 impl Log {
+    /// Marks the first `end` records as durable, and returns those that were not durable before.
     fn advance(&mut self, end: usize) -> Vec<Record<Bytes>> {
-        let news: Vec<_> = self.records[self.durable.min(end)..end].to_vec();
-        for record in &news {
-            let seeds_per_replay = self.state.replay(record.clone());
-            seeds_per_replay.unwrap_or_else(|error| violated("durability", &error.to_string()));
+        let newly_durable: Vec<_> = self.records[self.durable.min(end)..end].to_vec();
+        for record in &newly_durable {
+            let result = self.state.replay(record.clone());
+            result.unwrap_or_else(|error| violated("durability", &error.to_string()));
         }
         self.durable = self.durable.max(end);
-        news
+        newly_durable
     }
 }
 
@@ -42,63 +43,69 @@ pub struct Durability {
 
 impl Durability {
     /// Adds records that the machine has appended.
-    pub fn appended(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
+    pub fn record_appended(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
         self.logs.entry(machine).or_default().records.extend(records);
     }
 
     /// Handles a report that the log is durable up to `position`. Returns the newly durable
     /// records.
-    pub fn durable(&mut self, machine: Machine, position: LogPosition) -> Vec<Record<Bytes>> {
+    pub fn mark_durable(&mut self, machine: Machine, position: LogPosition) -> Vec<Record<Bytes>> {
         let log = self.logs.entry(machine).or_default();
         if position.0 > log.records.len() as u64 {
-            let what = format!("{machine} calls {position:?} durable, and never wrote so much");
-            violated("durability", &what);
+            let message =
+                format!("{machine} reports {position:?} as durable, beyond the end of its log");
+            violated("durability", &message);
         }
         log.advance(position.0 as usize)
     }
 
     /// Checks the state that a process recovered at startup. Returns the recovered records that had
     /// not been reported as durable.
-    pub fn started(&mut self, machine: Machine, found: &Recovered<Bytes>) -> Vec<Record<Bytes>> {
+    pub fn check_recovered(
+        &mut self,
+        machine: Machine,
+        recovered: &Recovered<Bytes>,
+    ) -> Vec<Record<Bytes>> {
         let log = self.logs.entry(machine).or_default();
-        let end = found.end.0 as usize;
+        let end = recovered.end.0 as usize;
         if end < log.durable {
-            let what =
-                format!("{machine} said that {} records are durable; it has {end}", log.durable);
-            violated("durability", &what);
+            let message =
+                format!("{machine} reported {} durable records, but recovered {end}", log.durable);
+            violated("durability", &message);
         }
         if end > log.records.len() {
-            let what = format!("{machine} finds {end} records, and wrote {}", log.records.len());
-            violated("durability", &what);
+            let message =
+                format!("{machine} recovered {end} records, but wrote {}", log.records.len());
+            violated("durability", &message);
         }
         // The records lost in the crash were never reported as durable, so they can be discarded.
         log.records.truncate(end);
-        let news = log.advance(end);
+        let newly_durable = log.advance(end);
         // Ignore the fields that only indicate that old segments were deleted.
-        let found = Recovered { is_cut: false, missing: None, ..found.clone() };
-        if log.state != found {
-            let what = format!("{machine} wrote {:?} and reads {found:?}", log.state);
-            violated("durability", &what);
+        let recovered = Recovered { is_cut: false, missing: None, ..recovered.clone() };
+        if log.state != recovered {
+            let message = format!("{machine} wrote {:?} but recovered {recovered:?}", log.state);
+            violated("durability", &message);
         }
-        news
+        newly_durable
     }
 
     /// Returns the records that a backup of the machine's directory, taken now, may contain.
-    pub fn copy(&self, machine: Machine) -> Vec<Record<Bytes>> {
+    pub fn backup(&self, machine: Machine) -> Vec<Record<Bytes>> {
         self.logs.get(&machine).map(|log| log.records.clone()).unwrap_or_default()
     }
 
     /// Handles the restoration of a backup. The backup need not be a prefix of the current log: it
     /// may contain records that were later lost in a crash and overwritten.
-    pub fn put_back(&mut self, machine: Machine, copy: Vec<Record<Bytes>>) {
+    pub fn restore_backup(&mut self, machine: Machine, backup: Vec<Record<Bytes>>) {
         let log = self.logs.entry(machine).or_default();
-        log.is_replaced |= log.records.iter().zip(&copy).take(log.durable).any(|(a, b)| a != b);
-        log.records = copy;
+        log.is_replaced |= log.records.iter().zip(&backup).take(log.durable).any(|(a, b)| a != b);
+        log.records = backup;
     }
 
     /// Truncates the expected log to `end`, for a disk that was allowed to lose data. Returns the
     /// remaining records, and whether any durable record was lost.
-    pub fn forgot(&mut self, machine: Machine, end: LogPosition) -> (&[Record<Bytes>], bool) {
+    pub fn on_data_loss(&mut self, machine: Machine, end: LogPosition) -> (&[Record<Bytes>], bool) {
         let log = self.logs.entry(machine).or_default();
         let lost = std::mem::take(&mut log.is_replaced) || (end.0 as usize) < log.durable;
         log.records.truncate(end.0 as usize);

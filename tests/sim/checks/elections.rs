@@ -18,8 +18,8 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// A proposer started phase 1.
-    pub fn campaigning(&mut self) {
+    /// Records that a proposer started phase 1.
+    pub fn record_campaign(&mut self) {
         self.campaigns += 1;
     }
 
@@ -29,13 +29,13 @@ impl Elections {
     }
 
     /// Marks the moment at which all faults are healed.
-    pub fn healed(&mut self) {
+    pub fn on_faults_healed(&mut self) {
         self.before_healing = self.campaigns;
     }
 
     /// Checks and returns the number of ballots since healing. Called once the cluster has
     /// recovered.
-    pub fn settled(&self) -> u64 {
+    pub fn check_since_healing(&self) -> u64 {
         let campaigns = self.campaigns - self.before_healing;
         if campaigns > CAMPAIGNS_MAX {
             violated("elections", &format!("{campaigns} ballots after everything was healed"));

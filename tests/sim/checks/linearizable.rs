@@ -22,7 +22,7 @@ pub type Value = Option<u64>;
 /// about one step per operation.
 const STEPS_MAX: u64 = 2_000_000;
 
-/// An operation on a register. `told` is the result in the response, or `None` without a response.
+/// An operation on a register. `result` is `None` if there was no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// A read that returned this value.
@@ -30,34 +30,32 @@ pub enum Operation {
     /// An unconditional write.
     Write(u64),
     /// Writes `value` if the register equals `holds`. The result is whether the condition held.
-    WriteIf { holds: Value, value: u64, told: Option<bool> },
+    WriteIf { holds: Value, value: u64, result: Option<bool> },
     /// Deletes the value. The result is whether a value existed.
-    Delete { told: Option<bool> },
+    Delete { result: Option<bool> },
     /// Deletes the value if the register equals `holds`. The result is whether the condition held.
-    DeleteIf { holds: Value, told: Option<bool> },
+    DeleteIf { holds: Value, result: Option<bool> },
 }
 
 impl Operation {
     /// Returns the register's value after this operation, or `None` if the recorded result is
     /// impossible in `state`.
-    fn step(self, state: Value) -> Option<Value> {
+    fn apply(self, state: Value) -> Option<Value> {
         match self {
-            Operation::Read(seen) => (seen == state).then_some(state),
+            Operation::Read(value) => (value == state).then_some(state),
             Operation::Write(value) => Some(Some(value)),
-            Operation::WriteIf { holds, value, told } => {
+            Operation::WriteIf { holds, value, result } => {
                 let held = holds == state;
-                told.is_none_or(|told| told == held).then_some(if held {
-                    Some(value)
-                } else {
-                    state
-                })
+                let after = if held { Some(value) } else { state };
+                result.is_none_or(|result| result == held).then_some(after)
             }
-            Operation::DeleteIf { holds, told } => {
+            Operation::DeleteIf { holds, result } => {
                 let held = holds == state;
-                told.is_none_or(|told| told == held).then_some(if held { None } else { state })
+                let after = if held { None } else { state };
+                result.is_none_or(|result| result == held).then_some(after)
             }
-            Operation::Delete { told } => {
-                told.is_none_or(|told| told == state.is_some()).then_some(None)
+            Operation::Delete { result } => {
+                result.is_none_or(|result| result == state.is_some()).then_some(None)
             }
         }
     }
@@ -74,9 +72,9 @@ pub struct Event {
 
 /// A handle to an operation in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Open {
+pub struct OperationId {
     key: u64,
-    at: usize,
+    index: usize,
 }
 
 /// The history of all registers.
@@ -93,40 +91,41 @@ pub struct Registers {
 
 impl Registers {
     /// Records the start of an operation.
-    pub fn begin(&mut self, key: u64, operation: Operation, now: u64) -> Open {
+    pub fn begin(&mut self, key: u64, operation: Operation, now: u64) -> OperationId {
         let events = self.keys.entry(key).or_default();
         events.push(Event { operation, begun: now, ended: None });
-        Open { key, at: events.len() - 1 }
+        OperationId { key, index: events.len() - 1 }
     }
 
     /// Records a response. `operation` now includes the result.
-    pub fn end(&mut self, open: Open, operation: Operation, now: u64) {
-        let event = &mut self.keys.get_mut(&open.key).expect("it was begun")[open.at];
+    pub fn end(&mut self, id: OperationId, operation: Operation, now: u64) {
+        let event = &mut self.keys.get_mut(&id.key).expect("the operation has begun")[id.index];
         *event = Event { operation, ended: Some(now), ..*event };
     }
 
     /// Discards an operation that definitely had no effect.
-    pub fn forget(&mut self, open: Open) {
-        let event = &mut self.keys.get_mut(&open.key).expect("it was begun")[open.at];
+    pub fn discard(&mut self, id: OperationId) {
+        let event = &mut self.keys.get_mut(&id.key).expect("the operation has begun")[id.index];
+        // `check_histories` ignores a read without a response.
         *event = Event { operation: Operation::Read(None), ended: None, ..*event };
     }
 
     /// Checks that the history of every register is linearizable.
-    pub fn complete(&mut self) {
+    pub fn check_histories(&mut self) {
         for (key, events) in &self.keys {
             // A read without a response does not constrain the order.
-            let known = |event: &&Event| {
+            let is_relevant = |event: &&Event| {
                 event.ended.is_some() || !matches!(event.operation, Operation::Read(_))
             };
-            let events: Vec<Event> = events.iter().filter(known).copied().collect();
+            let events: Vec<Event> = events.iter().filter(is_relevant).copied().collect();
             self.operations += events.len() as u64;
             self.unknown += events.iter().filter(|event| event.ended.is_none()).count() as u64;
             match search(&events) {
                 Some(true) => {}
                 Some(false) => {
-                    let what = format!("nothing explains the history of register {key}:");
+                    let message = format!("the history of register {key} is not linearizable:");
                     let lines = events.iter().map(|event| format!("\n  {event:?}"));
-                    violated("linearizable", &(what + &lines.collect::<String>()));
+                    violated("linearizable", &(message + &lines.collect::<String>()));
                 }
                 None => self.given_up += 1,
             }
@@ -137,113 +136,117 @@ impl Registers {
 /// Returns whether the events are linearizable, or `None` if the search was abandoned.
 pub fn search(events: &[Event]) -> Option<bool> {
     let mut search = Search::new(events);
-    let found = search.go_on(None);
-    (found || search.steps <= STEPS_MAX).then_some(found)
+    let is_linearizable = search.can_linearize(None);
+    (is_linearizable || search.steps <= STEPS_MAX).then_some(is_linearizable)
 }
 
+/// The state of a depth-first search for a valid order.
 struct Search {
     events: Vec<Event>,
-    done: Vec<u64>,
-    left: usize,
-    seen: HashSet<(Vec<u64>, Value)>,
+    /// A bit set of the events that are already placed in the order.
+    linearized: Vec<u64>,
+    /// The number of events with a response that are not yet placed.
+    completed_left: usize,
+    /// The combinations of `linearized` and register value that were already tried.
+    visited: HashSet<(Vec<u64>, Value)>,
     steps: u64,
 }
 
-/// Replaces every value that no read or condition refers to, because such values are
+/// A placeholder for every value that no read or condition refers to. Such values are
 /// interchangeable.
-const UNSEEN: u64 = u64::MAX;
+const UNOBSERVED: u64 = u64::MAX;
 
 impl Search {
     fn new(events: &[Event]) -> Search {
-        let mut looked_for: BTreeSet<u64> = BTreeSet::new();
+        let mut observed: BTreeSet<u64> = BTreeSet::new();
         for event in events {
             match event.operation {
-                Operation::Read(value) => looked_for.extend(value),
+                Operation::Read(value) => observed.extend(value),
                 Operation::WriteIf { holds, .. } | Operation::DeleteIf { holds, .. } => {
-                    looked_for.extend(holds);
+                    observed.extend(holds);
                 }
                 Operation::Write(_) | Operation::Delete { .. } => {}
             }
         }
-        let rename = |value: u64| if looked_for.contains(&value) { value } else { UNSEEN };
+        let canonical = |value: u64| if observed.contains(&value) { value } else { UNOBSERVED };
         let mut events = events.to_vec();
         events.sort_by_key(|event| event.begun);
         for event in &mut events {
             match &mut event.operation {
                 Operation::Write(value) | Operation::WriteIf { value, .. } => {
-                    *value = rename(*value);
+                    *value = canonical(*value);
                 }
                 Operation::Read(_) | Operation::Delete { .. } | Operation::DeleteIf { .. } => {}
             }
         }
         Search {
-            done: vec![0; events.len().div_ceil(64)],
-            left: events.iter().filter(|event| event.ended.is_some()).count(),
+            linearized: vec![0; events.len().div_ceil(64)],
+            completed_left: events.iter().filter(|event| event.ended.is_some()).count(),
             events,
-            seen: HashSet::new(),
+            visited: HashSet::new(),
             steps: 0,
         }
     }
 
-    fn is_done(&self, at: usize) -> bool {
-        self.done[at / 64] & (1 << (at % 64)) != 0
+    fn is_linearized(&self, index: usize) -> bool {
+        self.linearized[index / 64] & (1 << (index % 64)) != 0
     }
 
     /// Returns the operations that may be linearized next: those that began before the earliest
     /// response among the remaining operations. Completed operations come first.
     fn candidates(&self) -> Vec<usize> {
-        let mut limit = u64::MAX;
-        let mut known = Vec::new();
+        let mut earliest_response = u64::MAX;
+        let mut candidates = Vec::new();
         let mut unknown: Vec<usize> = Vec::new();
-        for (at, event) in self.events.iter().enumerate() {
-            if event.begun > limit {
+        for (index, event) in self.events.iter().enumerate() {
+            if event.begun > earliest_response {
                 break;
             }
             match event.ended {
-                _ if self.is_done(at) => {}
+                _ if self.is_linearized(index) => {}
                 Some(ended) => {
-                    limit = limit.min(ended);
-                    known.push(at);
+                    earliest_response = earliest_response.min(ended);
+                    candidates.push(index);
                 }
-                None => unknown.push(at),
+                None => unknown.push(index),
             }
         }
-        known.retain(|at| self.events[*at].begun <= limit);
-        known.sort_by_key(|at| self.events[*at].ended);
+        candidates.retain(|index| self.events[*index].begun <= earliest_response);
+        candidates.sort_by_key(|index| self.events[*index].ended);
         let mut distinct: Vec<Operation> = Vec::new();
-        for at in unknown {
-            let operation = self.events[at].operation;
-            if self.events[at].begun <= limit && !distinct.contains(&operation) {
+        for index in unknown {
+            let operation = self.events[index].operation;
+            if self.events[index].begun <= earliest_response && !distinct.contains(&operation) {
                 distinct.push(operation);
-                known.push(at);
+                candidates.push(index);
             }
         }
-        known
+        candidates
     }
 
     /// Returns whether the remaining operations can be linearized, starting from `state`.
-    fn go_on(&mut self, state: Value) -> bool {
-        if self.left == 0 {
+    fn can_linearize(&mut self, state: Value) -> bool {
+        if self.completed_left == 0 {
             return true;
         }
         self.steps += 1;
-        if self.steps > STEPS_MAX || !self.seen.insert((self.done.clone(), state)) {
+        if self.steps > STEPS_MAX || !self.visited.insert((self.linearized.clone(), state)) {
             return false;
         }
-        for at in self.candidates() {
-            let Event { operation, ended, .. } = self.events[at];
-            let Some(after) = operation.step(state) else { continue };
-            let known = ended.is_some();
-            if !known && after == state {
+        for index in self.candidates() {
+            let Event { operation, ended, .. } = self.events[index];
+            let Some(after) = operation.apply(state) else { continue };
+            let is_completed = ended.is_some();
+            if !is_completed && after == state {
                 continue;
             }
-            self.done[at / 64] |= 1 << (at % 64);
-            self.left -= usize::from(known);
-            if self.go_on(after) {
+            self.linearized[index / 64] |= 1 << (index % 64);
+            self.completed_left -= usize::from(is_completed);
+            if self.can_linearize(after) {
                 return true;
             }
-            self.done[at / 64] &= !(1 << (at % 64));
-            self.left += usize::from(known);
+            self.linearized[index / 64] &= !(1 << (index % 64));
+            self.completed_left += usize::from(is_completed);
         }
         false
     }
@@ -254,68 +257,74 @@ pub mod tests {
     use super::*;
     use Operation::{Delete, DeleteIf, Read, Write, WriteIf};
 
+    /// Creates an event. An `ended` of 0 means that the outcome is unknown.
     fn event(begun: u64, ended: u64, operation: Operation) -> Event {
         Event { operation, begun, ended: (ended > 0).then_some(ended) }
     }
 
     #[track_caller]
-    fn judge(expected: bool, events: &[Event]) {
-        assert_eq!(search(events), Some(expected), "{events:?}");
+    fn assert_valid(events: &[Event]) {
+        assert_eq!(search(events), Some(true), "{events:?}");
+    }
+
+    #[track_caller]
+    fn assert_invalid(events: &[Event]) {
+        assert_eq!(search(events), Some(false), "{events:?}");
     }
 
     pub fn a_stale_read_has_no_order() {
         let writes = [event(1, 2, Write(1)), event(3, 4, Write(2))];
-        judge(true, &[writes[0], writes[1], event(5, 6, Read(Some(2)))]);
-        judge(false, &[writes[0], writes[1], event(5, 6, Read(Some(1)))]);
-        judge(true, &[writes[0], event(3, 9, Write(2)), event(5, 6, Read(Some(1)))]);
-        judge(false, &[event(1, 2, Read(Some(7)))]);
+        assert_valid(&[writes[0], writes[1], event(5, 6, Read(Some(2)))]);
+        assert_invalid(&[writes[0], writes[1], event(5, 6, Read(Some(1)))]);
+        assert_valid(&[writes[0], event(3, 9, Write(2)), event(5, 6, Read(Some(1)))]);
+        assert_invalid(&[event(1, 2, Read(Some(7)))]);
     }
 
     pub fn overlapping_operations_may_have_either_order_but_only_one() {
         let both = [event(1, 9, Write(1)), event(1, 9, Write(2))];
         let reads = |a, b| [event(10, 11, Read(Some(a))), event(12, 13, Read(Some(b)))];
-        judge(true, &[both.to_vec(), reads(1, 1).to_vec()].concat());
-        judge(true, &[both.to_vec(), reads(2, 2).to_vec()].concat());
-        judge(false, &[both.to_vec(), reads(1, 2).to_vec()].concat());
+        assert_valid(&[both.to_vec(), reads(1, 1).to_vec()].concat());
+        assert_valid(&[both.to_vec(), reads(2, 2).to_vec()].concat());
+        assert_invalid(&[both.to_vec(), reads(1, 2).to_vec()].concat());
     }
 
     pub fn a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once() {
-        let known = [event(1, 2, Write(1)), event(3, 0, Write(2))];
-        let reads = |seen: [u64; 3]| {
-            let reads = [5, 7, 9].into_iter().zip(seen);
-            let reads = reads.map(|(at, seen)| event(at, at + 1, Read(Some(seen))));
-            known.into_iter().chain(reads).collect::<Vec<_>>()
+        let writes = [event(1, 2, Write(1)), event(3, 0, Write(2))];
+        let reads = |values: [u64; 3]| {
+            let reads = [5, 7, 9].into_iter().zip(values);
+            let reads = reads.map(|(time, value)| event(time, time + 1, Read(Some(value))));
+            writes.into_iter().chain(reads).collect::<Vec<_>>()
         };
-        judge(true, &reads([1, 1, 1]));
-        judge(true, &reads([1, 1, 2]));
-        judge(true, &reads([2, 2, 2]));
-        judge(false, &reads([1, 2, 1]));
+        assert_valid(&reads([1, 1, 1]));
+        assert_valid(&reads([1, 1, 2]));
+        assert_valid(&reads([2, 2, 2]));
+        assert_invalid(&reads([1, 2, 1]));
     }
 
     pub fn results_of_conditions_and_deletes_must_match_the_value() {
         let put = event(1, 2, Write(1));
-        let put_if = |holds, told| WriteIf { holds, value: 2, told: Some(told) };
-        judge(true, &[put, event(3, 4, put_if(Some(1), true)), event(5, 6, Read(Some(2)))]);
-        judge(false, &[put, event(3, 4, put_if(None, true))]);
-        judge(false, &[put, event(3, 4, put_if(Some(1), false))]);
-        judge(true, &[put, event(3, 4, Delete { told: Some(true) }), event(5, 6, Read(None))]);
-        judge(false, &[put, event(3, 4, Delete { told: Some(false) })]);
-        let delete_if = |holds, told| DeleteIf { holds, told: Some(told) };
-        judge(true, &[put, event(3, 4, delete_if(Some(1), true)), event(5, 6, Read(None))]);
-        judge(false, &[put, event(3, 4, delete_if(Some(1), false))]);
-        judge(false, &[put, event(3, 4, delete_if(Some(2), true))]);
+        let put_if = |holds, result| WriteIf { holds, value: 2, result: Some(result) };
+        assert_valid(&[put, event(3, 4, put_if(Some(1), true)), event(5, 6, Read(Some(2)))]);
+        assert_invalid(&[put, event(3, 4, put_if(None, true))]);
+        assert_invalid(&[put, event(3, 4, put_if(Some(1), false))]);
+        assert_valid(&[put, event(3, 4, Delete { result: Some(true) }), event(5, 6, Read(None))]);
+        assert_invalid(&[put, event(3, 4, Delete { result: Some(false) })]);
+        let delete_if = |holds, result| DeleteIf { holds, result: Some(result) };
+        assert_valid(&[put, event(3, 4, delete_if(Some(1), true)), event(5, 6, Read(None))]);
+        assert_invalid(&[put, event(3, 4, delete_if(Some(1), false))]);
+        assert_invalid(&[put, event(3, 4, delete_if(Some(2), true))]);
         // A delete with an unknown outcome can explain why the register is empty.
-        judge(true, &[put, event(3, 0, Delete { told: None }), event(5, 6, put_if(None, true))]);
+        assert_valid(&[put, event(3, 0, Delete { result: None }), event(5, 6, put_if(None, true))]);
     }
 
     pub fn many_unknown_writes_do_not_make_the_search_long() {
         let mut events: Vec<Event> = (0..40).map(|n| event(1 + n, 0, Write(100 + n))).collect();
         events.push(event(50, 51, Write(1)));
         events.push(event(52, 53, Read(Some(2))));
-        judge(false, &events);
+        assert_invalid(&events);
         events.pop();
         events.push(event(52, 53, Read(Some(120))));
         events.push(event(54, 55, Read(Some(1))));
-        judge(false, &events);
+        assert_invalid(&events);
     }
 }

@@ -26,6 +26,7 @@ pub type Voter = (Machine, VoterGeneration);
 /// The chosen configurations and the known voters.
 #[derive(Default)]
 pub struct Members {
+    /// The number of slots after which a chosen configuration takes effect (α).
     window: u64,
     by_first_slot: BTreeMap<Slot, Configuration>,
     /// The current generation of each machine, according to its durable records.
@@ -36,51 +37,52 @@ pub struct Members {
 
 impl Members {
     /// Records the initial configuration.
-    pub fn begin(&mut self, genesis: &Genesis) {
+    pub fn record_genesis(&mut self, genesis: &Genesis) {
         self.window = u64::from(genesis.window);
         self.by_first_slot.insert(Slot(1), genesis.configuration.clone());
     }
 
-    /// Records a learned entry, if it is a membership change.
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+    /// Records a learned membership change, and checks that the previous one has taken effect.
+    pub fn check_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let Payload::Configuration(configuration) = &entry.payload else { return };
         let first = Slot(slot.0 + self.window);
-        let (governs, before) = self.by_first_slot.range(..first).next_back().expect("the genesis");
-        if configuration.number <= before.number {
+        let (previous_first, previous) =
+            self.by_first_slot.range(..first).next_back().expect("genesis exists");
+        if configuration.number <= previous.number {
             // This change has no effect, because a competing change was chosen first.
             return;
         }
-        if slot < *governs {
-            violated("members", &format!("slot {slot} changes them while a change is under way"));
+        if slot < *previous_first {
+            violated("members", &format!("slot {slot} changes the members during another change"));
         }
         self.by_first_slot.insert(first, configuration.clone());
     }
 
     /// Checks that every voter in a proposed configuration has a durable generation.
-    pub fn proposed(&self, machine: Machine, configuration: &Configuration) {
+    pub fn check_proposal(&self, machine: Machine, configuration: &Configuration) {
         if let Some(voter) = configuration.voters().find(|voter| !self.voters.contains(voter)) {
             let number = configuration.number.0;
-            let what =
-                format!("{machine} proposes configuration {number} with {voter:?}, undurably");
-            violated("members", &what);
+            let message =
+                format!("{machine} proposes configuration {number} before {voter:?} is durable");
+            violated("members", &message);
         }
     }
 
     /// Checks that an installed snapshot contains the expected configurations.
-    pub fn installed(&self, machine: Machine, point: &SnapshotPoint) {
+    pub fn check_installed_snapshot(&self, machine: Machine, point: &SnapshotPoint) {
         let governing = self.by_first_slot.range(..=point.slot.next()).next_back();
         let (first, _) = governing.expect("the genesis governs slot 1");
         // The snapshot cannot contain configurations that were chosen after its slot.
         let last = Slot(point.slot.0 + self.window);
-        let due = self.by_first_slot.range(*first..=last);
-        if !due.eq(point.configurations.iter().map(|(first, governs)| (first, governs))) {
-            let what = format!("{machine} goes on from {point:?}, and lacks configurations");
-            violated("members", &what);
+        let expected = self.by_first_slot.range(*first..=last);
+        if !expected.eq(point.configurations.iter().map(|(first, config)| (first, config))) {
+            let message = format!("{machine} installs {point:?} with the wrong configurations");
+            violated("members", &message);
         }
     }
 
     /// Records the generation that became durable in the machine's log.
-    pub fn votes_as(&mut self, machine: Machine, generation: Option<VoterGeneration>) {
+    pub fn record_generation(&mut self, machine: Machine, generation: Option<VoterGeneration>) {
         self.voters.extend(generation.map(|generation| (machine, generation)));
         match generation {
             Some(generation) => _ = self.generations.insert(machine, generation),
@@ -98,6 +100,7 @@ impl Members {
         self.generations.get(&machine).map(|generation| (machine, *generation))
     }
 
+    /// Returns the configuration in effect for `slot`.
     pub fn governing(&self, slot: Slot) -> &Configuration {
         self.by_first_slot.range(..=slot).next_back().expect("the genesis governs slot 1").1
     }
@@ -109,7 +112,7 @@ impl Members {
 
     /// Returns the slot at which the newest configuration takes effect, and that configuration.
     pub fn newest(&self) -> (Slot, &Configuration) {
-        let (first, newest) = self.by_first_slot.last_key_value().expect("there is the genesis");
+        let (first, newest) = self.by_first_slot.last_key_value().expect("genesis exists");
         (*first, newest)
     }
 }

@@ -36,6 +36,10 @@
 //! The simulator reports to [`Checks`] everything that nodes append, sync, send, decide and return
 //! to clients. Where possible, the checks use these observations instead of a node's own state. A
 //! violation causes a panic whose message starts with the name of the check.
+//!
+//! A node *learns* a slot when it logs that the slot is chosen. A *store* is the key-value state
+//! machine that a learner builds from the log. *Real time* is the simulator's clock, as opposed to
+//! the drifting clock of a node.
 
 pub mod acknowledged;
 pub mod agreement;
@@ -77,8 +81,8 @@ pub type Machine = NodeId;
 pub type EntryDigest = u64;
 
 /// Fails the simulation with a violation of `check`.
-pub fn violated(check: &str, what: &str) -> ! {
-    panic!("[{check}] {what}");
+pub fn violated(check: &str, message: &str) -> ! {
+    panic!("[{check}] {message}");
 }
 
 /// A digest that is the same in every run.
@@ -138,127 +142,135 @@ impl Checks {
 
     /// Checks the state that a process recovered at startup. All of that state now counts as
     /// durable.
-    pub fn started(&mut self, machine: Machine, found: &Recovered<Bytes>) {
-        let news = self.durability.started(machine, found);
-        self.settled(machine, news);
-        self.promises.found(machine, found);
-        self.restarted(machine);
+    pub fn on_start(&mut self, machine: Machine, recovered: &Recovered<Bytes>) {
+        let newly_durable = self.durability.check_recovered(machine, recovered);
+        self.dispatch_durable_records(machine, newly_durable);
+        self.promises.check_recovered(machine, recovered);
+        self.reset_volatile_state(machine);
     }
 
     /// Handles a start from a disk that was allowed to lose data. The recovered state becomes the
     /// baseline for later checks. Returns whether any durable record was lost.
-    pub fn forgot(&mut self, machine: Machine, found: &Recovered<Bytes>) -> bool {
-        self.promises.forgot(machine);
-        self.agreement.forgot(machine);
-        let (left, lost) = self.durability.forgot(machine, found.end);
-        let left = left.to_vec();
-        self.settled(machine, left);
-        let news = self.durability.started(machine, found);
-        self.settled(machine, news);
-        self.restarted(machine);
+    pub fn on_start_after_data_loss(
+        &mut self,
+        machine: Machine,
+        recovered: &Recovered<Bytes>,
+    ) -> bool {
+        self.promises.on_data_loss(machine);
+        self.agreement.on_data_loss(machine);
+        let (remaining, lost) = self.durability.on_data_loss(machine, recovered.end);
+        let remaining = remaining.to_vec();
+        self.dispatch_durable_records(machine, remaining);
+        let newly_durable = self.durability.check_recovered(machine, recovered);
+        self.dispatch_durable_records(machine, newly_durable);
+        self.reset_volatile_state(machine);
         lost
     }
 
     /// Resets a machine that lost its log and rejoins as a new voter, with only the initial
     /// `genesis` record.
-    pub fn reinitialized(&mut self, machine: Machine, genesis: Record<Bytes>) {
-        self.promises.forgot(machine);
-        self.agreement.forgot(machine);
-        self.durability.forgot(machine, LogPosition(0));
-        self.durability.appended(machine, vec![genesis]);
+    pub fn on_reinitialized(&mut self, machine: Machine, genesis: Record<Bytes>) {
+        self.promises.on_data_loss(machine);
+        self.agreement.on_data_loss(machine);
+        self.durability.on_data_loss(machine, LogPosition(0));
+        self.durability.record_appended(machine, vec![genesis]);
     }
 
-    fn restarted(&mut self, machine: Machine) {
-        self.agreement.started(machine);
-        self.digests.started(machine);
+    fn reset_volatile_state(&mut self, machine: Machine) {
+        self.agreement.on_start(machine);
+        self.digests.on_start(machine);
     }
 
     /// Checks the promised ballot that a running acceptor reports.
-    pub fn promised(&mut self, machine: Machine, promised: Ballot) {
-        self.promises.says(machine, promised);
+    pub fn check_reported_promise(&mut self, machine: Machine, promised: Ballot) {
+        self.promises.check_reported_promise(machine, promised);
     }
 
     /// Checks the records that a machine has appended.
-    pub fn appended(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
+    pub fn on_appended(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
         for record in &records {
             match record {
                 Record::Accepted(vote) => {
                     let entry = entry_digest(&vote.entry);
-                    self.promises.accepts(machine, vote.ballot);
-                    self.ballots.proposed(vote.ballot, vote.slot, entry);
-                    self.chosen.proposed(vote.slot, vote.ballot, entry);
-                    self.time.proposed(vote.slot, entry);
-                    self.agreement.holds(machine, vote.slot, entry, &vote.entry);
-                    self.copies.accepted(&vote.entry);
-                    self.coordination.borrow_mut().accepted(&vote.entry);
+                    self.promises.check_appended_vote(machine, vote.ballot);
+                    self.ballots.check_proposal(vote.ballot, vote.slot, entry);
+                    self.chosen.check_proposal(vote.slot, vote.ballot, entry);
+                    self.time.record_proposal(vote.slot, entry);
+                    self.agreement.record_appended(machine, vote.slot, entry, &vote.entry);
+                    self.copies.record_vote(&vote.entry);
+                    self.coordination.borrow_mut().record_vote(&vote.entry);
                 }
                 Record::Learned { slot, entry } => {
-                    self.agreement.holds(machine, *slot, entry_digest(entry), entry);
+                    self.agreement.record_appended(machine, *slot, entry_digest(entry), entry);
                 }
                 Record::Chosen(up_to) => {
-                    for (slot, entry, what) in self.agreement.learned(machine, *up_to) {
-                        self.copies.learned(slot, &what, &self.members);
-                        self.members.learned(slot, &what);
-                        self.chosen.learned(machine, slot, entry);
-                        self.validity.learned(slot, &what);
-                        self.versions.learned(slot, &what);
-                        self.snapshots.learned(slot, &what);
-                        self.coordination.borrow_mut().leases.learned(slot, &what);
-                        if self.time.learned(slot, entry, &what) {
-                            self.space.learned(slot, &what);
+                    for (slot, digest, entry) in self.agreement.check_learned(machine, *up_to) {
+                        self.copies.check_learned(slot, &entry, &self.members);
+                        self.members.check_learned(slot, &entry);
+                        self.chosen.check_learned(machine, slot, digest);
+                        self.validity.check_learned(slot, &entry);
+                        self.versions.check_learned(slot, &entry);
+                        self.snapshots.record_learned(slot, &entry);
+                        self.coordination.borrow_mut().leases.record_renewals(slot, &entry);
+                        if self.time.check_learned(slot, digest, &entry) {
+                            self.space.record_learned(slot, &entry);
                         }
                     }
                 }
                 Record::Installed(point) => {
-                    self.agreement.installed(machine, point.slot);
-                    self.members.installed(machine, point);
+                    self.agreement.check_installed_snapshot(machine, point.slot);
+                    self.members.check_installed_snapshot(machine, point);
                 }
-                Record::Voter(_) => self.promises.reborn(machine),
-                Record::TruncationPoint(first) => self.copies.drops(machine, first.previous()),
+                Record::Voter(_) => self.promises.on_new_generation(machine),
+                Record::TruncationPoint(first) => {
+                    self.copies.check_log_drop(machine, first.previous())
+                }
                 Record::Genesis { .. } | Record::Promised(_) | Record::Fenced => {}
             }
         }
-        self.durability.appended(machine, records);
+        self.durability.record_appended(machine, records);
     }
 
     /// Handles a report that the machine's log is durable up to `position`.
-    pub fn durable(&mut self, machine: Machine, position: LogPosition) {
-        let news = self.durability.durable(machine, position);
-        self.settled(machine, news);
+    pub fn on_durable(&mut self, machine: Machine, position: LogPosition) {
+        let newly_durable = self.durability.mark_durable(machine, position);
+        self.dispatch_durable_records(machine, newly_durable);
     }
 
     /// Passes newly durable records to the checks.
-    fn settled(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
+    fn dispatch_durable_records(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
         for record in records {
             match record {
                 Record::Promised(ballot) => {
-                    self.promises.durable(machine, ballot, self.members.voter(machine));
+                    self.promises.record_promise(machine, ballot, self.members.voter(machine));
                 }
                 Record::Accepted(vote) => {
                     let entry = entry_digest(&vote.entry);
-                    self.promises.voted(machine, vote.slot, vote.ballot, entry);
+                    self.promises.record_vote(machine, vote.slot, vote.ballot, entry);
                     if let Some(voter) = self.members.voter(machine) {
                         let governing = self.members.governing(vote.slot);
-                        self.chosen.voted(voter, (vote.slot, vote.ballot), entry, governing);
+                        self.chosen.count_vote(voter, (vote.slot, vote.ballot), entry, governing);
                     }
-                    self.agreement.holds_durably(machine, vote.slot, &vote.entry);
+                    self.agreement.record_durable(machine, vote.slot, &vote.entry);
                 }
                 Record::Learned { slot, entry } => {
-                    self.agreement.holds_durably(machine, slot, &entry);
+                    self.agreement.record_durable(machine, slot, &entry);
                 }
                 Record::Chosen(up_to) => {
-                    self.promises.chosen(machine, up_to);
-                    self.copies.logged(machine, up_to);
-                    self.agreement.learned_durably(machine, up_to);
+                    self.promises.record_durably_chosen(machine, up_to);
+                    self.copies.record_durably_chosen(machine, up_to);
+                    self.agreement.record_durably_chosen(machine, up_to);
                 }
                 Record::Installed(point) => {
-                    self.promises.chosen(machine, point.slot);
-                    self.agreement.learned_durably(machine, point.slot);
+                    self.promises.record_durably_chosen(machine, point.slot);
+                    self.agreement.record_durably_chosen(machine, point.slot);
                 }
-                Record::Genesis { generation, .. } => self.members.votes_as(machine, generation),
+                Record::Genesis { generation, .. } => {
+                    self.members.record_generation(machine, generation)
+                }
                 Record::Voter(generation) => {
-                    self.promises.reborn(machine);
-                    self.members.votes_as(machine, Some(generation));
+                    self.promises.on_new_generation(machine);
+                    self.members.record_generation(machine, Some(generation));
                 }
                 Record::TruncationPoint(_) | Record::Fenced => {}
             }
@@ -266,24 +278,24 @@ impl Checks {
     }
 
     /// Checks a message that a process sends.
-    pub fn sent(&mut self, machine: Machine, message: &Message<Bytes>) {
+    pub fn on_message_sent(&mut self, machine: Machine, message: &Message<Bytes>) {
         match message {
-            Message::Pledge(pledge) => self.promises.pledged(machine, pledge),
+            Message::Pledge(pledge) => self.promises.check_sent_pledge(machine, pledge),
             Message::Statement(Statement::Accept { ballot, first, entries, .. }) => {
                 let mut slot = *first;
                 for entry in entries {
                     let digest = entry_digest(entry);
-                    self.ballots.proposed(*ballot, slot, digest);
-                    self.chosen.proposed(slot, *ballot, digest);
-                    self.time.proposed(slot, digest);
+                    self.ballots.check_proposal(*ballot, slot, digest);
+                    self.chosen.check_proposal(slot, *ballot, digest);
+                    self.time.record_proposal(slot, digest);
                     if let Payload::Configuration(configuration) = &entry.payload {
-                        self.members.proposed(machine, configuration);
+                        self.members.check_proposal(machine, configuration);
                     }
                     slot = slot.next();
                 }
             }
             Message::Statement(Statement::Prepare { ballot, first, .. }) => {
-                self.promises.asked(*ballot, *first);
+                self.promises.record_prepare(*ballot, *first);
             }
             Message::Statement(_) => {}
         }
@@ -291,35 +303,39 @@ impl Checks {
 
     /// Checks a protocol event that a process reported. `process_id` counts the machine's process
     /// starts.
-    pub fn noted(&mut self, machine: Machine, process_id: u64, note: &Note) {
+    pub fn on_protocol_event(&mut self, machine: Machine, process_id: u64, note: &Note) {
         match note {
             Note::Campaigning(ballot) => {
-                self.ballots.issued(*ballot, machine, process_id);
-                self.elections.campaigning();
+                self.ballots.check_issued(*ballot, machine, process_id);
+                self.elections.record_campaign();
             }
             Note::Leading(ballot) => {
-                self.ballots.leads(*ballot, machine, process_id);
-                let next = self.agreement.chosen(machine).next();
-                self.promises.leads(machine, *ballot, self.members.governing(next));
+                self.ballots.check_leader(*ballot, machine, process_id);
+                let next = self.agreement.chosen_up_to(machine).next();
+                self.promises.check_leader(machine, *ballot, self.members.governing(next));
             }
             _ => {}
         }
     }
 
     /// Runs the final checks on the store of every learner: no request was applied twice, and the
-    /// responses are linearizable. If `all` is set, each store must also contain every acknowledged
-    /// write.
-    pub fn complete<'a>(&mut self, views: impl Iterator<Item = &'a StoreView>, all: bool) {
+    /// responses are linearizable. If `requires_all_writes` is set, each store must also contain
+    /// every acknowledged write.
+    pub fn run_final_checks<'a>(
+        &mut self,
+        views: impl Iterator<Item = &'a StoreView>,
+        requires_all_writes: bool,
+    ) {
         for view in views {
-            if all {
-                self.acknowledged.complete(view);
+            if requires_all_writes {
+                self.acknowledged.check_final_store(view);
             }
-            self.sessions.complete(view);
+            self.sessions.check_final_store(view);
         }
-        self.registers.complete();
+        self.registers.check_histories();
         let coordination = &mut *self.coordination.borrow_mut();
-        let ran_out = coordination.leases.complete(&self.time.times, self.time.rate);
-        coordination.count("leases that ran out", ran_out);
+        let expired = coordination.leases.check_lifetimes(&self.time.times, self.time.rate);
+        coordination.count("leases that ran out", expired);
     }
 }
 

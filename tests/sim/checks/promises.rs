@@ -26,13 +26,13 @@ struct Acceptor {
     /// The highest promise in durable records.
     durable: Ballot,
     /// The highest ballot in any promise or vote that was sent.
-    said: Ballot,
+    highest_sent: Ballot,
     /// The last durable vote for each slot that is not yet known to be chosen.
     votes: BTreeMap<Slot, (Ballot, EntryDigest)>,
     /// Everything up to here is durably known to be chosen.
     chosen: Slot,
     /// The votes reported so far by a promise that is being sent in several parts.
-    telling: BTreeMap<Slot, (Ballot, EntryDigest)>,
+    reported_votes: BTreeMap<Slot, (Ballot, EntryDigest)>,
 }
 
 /// The promises and votes of all acceptors.
@@ -42,19 +42,25 @@ pub struct Promises {
     /// The voters that have durably promised each ballot.
     promised: BTreeMap<Ballot, BTreeSet<Voter>>,
     /// The first slot in each ballot's `Prepare`.
-    asked: BTreeMap<Ballot, Slot>,
+    prepared_from: BTreeMap<Ballot, Slot>,
 }
 
 impl Promises {
     /// Records that a promise became durable. `voter` is the machine's current voter identity.
-    pub fn durable(&mut self, machine: Machine, ballot: Ballot, voter: Option<Voter>) {
+    pub fn record_promise(&mut self, machine: Machine, ballot: Ballot, voter: Option<Voter>) {
         let acceptor = self.acceptors.entry(machine).or_default();
         acceptor.durable = acceptor.durable.max(ballot);
         self.promised.entry(ballot).or_default().extend(voter);
     }
 
-    /// A vote became durable.
-    pub fn voted(&mut self, machine: Machine, slot: Slot, ballot: Ballot, entry: EntryDigest) {
+    /// Records that a vote became durable.
+    pub fn record_vote(
+        &mut self,
+        machine: Machine,
+        slot: Slot,
+        ballot: Ballot,
+        entry: EntryDigest,
+    ) {
         let acceptor = self.acceptors.entry(machine).or_default();
         acceptor.durable = acceptor.durable.max(ballot);
         if slot > acceptor.chosen {
@@ -63,7 +69,7 @@ impl Promises {
     }
 
     /// Records that the machine durably marked all slots up to `up_to` as chosen.
-    pub fn chosen(&mut self, machine: Machine, up_to: Slot) {
+    pub fn record_durably_chosen(&mut self, machine: Machine, up_to: Slot) {
         let acceptor = self.acceptors.entry(machine).or_default();
         acceptor.chosen = acceptor.chosen.max(up_to);
         acceptor.votes = acceptor.votes.split_off(&acceptor.chosen.next());
@@ -71,52 +77,53 @@ impl Promises {
 
     /// Checks that a starting process recovered exactly the promise and the votes that were seen to
     /// become durable.
-    pub fn found(&self, machine: Machine, found: &Recovered<Bytes>) {
+    pub fn check_recovered(&self, machine: Machine, recovered: &Recovered<Bytes>) {
         let Some(acceptor) = self.acceptors.get(&machine) else { return };
-        let votes = found
+        let votes = recovered
             .votes
             .iter()
             .map(|(slot, vote)| (*slot, (vote.ballot, super::entry_digest(&vote.entry))));
         let votes: BTreeMap<_, _> = votes.collect();
-        if found.promised != acceptor.durable || votes != acceptor.votes {
-            let what = format!(
-                "{machine} finds the promise {} and votes {votes:?}; durable were {} and {:?}",
-                found.promised, acceptor.durable, acceptor.votes
+        if recovered.promised != acceptor.durable || votes != acceptor.votes {
+            let message = format!(
+                "{machine} recovered promise {} and votes {votes:?}, but expected {} and {:?}",
+                recovered.promised, acceptor.durable, acceptor.votes
             );
-            violated("promises", &what);
+            violated("promises", &message);
         }
     }
 
     /// Records a `Prepare` message.
-    pub fn asked(&mut self, ballot: Ballot, first: Slot) {
-        self.asked.insert(ballot, first);
+    pub fn record_prepare(&mut self, ballot: Ballot, first: Slot) {
+        self.prepared_from.insert(ballot, first);
     }
 
     /// Clears the machine's promises and votes when it takes on a new voter identity.
-    pub fn reborn(&mut self, machine: Machine) {
+    pub fn on_new_generation(&mut self, machine: Machine) {
         let chosen = self.acceptors.get(&machine).map_or(Slot(0), |acceptor| acceptor.chosen);
         self.acceptors.insert(machine, Acceptor { chosen, ..Acceptor::default() });
     }
 
     /// Checks that a new leader has promises from a phase-1 quorum of `governing`.
-    pub fn leads(&self, machine: Machine, ballot: Ballot, governing: &Configuration) {
+    pub fn check_leader(&self, machine: Machine, ballot: Ballot, governing: &Configuration) {
         let promised = self.promised.get(&ballot).into_iter().flatten();
-        let count = promised.filter(|(id, life)| governing.is_voter(*id, *life)).count();
+        let count =
+            promised.filter(|(id, generation)| governing.is_voter(*id, *generation)).count();
         if count < governing.quorums().phase1() {
-            let what = format!("{machine} leads under {ballot}, which only {count} promised");
-            violated("promises", &what);
+            let message = format!("{machine} leads under {ballot}, with only {count} promises");
+            violated("promises", &message);
         }
     }
 
     /// Discards the machine's state after a data loss that the quorums can tolerate.
-    pub fn forgot(&mut self, machine: Machine) {
+    pub fn on_data_loss(&mut self, machine: Machine) {
         self.acceptors.remove(&machine);
     }
 
     /// Returns whether the acceptor has sent a promise or a vote. Messages from before a data loss
     /// do not count.
     pub fn has_pledged(&self, machine: Machine) -> bool {
-        self.acceptors.get(&machine).is_some_and(|acceptor| acceptor.said > Ballot::ZERO)
+        self.acceptors.get(&machine).is_some_and(|acceptor| acceptor.highest_sent > Ballot::ZERO)
     }
 
     /// The highest ballot and the highest slot in the durable records of a machine.
@@ -126,46 +133,47 @@ impl Promises {
     }
 
     /// Checks that an appended vote is not below the acceptor's promise.
-    pub fn accepts(&mut self, machine: Machine, ballot: Ballot) {
+    pub fn check_appended_vote(&mut self, machine: Machine, ballot: Ballot) {
         let acceptor = self.acceptors.entry(machine).or_default();
-        let promised = acceptor.said.max(acceptor.durable);
+        let promised = acceptor.highest_sent.max(acceptor.durable);
         if ballot < promised {
-            let what = format!("{machine} accepts under {ballot} though it promised {promised}");
-            violated("promises", &what);
+            let message = format!("{machine} accepts under {ballot} though it promised {promised}");
+            violated("promises", &message);
         }
     }
 
     /// Checks a promise or a vote that is being sent.
-    pub fn pledged(&mut self, machine: Machine, pledge: &Pledge<Bytes>) {
+    pub fn check_sent_pledge(&mut self, machine: Machine, pledge: &Pledge<Bytes>) {
         let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
         let acceptor = self.acceptors.entry(machine).or_default();
         if *ballot > acceptor.durable {
-            let what = format!("{machine} says {ballot}, and durable is {}", acceptor.durable);
-            violated("promises", &what);
+            let message =
+                format!("{machine} sends {ballot}, but only {} is durable", acceptor.durable);
+            violated("promises", &message);
         }
-        if *ballot < acceptor.said {
-            let what = format!("{machine} says {ballot} after it said {}", acceptor.said);
-            violated("promises", &what);
+        if *ballot < acceptor.highest_sent {
+            let message = format!("{machine} sends {ballot} after {}", acceptor.highest_sent);
+            violated("promises", &message);
         }
-        acceptor.said = *ballot;
+        acceptor.highest_sent = *ballot;
         match pledge {
             Pledge::Promise { first_unchosen, votes, part, parts, .. } => {
                 if *part == 0 {
-                    acceptor.telling.clear();
+                    acceptor.reported_votes.clear();
                 }
-                let told =
+                let reported =
                     votes.iter().map(|v| (v.slot, (v.ballot, super::entry_digest(&v.entry))));
-                acceptor.telling.extend(told);
-                let first =
-                    self.asked.get(ballot).copied().unwrap_or_default().max(*first_unchosen);
-                let is_whole = part + 1 == *parts;
+                acceptor.reported_votes.extend(reported);
+                let requested = self.prepared_from.get(ballot).copied().unwrap_or_default();
+                let first = requested.max(*first_unchosen);
+                let is_last_part = part + 1 == *parts;
                 for (slot, vote) in acceptor.votes.range(first..) {
                     // Only votes under lower ballots must be reported. Other votes may have been
                     // cast after the promise.
-                    let is_due = is_whole && vote.0 < *ballot;
-                    if is_due && acceptor.telling.get(slot) != Some(vote) {
-                        let what = format!("{machine} promises {ballot}, silent on slot {slot}");
-                        violated("promises", &what);
+                    let must_report = is_last_part && vote.0 < *ballot;
+                    if must_report && acceptor.reported_votes.get(slot) != Some(vote) {
+                        let message = format!("{machine} promises {ballot}, but omits slot {slot}");
+                        violated("promises", &message);
                     }
                 }
             }
@@ -174,8 +182,9 @@ impl Promises {
                 let mut slot = (*first).max(acceptor.chosen.next());
                 while slot <= *last {
                     if acceptor.votes.get(&slot).is_none_or(|(voted, _)| voted < ballot) {
-                        let what = format!("{machine} says {ballot} for slot {slot}, undurably");
-                        violated("promises", &what);
+                        let message =
+                            format!("{machine} sends unsynced vote {ballot} for slot {slot}");
+                        violated("promises", &message);
                     }
                     slot = slot.next();
                 }
@@ -184,12 +193,12 @@ impl Promises {
     }
 
     /// Checks that the promised ballot of a running acceptor has not decreased.
-    pub fn says(&mut self, machine: Machine, promised: Ballot) {
+    pub fn check_reported_promise(&mut self, machine: Machine, promised: Ballot) {
         let Some(acceptor) = self.acceptors.get(&machine) else { return };
-        let least = acceptor.durable.max(acceptor.said);
-        if promised < least {
-            let what = format!("{machine} has promised {promised} now, and {least} before");
-            violated("promises", &what);
+        let highest = acceptor.durable.max(acceptor.highest_sent);
+        if promised < highest {
+            let message = format!("{machine} lowers its promise from {highest} to {promised}");
+            violated("promises", &message);
         }
     }
 }

@@ -18,13 +18,14 @@ pub struct Queues {
 
 impl Queues {
     /// Checks and records the current length of a queue.
-    pub fn depth(&mut self, machine: Machine, depth: Depth) {
+    pub fn check_length(&mut self, machine: Machine, depth: Depth) {
         let Depth { queue, length, limit } = depth;
         let (_, deepest) = self.deepest.entry((queue.as_ptr(), queue.len())).or_insert((queue, 0));
         *deepest = (*deepest).max(length);
         if length > limit {
-            let what = format!("{machine} keeps {length} in \"{queue}\", whose bound is {limit}");
-            violated("queues", &what);
+            let message =
+                format!("{machine} has {length} items in \"{queue}\", whose limit is {limit}");
+            violated("queues", &message);
         }
     }
 

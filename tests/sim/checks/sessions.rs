@@ -23,25 +23,26 @@ pub struct Sessions {
 
 impl Sessions {
     /// Counts a retry, which may go to a different node.
-    pub fn repeated(&mut self) {
+    pub fn count_retry(&mut self) {
         self.repeated += 1;
     }
 
     /// Checks that a second response to a request equals the first response.
-    pub fn told(&mut self, key: &Bytes, known: &Outcome, outcome: &Outcome) {
+    pub fn check_repeated_response(&mut self, key: &Bytes, first: &Outcome, outcome: &Outcome) {
         self.confirmed += 1;
-        if known != outcome {
-            let what = format!("a request for {key:?} is answered {outcome:?}, and not {known:?}");
-            violated("sessions", &what);
+        if first != outcome {
+            let message = format!("a retry for {key:?} returned {outcome:?} instead of {first:?}");
+            violated("sessions", &message);
         }
     }
 
     /// Checks that each unique key was written only once.
-    pub fn complete(&self, view: &StoreView) {
-        for (key, found) in view.list(b"c", None, usize::MAX) {
-            if found.version != 1 {
+    pub fn check_final_store(&self, view: &StoreView) {
+        // The clients' unique keys start with "c".
+        for (key, stored) in view.list(b"c", None, usize::MAX) {
+            if stored.version != 1 {
                 let key = String::from_utf8_lossy(&key);
-                violated("sessions", &format!("{key} was written {} times", found.version));
+                violated("sessions", &format!("{key} was written {} times", stored.version));
             }
         }
     }

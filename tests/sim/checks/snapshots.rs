@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub struct Snapshots {
     /// The minimum total size of the entries between two snapshots, in bytes.
-    after: u64,
+    min_bytes_apart: u64,
     /// The size of each learned entry, in bytes.
     entries: BTreeMap<Slot, u64>,
     /// For each slot, the digest of the first snapshot file and the node that wrote it.
@@ -25,39 +25,40 @@ pub struct Snapshots {
 pub const SLOT_BYTES: u64 = 64;
 
 impl Snapshots {
-    /// Creates the check for a cluster whose snapshots are at least `after` bytes of entries apart.
-    pub fn new(after: u64) -> Snapshots {
-        Snapshots { after, ..Snapshots::default() }
+    /// Creates the check for snapshots that are at least `min_bytes_apart` bytes of entries apart.
+    pub fn new(min_bytes_apart: u64) -> Snapshots {
+        Snapshots { min_bytes_apart, ..Snapshots::default() }
     }
 
     /// Records the size of a learned entry.
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+    pub fn record_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let command = match &entry.payload {
             Payload::Command(command) => command.len() as u64,
             // This special entry forces a snapshot.
-            Payload::TruncationPoint(Slot(1)) => self.after,
+            Payload::TruncationPoint(Slot(1)) => self.min_bytes_apart,
             _ => 0,
         };
         self.entries.insert(slot, SLOT_BYTES + command);
     }
 
     /// Checks a snapshot file that a learner wrote.
-    pub fn taken(&mut self, machine: Machine, slot: Slot, file: &[u8]) {
+    pub fn check_file(&mut self, machine: Machine, slot: Slot, file: &[u8]) {
         let file = digest(&file);
         let (known, first) = *self.taken.entry(slot).or_insert((file, machine));
         if known != file {
-            violated("snapshots", &format!("{machine} and {first} differ in that of slot {slot}"));
+            let message = format!("{machine} and {first} have different snapshots of slot {slot}");
+            violated("snapshots", &message);
         }
         let before = self.taken.range(..slot).next_back().map(|(before, _)| (*before, slot));
         let after = self.taken.range(slot.next()..).next().map(|(after, _)| (slot, *after));
         for (first, second) in [before, after].into_iter().flatten() {
             let between: u64 = self.entries.range(first.next()..=second).map(|(_, b)| b).sum();
-            if between < self.after {
-                let what = format!(
-                    "{machine} took one at slot {slot}; there are some at {first} and {second}, \
-                     {between} bytes apart"
+            if between < self.min_bytes_apart {
+                let message = format!(
+                    "{machine} took a snapshot at slot {slot}, and those at {first} and {second} \
+                     are only {between} bytes apart"
                 );
-                violated("snapshots", &what);
+                violated("snapshots", &message);
             }
         }
     }

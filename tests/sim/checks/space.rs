@@ -29,13 +29,13 @@ pub struct Space {
     revision: u64,
     request_ids: u64,
     /// The learned slots after `slot` that are not void.
-    counting: VecDeque<Slot>,
+    unapplied: VecDeque<Slot>,
 }
 
 impl Space {
     /// Records a learned entry that is not void.
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
-        self.counting.push_back(slot);
+    pub fn record_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+        self.unapplied.push_back(slot);
         if let Payload::Command(command) = &entry.payload
             && let Ok(Upkeep::HistoryLimit(limit)) = decode_upkeep(command)
         {
@@ -44,15 +44,18 @@ impl Space {
         }
     }
 
-    pub fn applied(&mut self, store: &Store<MemoryEngine>) {
+    /// Checks a store, if it has applied more slots than any store before it.
+    pub fn check_store(&mut self, store: &Store<MemoryEngine>) {
         let (slot, request_ids) = (store.applied(), store.request_ids().0);
         if slot <= self.slot {
             return;
         }
-        let counting = self.counting.drain(..self.counting.partition_point(|it| *it <= slot)).len();
-        if store.revision() > self.revision + counting as u64 {
+        // Each entry that is not void may account for one revision with a put.
+        let applied = self.unapplied.partition_point(|pending| *pending <= slot);
+        self.unapplied.drain(..applied);
+        if store.revision() > self.revision + applied as u64 {
             let puts = store.changes_after(self.revision).filter(|change| change.item.is_some());
-            if puts.map(|change| change.revision).collect::<BTreeSet<_>>().len() > counting {
+            if puts.map(|change| change.revision).collect::<BTreeSet<_>>().len() > applied {
                 violated("space", &format!("a void entry before slot {slot} has written a key"));
             }
         }
@@ -60,7 +63,7 @@ impl Space {
         if request_ids < self.request_ids.min(REQUEST_IDS_MAX)
             && store.time().0 < REQUEST_ID_KEPT_MIN
         {
-            violated("space", &format!("slot {slot} drops request ids that are young"));
+            violated("space", &format!("slot {slot} drops request ids too early"));
         }
         if let Some((_, limit)) = self.history_limit.filter(|(since, _)| *since < slot)
             && store.history_memory() > limit

@@ -26,13 +26,13 @@ pub struct Time {
     /// Real time, in microseconds.
     now: u64,
     /// When each stamped entry was first seen in a slot.
-    made: HashMap<(Slot, EntryDigest), u64>,
-    latest: Option<Leadership>,
+    first_seen: HashMap<(Slot, EntryDigest), u64>,
+    newest_leader: Option<Leadership>,
     /// The replicated time after each slot, starting with slot 1.
     pub times: Vec<ClusterTime>,
-    /// The minimum so far of a timestamp minus the fastest clock's time, and the slot of that
-    /// timestamp.
-    least_ahead: Option<(i128, Slot)>,
+    /// The smallest lead so far, and its slot. A timestamp's *lead* is its value minus the time of
+    /// the fastest clock. If the lead grows, replicated time has run faster than that clock.
+    min_lead: Option<(i128, Slot)>,
     /// The number of void entries that have a mark.
     pub void: u64,
 }
@@ -40,8 +40,8 @@ pub struct Time {
 impl Time {
     /// Creates the check for clocks that drift by at most `drift_per_mille` parts per thousand.
     pub fn new(drift_per_mille: u64) -> Time {
-        let (rate, made, times) = (1_000 + drift_per_mille, HashMap::new(), Vec::new());
-        Time { rate, now: 0, made, latest: None, times, least_ahead: None, void: 0 }
+        let (rate, first_seen, times) = (1_000 + drift_per_mille, HashMap::new(), Vec::new());
+        Time { rate, now: 0, first_seen, newest_leader: None, times, min_lead: None, void: 0 }
     }
 
     pub fn set_real_time(&mut self, micros: u64) {
@@ -49,56 +49,60 @@ impl Time {
     }
 
     /// Records when an entry was first seen in a proposal or a vote.
-    pub fn proposed(&mut self, slot: Slot, digest: EntryDigest) {
+    pub fn record_proposal(&mut self, slot: Slot, digest: EntryDigest) {
         if slot.0 > self.times.len() as u64 {
-            self.made.entry((slot, digest)).or_insert(self.now);
+            self.first_seen.entry((slot, digest)).or_insert(self.now);
         }
     }
 
     /// Returns whether an entry with a mark has been chosen, which implies cluster version 4 or
     /// later.
-    pub fn has_marks(&self) -> bool {
-        self.latest.is_some()
+    pub fn has_leader_marks(&self) -> bool {
+        self.newest_leader.is_some()
     }
 
     /// Checks a learned entry. Returns true if no node had learned it before and it is not void.
-    pub fn learned(&mut self, slot: Slot, digest: EntryDigest, entry: &Entry<Bytes>) -> bool {
+    pub fn check_learned(&mut self, slot: Slot, digest: EntryDigest, entry: &Entry<Bytes>) -> bool {
         if slot.0 != self.times.len() as u64 + 1 {
             return false;
         }
-        let made = self.made.remove(&(slot, digest));
+        let first_seen = self.first_seen.remove(&(slot, digest));
         let before = self.times.last().copied().unwrap_or_default();
         let leadership = match &entry.payload {
             Payload::Command(command) => split_mark(command).0.map(|mark| mark.leadership),
             _ => None,
         };
-        let is_void = leadership < self.latest;
+        let is_void = leadership < self.newest_leader;
         self.void += u64::from(is_void && leadership.is_some());
-        self.latest = self.latest.max(leadership);
+        self.newest_leader = self.newest_leader.max(leadership);
         self.times.push(if is_void { before } else { before.max(entry.stamp) });
         // Entries without marks are not checked, because an old leader's timestamp may then
         // reappear at any time.
         if is_void || leadership.is_none() || entry.stamp <= before {
             return !is_void;
         }
-        let made = made.expect("what is chosen was proposed");
-        let ahead = i128::from(entry.stamp.0) - i128::from(made * self.rate);
-        match self.least_ahead {
-            Some((least, since)) if ahead > least + ROUNDING_NANOS => {
-                let what = format!("from slot {since} to {slot} it gains {} ns", ahead - least);
-                violated("time", &what);
+        let first_seen = first_seen.expect("a chosen entry was proposed");
+        let lead = i128::from(entry.stamp.0) - i128::from(first_seen * self.rate);
+        match self.min_lead {
+            Some((min_lead, since)) if lead > min_lead + ROUNDING_NANOS => {
+                let message = format!(
+                    "from slot {since} to {slot} replicated time gains {} ns",
+                    lead - min_lead
+                );
+                violated("time", &message);
             }
-            Some((least, _)) if least <= ahead => {}
-            _ => self.least_ahead = Some((ahead, slot)),
+            Some((min_lead, _)) if min_lead <= lead => {}
+            _ => self.min_lead = Some((lead, slot)),
         }
         true
     }
 
     /// Checks a store's replicated time after it has applied `slot`.
-    pub fn applied(&self, machine: Machine, slot: Slot, time: ClusterTime) {
-        let due = slot.0.checked_sub(1).and_then(|at| self.times.get(at as usize));
-        if due.is_some_and(|due| *due != time) {
-            violated("time", &format!("{machine} has {time:?} at slot {slot}, and not {due:?}"));
+    pub fn check_store(&self, machine: Machine, slot: Slot, time: ClusterTime) {
+        let expected = slot.0.checked_sub(1).and_then(|index| self.times.get(index as usize));
+        if expected.is_some_and(|expected| *expected != time) {
+            let message = format!("{machine} has {time:?} at slot {slot} instead of {expected:?}");
+            violated("time", &message);
         }
     }
 }

@@ -20,7 +20,7 @@ use std::collections::{BTreeSet, HashSet};
 pub struct Validity {
     /// The digests of the requested operations. Digests save memory, because many large values are
     /// rejected and never stored.
-    asked: HashSet<u64>,
+    requested: HashSet<u64>,
     /// Slots that opened a session, as learned by any node.
     sessions: BTreeSet<Slot>,
     /// The last slot that was checked. Each slot is checked once, because `agreement.rs` ensures
@@ -45,17 +45,17 @@ impl Validity {
     }
 
     /// Records an operation that a client has requested.
-    pub fn asked(&mut self, operation: &Operation) {
-        self.asked.insert(fingerprint(operation));
+    pub fn record_operation(&mut self, operation: &Operation) {
+        self.requested.insert(fingerprint(operation));
     }
 
-    /// Like `asked`, but takes a `Request`.
-    pub fn requested(&mut self, request: &Request) {
-        self.asked(&Operation::Request(request.clone()));
+    /// Like `record_operation`, but takes a `Request`.
+    pub fn record_request(&mut self, request: &Request) {
+        self.record_operation(&Operation::Request(request.clone()));
     }
 
     /// Checks that a learned entry is internal or was requested.
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+    pub fn check_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         if slot <= self.checked {
             return;
         }
@@ -79,9 +79,10 @@ impl Validity {
         let made_by_node = matches!(command.operation, Operation::OpenSession { .. });
         if made_by_node {
             self.sessions.insert(slot);
-        } else if !self.asked.contains(&fingerprint(&command.operation)) {
-            let what = format!("slot {slot} holds {:?}; nobody asked that", command.operation);
-            violated("validity", &what);
+        } else if !self.requested.contains(&fingerprint(&command.operation)) {
+            let message =
+                format!("slot {slot} holds {:?}, which no client requested", command.operation);
+            violated("validity", &message);
         }
     }
 }

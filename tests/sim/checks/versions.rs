@@ -15,10 +15,10 @@ pub const BUDGETS: u16 = 5;
 
 /// The first two bytes (format and kind) of the entries that version 5 adds: a request with its
 /// client's scope, and the history limit.
-const ENTRIES: [[u8; 2]; 2] = [[1, 10], [2, 8]];
+const VERSION_5_KINDS: [[u8; 2]; 2] = [[1, 10], [2, 8]];
 
 /// The first two bytes of a request to raise the cluster version.
-const RAISE: [u8; 2] = [1, 4];
+const RAISE_KIND: [u8; 2] = [1, 4];
 
 /// The slots of the first raise to version 5 and of the first entry that needs version 5.
 #[derive(Default)]
@@ -29,15 +29,15 @@ pub struct Versions {
 
 impl Versions {
     /// Checks a learned entry. Relies on slots being first learned in order.
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+    pub fn check_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let Payload::Command(bytes) = &entry.payload else { return };
         let Some(kind) = split_mark(bytes).1.first_chunk() else { return };
-        if *kind == RAISE
+        if *kind == RAISE_KIND
             && decode_command(bytes)
-                .is_ok_and(|it| it.operation == Operation::RaiseVersion { to: BUDGETS })
+                .is_ok_and(|command| command.operation == Operation::RaiseVersion { to: BUDGETS })
         {
             self.raised_in.get_or_insert(slot);
-        } else if ENTRIES.contains(kind) {
+        } else if VERSION_5_KINDS.contains(kind) {
             self.first_entry.get_or_insert(slot);
             if self.raised_in.is_none_or(|raised_in| slot < raised_in) {
                 violated("versions", &format!("slot {slot} holds {kind:?} before any raise to 5"));
@@ -46,10 +46,12 @@ impl Versions {
     }
 
     /// Checks a store's actual version after `slot`, because a chosen raise may have had no effect.
-    pub fn applied(&self, machine: Machine, slot: Slot, version: u16) {
-        if let Some(first) = self.first_entry.filter(|it| version < BUDGETS && slot.next() >= *it) {
-            let what = format!("slot {first} needs version 5, and {machine} is at {version}");
-            violated("versions", &what);
+    pub fn check_store(&self, machine: Machine, slot: Slot, version: u16) {
+        if let Some(first) =
+            self.first_entry.filter(|first| version < BUDGETS && slot.next() >= *first)
+        {
+            let message = format!("slot {first} needs version 5, and {machine} is at {version}");
+            violated("versions", &message);
         }
     }
 }

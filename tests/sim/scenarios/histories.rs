@@ -51,7 +51,7 @@ pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
         clashes: if is_cloned { world.clashes } else { 0 },
         false_clashes: if is_cloned { 0 } else { world.clashes },
         clones: u64::from(is_cloned),
-        at_newest_version: u64::from(checks.time.has_marks()),
+        at_newest_version: u64::from(checks.time.has_leader_marks()),
         void: checks.time.void,
         joined: world.joined_voters(),
         deepest: checks.queues.deepest(),

@@ -71,7 +71,7 @@ impl World {
                     self.check_log_recovery(learner);
                 }
                 // The other tests need a store at the target version, which must be at least 4.
-                _ if !has_store || !self.checks.time.has_marks() => {}
+                _ if !has_store || !self.checks.time.has_leader_marks() => {}
                 FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),
                 FinalTest::ExpensiveUser => {
                     if self.check_large_lease(learner) {

@@ -228,7 +228,7 @@ impl World {
         let cluster = ClusterId(u128::from(self.seed));
         let genesis = Genesis { cluster, configuration, window: self.params.window };
         self.genesis = Some(genesis.clone());
-        self.checks.members.begin(&genesis);
+        self.checks.members.record_genesis(&genesis);
         let clones = self.params.cloned_node.map(|id| (NodeId(id + CLONE_OFFSET), NodeId(id)));
         let machines: Vec<(Machine, NodeId)> =
             all_nodes.keys().map(|id| (*id, *id)).chain(clones).collect();
@@ -240,7 +240,7 @@ impl World {
             let mut node = SimNode::new(id, generation, disk, &self.params);
             let record = Record::Genesis { genesis: genesis.clone(), generation };
             node.initialize(record.clone());
-            self.checks.appended(machine, vec![record]);
+            self.checks.on_appended(machine, vec![record]);
             self.nodes.insert(machine, node);
             let drift = self.params.drift_per_mille;
             self.clock_rates.insert(machine, 1_000 - drift + self.random.below(2 * drift + 1));

@@ -44,7 +44,7 @@ impl World {
             has_lanes: self.params.bytes_per_second.is_some(),
             turn_work_max: self.params.speed.turn_work_max,
         };
-        self.conduct.judge(machine, observed, &self.checks);
+        self.conduct.check_step(machine, observed, &self.checks);
     }
 
     /// Reports a process's latest step to the checks: the records that it appended, the state of
@@ -59,27 +59,32 @@ impl World {
                 violated("durability", &format!("{machine} writes to its log after a wipe"));
             }
             self.check_truncation(machine, &records);
-            self.checks.appended(machine, records);
+            self.checks.on_appended(machine, records);
         }
         let Some(driver) = &self.nodes[&machine].driver else { return };
         if let Some(store) = driver.store() {
             let learned =
                 driver.replica().map_or(store.applied(), |replica| replica.status().chosen);
-            self.checks.copies.applied(machine, store.applied(), learned, store.cluster_version());
-            self.checks.versions.applied(machine, store.applied(), store.cluster_version());
+            self.checks.copies.record_applied(
+                machine,
+                store.applied(),
+                learned,
+                store.cluster_version(),
+            );
+            self.checks.versions.check_store(machine, store.applied(), store.cluster_version());
             self.stats.history_bytes_max = self.stats.history_bytes_max.max(store.history_memory());
-            self.checks.space.applied(store);
-            self.checks.digests.applied(machine, store.applied(), store.digest());
-            self.checks.time.applied(machine, store.applied(), store.time());
-            self.checks.coordination.borrow_mut().applied(store, self.now_micros);
+            self.checks.space.check_store(store);
+            self.checks.digests.check_store(machine, store.applied(), store.digest());
+            self.checks.time.check_store(machine, store.applied(), store.time());
+            self.checks.coordination.borrow_mut().observe_store(store, self.now_micros);
         }
         if self.stats.events.is_multiple_of(QUEUE_CHECK_EVERY) {
             for depth in driver.depths() {
-                self.checks.queues.depth(machine, depth);
+                self.checks.queues.check_length(machine, depth);
             }
         }
         for note in notes {
-            self.checks.noted(machine, process_id, &note);
+            self.checks.on_protocol_event(machine, process_id, &note);
             if self.params.has_concurrent_changes && matches!(note, Note::Leading(_)) {
                 self.maybe_schedule_change(machine);
             }
@@ -110,7 +115,7 @@ impl World {
         if let Some(replica) = node.replica().filter(|_| is_voter) {
             let status = replica.status();
             if !status.fenced {
-                self.checks.promised(machine, status.promised);
+                self.checks.check_reported_promise(machine, status.promised);
             }
         }
     }

@@ -37,7 +37,7 @@ impl World {
     pub fn heal(&mut self) {
         self.trace("everything is healed");
         self.faults_enabled = false;
-        self.checks.elections.healed();
+        self.checks.elections.on_faults_healed();
         self.remove_clone();
         for (link, buffered) in self.network.heal() {
             buffered.into_iter().for_each(|message| self.schedule_delivery(link, message, 1_000));
@@ -61,7 +61,7 @@ impl World {
             self.nodes.remove(&machine);
             // The clone's disk is lost too, and may have held the only copy of truncated entries.
             let mut learners = self.checks.members.newest().1.learners();
-            if !learners.any(|id| self.checks.copies.holds_all(id)) {
+            if !learners.any(|id| self.checks.copies.has_all_dropped_entries(id)) {
                 self.damage.record_damage(machine);
             }
         }
@@ -79,7 +79,7 @@ impl World {
         }
         let bound = LIVENESS_BOUND + self.slowest_sync() * SYNCS_UNTIL_SERVED;
         self.wait_for_service(bound);
-        self.stats.campaigns_after_healing.push(self.checks.elections.settled());
+        self.stats.campaigns_after_healing.push(self.checks.elections.check_since_healing());
         self.clients.stop_all();
         self.wait_for_watches_and_leases(bound);
         self.wait_for_equal_logs();
@@ -112,7 +112,8 @@ impl World {
         // A newly promoted learner may have no store yet, and no peer that can send it a snapshot.
         let has_store = |id: Machine| !may_have_changed || self.nodes[&id].store().is_some();
         let mut learners = self.checks.members.newest().1.learners().filter(is_undamaged);
-        let has_data = learners.any(|id| self.checks.copies.holds_all(id) && has_store(id));
+        let has_data =
+            learners.any(|id| self.checks.copies.has_all_dropped_entries(id) && has_store(id));
         let is_excessive = !has_data || !self.checks.members.last_two().all(can_work);
         *self.stats.faults.entry("excess damage").or_default() += u64::from(is_excessive);
         is_excessive
@@ -207,7 +208,7 @@ impl World {
         let views: Vec<_> =
             learners.filter_map(|(_, node)| node.driver.as_ref()?.views().load_full()).collect();
         self.check_log_sizes();
-        self.checks.complete(views.iter().map(AsRef::as_ref), requires_all_writes);
+        self.checks.run_final_checks(views.iter().map(AsRef::as_ref), requires_all_writes);
     }
 
     /// Allows time for two more snapshot transfers per node after the writes have stopped. The

@@ -93,7 +93,7 @@ impl World {
         request_id: Option<String>,
         timeout: Duration,
     ) -> Pending<Outcome> {
-        self.checks.validity.asked(&operation);
+        self.checks.validity.record_operation(&operation);
         let (pending, reply) = Pending::new();
         let (caller, deadline) = (caller("client"), self.deadline_in(to, timeout));
         let write = Write { caller, operation, request_id, deadline, reply };
@@ -133,7 +133,7 @@ impl World {
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
         let transfers = Duration::from_micros(transfer * TIMEOUT_TRANSFERS);
         // `has_marks` shows that the cluster has reached version 4.
-        let has_deadlines = self.checks.time.has_marks();
+        let has_deadlines = self.checks.time.has_leader_marks();
         let syncs = if has_deadlines { TIMEOUT_SYNCS } else { TIMEOUT_SYNCS_WITHOUT_DEADLINES };
         BASE_TIMEOUT + self.slowest_sync() * syncs + transfers
     }
@@ -167,7 +167,7 @@ impl World {
         request_id: Option<String>,
         deadline: Duration,
     ) -> Pending<CallResult> {
-        self.checks.validity.requested(&request);
+        self.checks.validity.record_request(&request);
         let (pending, reply) = Pending::new();
         let event = Event::Request(Asked { caller, request, request_id, deadline, reply });
         self.deliver_event(to, event);

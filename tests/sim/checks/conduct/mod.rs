@@ -32,11 +32,13 @@ use std::time::Duration;
 
 /// An input to a process, reduced to the details that the checks need.
 pub enum Input {
+    /// A protocol message that needs no durable record, unlike a promise or a vote.
     Statement(NodeId, Statement<Bytes>),
     /// A promise, a vote, or a message with log entries. Only the sender matters.
-    Heard(NodeId),
+    OtherPeerMessage(NodeId),
     Snapshots(NodeId, SnapshotMessage),
     SnapshotTaken(Slot),
+    /// A peer's report of the highest promise and vote that it has seen from this node.
     RollbackCheck(NodeId, HighestPledge),
     Link {
         peer: NodeId,
@@ -46,22 +48,22 @@ pub enum Input {
         deadline: Duration,
     },
     Tick,
-    EndOfTurn,
+    EndOfIteration,
     Other,
 }
 
 impl Input {
     pub fn of(event: &Event) -> Input {
         match event {
-            Event::Peer(from, Message::Statement(said))
-                if !matches!(said, Statement::Accept { .. } | Statement::Fetched { .. }) =>
+            Event::Peer(from, Message::Statement(statement))
+                if !matches!(statement, Statement::Accept { .. } | Statement::Fetched { .. }) =>
             {
-                Input::Statement(*from, said.clone())
+                Input::Statement(*from, statement.clone())
             }
-            Event::Peer(from, _) => Input::Heard(*from),
+            Event::Peer(from, _) => Input::OtherPeerMessage(*from),
             Event::SnapshotMessage(from, message) => Input::Snapshots(*from, message.clone()),
             Event::Snapshot(SnapshotEvent::Taken { slot, .. }) => Input::SnapshotTaken(*slot),
-            Event::RollbackCheck(from, seen) => Input::RollbackCheck(*from, *seen),
+            Event::RollbackCheck(from, pledge) => Input::RollbackCheck(*from, *pledge),
             Event::LinkUp(peer) => Input::Link { peer: *peer, is_up: true },
             Event::LinkDown { peer, .. } => Input::Link { peer: *peer, is_up: false },
             Event::Read(read) => Input::Read { deadline: read.deadline },
@@ -84,6 +86,7 @@ pub struct Observed<'a> {
     pub is_intact: bool,
     /// Whether the node can observe byte-level progress on its connections.
     pub has_lanes: bool,
+    /// The limit on the units of work in one event loop iteration.
     pub turn_work_max: Option<u64>,
 }
 
@@ -93,12 +96,12 @@ struct State {
     status: Status,
     applied: Slot,
     /// Whether the process knows of a chosen configuration that has not taken effect yet.
-    awaits_members: bool,
+    has_pending_configuration: bool,
 }
 
 /// A step, with the context that the checks need.
 struct Step<'a> {
-    seen: Observed<'a>,
+    observed: Observed<'a>,
     replica: &'a Replica<Bytes>,
     before: State,
     after: State,
@@ -108,24 +111,27 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
+    /// Returns the statements sent in this step, each with its recipients.
     fn statements(&self) -> impl Iterator<Item = (&[NodeId], &Statement<Bytes>)> {
-        self.seen.sent.iter().filter_map(|(to, message)| match message {
-            PeerMessage::Paxos(Message::Statement(said)) => Some((&to[..], said)),
+        self.observed.sent.iter().filter_map(|(to, message)| match message {
+            PeerMessage::Paxos(Message::Statement(statement)) => Some((&to[..], statement)),
             _ => None,
         })
     }
 
     /// Returns whether the process is the leader, with the same ballot, before and after the step.
-    fn leads_on(&self) -> bool {
+    fn stays_leader(&self) -> bool {
         self.before.status.leading.is_some()
             && self.before.status.leading == self.after.status.leading
     }
 
-    fn breaks(&self, what: &str) -> ! {
-        violated("conduct", &format!("{} {what}", self.seen.id))
+    /// Fails the simulation. `message` continues a sentence that starts with the node's id.
+    fn fail(&self, message: &str) -> ! {
+        violated("conduct", &format!("{} {message}", self.observed.id))
     }
 }
 
+/// The state that these checks keep for one process.
 #[derive(Default)]
 struct Process {
     state: Option<State>,
@@ -141,28 +147,32 @@ struct Process {
 #[derive(Default)]
 pub struct Conduct {
     processes: BTreeMap<Machine, Process>,
-    floors: reads::Floors,
+    min_read_indexes: reads::MinReadIndexes,
 }
 
 impl Conduct {
-    pub fn started(&mut self, machine: Machine) {
+    pub fn on_start(&mut self, machine: Machine) {
         self.processes.remove(&machine);
     }
 
     /// Checks one step. Must be called before the step is reported to `checks`.
-    pub fn judge(&mut self, machine: Machine, seen: Observed<'_>, checks: &Checks) {
-        let Some(replica) = seen.driver.replica() else { return };
-        let awaits_members = replica.governing().number != replica.configurations().newest().number;
-        let after =
-            State { status: replica.status(), applied: seen.driver.applied(), awaits_members };
+    pub fn check_step(&mut self, machine: Machine, observed: Observed<'_>, checks: &Checks) {
+        let Some(replica) = observed.driver.replica() else { return };
+        let has_pending_configuration =
+            replica.governing().number != replica.configurations().newest().number;
+        let after = State {
+            status: replica.status(),
+            applied: observed.driver.applied(),
+            has_pending_configuration,
+        };
         let process = self.processes.entry(machine).or_default();
-        process.ticks += u64::from(matches!(seen.input, Input::Tick));
+        process.ticks += u64::from(matches!(observed.input, Input::Tick));
         let before = process.state.replace(after).unwrap_or(after);
-        let step = &Step { seen, replica, before, after, ticks: process.ticks, checks };
-        process.campaigns.judge(step, process.proposals.first_noop());
-        process.proposals.judge(step);
-        process.reads.judge(step, &mut self.floors);
-        process.stores.judge(step);
-        process.traffic.judge(step);
+        let step = &Step { observed, replica, before, after, ticks: process.ticks, checks };
+        process.campaigns.check(step, process.proposals.first_noop());
+        process.proposals.check(step);
+        process.reads.check(step, &mut self.min_read_indexes);
+        process.stores.check(step);
+        process.traffic.check(step);
     }
 }

@@ -23,11 +23,12 @@ struct Term {
     /// The last slot for which the leader has sent an `Accept`.
     sent: Slot,
     /// Whether the leader may have proposed a batch without sending it to any peer.
-    has_gaps: bool,
+    may_have_unsent_batches: bool,
+    /// The slot of the no-op with which the leader began this ballot.
     first_noop: Option<Slot>,
     has_changed_members: bool,
     /// The difference between the leader's entry timestamps and its clock, in nanoseconds.
-    offset: Option<i128>,
+    clock_offset: Option<i128>,
     /// For each request, the last slot in which the leader proposed it.
     requests: HashMap<u64, Slot>,
 }
@@ -44,105 +45,115 @@ impl Proposals {
         self.term.first_noop
     }
 
-    pub(super) fn judge(&mut self, step: &Step<'_>) {
-        if let Input::Statement(_, Statement::Forward { commands, hops }) = step.seen.input {
+    pub(super) fn check(&mut self, step: &Step<'_>) {
+        if let Input::Statement(_, Statement::Forward { commands, hops }) = step.observed.input {
             for command in commands {
                 let Some(request) = command.request() else { continue };
                 // Ignore the deadline of a relayed request. It may have originated at this node,
                 // which then holds other copies of it.
-                let left = command.clone().take_ticks_left().filter(|_| *hops == 0);
+                let ticks_left = command.clone().take_ticks_left().filter(|_| *hops == 0);
                 let last = self.deadlines.entry(request).or_default();
-                *last = left.map_or(u64::MAX, |left| step.ticks + left).max(*last);
+                *last = ticks_left.map_or(u64::MAX, |left| step.ticks + left).max(*last);
             }
         }
-        let Some(own) = step.after.status.leading else { return };
-        if !step.leads_on() {
+        let Some(own_ballot) = step.after.status.leading else { return };
+        if !step.stays_leader() {
             self.term = Term::default();
         }
         // If the leader alone is a quorum, a retransmission may be the first time that a batch is
         // sent.
-        self.term.has_gaps |= step.replica.governing().quorums().phase2() == 1;
-        let may_be_old = self.term.has_gaps && matches!(step.seen.input, Input::Tick);
-        for (_, said) in step.statements() {
-            if let Statement::Accept { ballot, first, entries, chosen, .. } = said
-                && *ballot == own
+        self.term.may_have_unsent_batches |= step.replica.governing().quorums().phase2() == 1;
+        let may_be_retransmission =
+            self.term.may_have_unsent_batches && matches!(step.observed.input, Input::Tick);
+        for (_, statement) in step.statements() {
+            if let Statement::Accept { ballot, first, entries, chosen, .. } = statement
+                && *ballot == own_ballot
                 && *first > self.term.sent
             {
                 for (slot, entry) in (first.0..).map(Slot).zip(entries) {
                     self.term.sent = slot;
-                    if !may_be_old {
-                        self.judge_entry(step, own, (slot, entry), *chosen);
+                    if !may_be_retransmission {
+                        self.check_entry(step, own_ballot, (slot, entry), *chosen);
                     }
                 }
             }
         }
     }
 
-    fn judge_entry(
+    /// Checks an entry that is sent for the first time. `chosen` is the leader's chosen slot.
+    fn check_entry(
         &mut self,
         step: &Step<'_>,
-        own: Ballot,
+        own_ballot: Ballot,
         (slot, entry): (Slot, &Entry<Bytes>),
         chosen: Slot,
     ) {
         let term = &mut self.term;
         let bytes = match &entry.payload {
             Payload::Command(bytes) => bytes,
-            Payload::Configuration(next) => return term.judge_change(step, next, chosen),
+            Payload::Configuration(next) => {
+                return term.check_membership_change(step, next, chosen);
+            }
             Payload::Noop | Payload::TruncationPoint(_) => return,
         };
         let (mark, command) = split_mark(bytes);
-        let number = bytes.request();
-        let request = number.map_or_else(|| digest(&command), |number| digest(&number));
-        let Some(mark) = mark.filter(|mark| mark.leadership.ballot == own) else { return };
+        let request_id = bytes.request();
+        let request = request_id.map_or_else(|| digest(&command), |request_id| digest(&request_id));
+        let Some(mark) = mark.filter(|mark| mark.leadership.ballot == own_ballot) else { return };
         if command.is_empty() && mark.applied == Slot(0) {
             term.first_noop.get_or_insert(slot);
             return;
         }
         if Some(mark.applied) < term.first_noop {
-            step.breaks(&format!("stamps slot {slot} before it has applied its first no-op"));
+            step.fail(&format!("proposes slot {slot} before applying its first no-op"));
         }
-        let offset = i128::from(entry.stamp.0) - step.seen.driver.now().as_nanos().cast_signed();
-        if term.offset.replace(offset).is_some_and(|before| before != offset) {
-            step.breaks(&format!("stamps slot {slot} out of step with its clock"));
+        let clock_offset =
+            i128::from(entry.stamp.0) - step.observed.driver.now().as_nanos().cast_signed();
+        if term.clock_offset.replace(clock_offset).is_some_and(|before| before != clock_offset) {
+            step.fail(&format!("gives slot {slot} a timestamp that does not follow its clock"));
         }
+        // The remaining rules only apply to commands that belong to a session.
         if command.first() != Some(&SESSION_LAYOUT) {
             return;
         }
         if mark.applied < step.before.status.chosen {
-            step.breaks(&format!("stamps slot {slot} while chosen slots wait for its store"));
+            step.fail(&format!("proposes slot {slot} before applying all chosen slots"));
         }
-        if step.before.awaits_members && step.leads_on() {
-            step.breaks(&format!("puts a command in slot {slot}, behind a change of the members"));
+        if step.before.has_pending_configuration && step.stays_leader() {
+            step.fail(&format!("proposes a command in slot {slot} during a membership change"));
         }
         let is_in_flight = term.requests.insert(request, slot) > Some(chosen);
-        if is_in_flight && !term.has_gaps {
-            step.breaks(&format!("proposes in slot {slot} a request that is in flight"));
+        if is_in_flight && !term.may_have_unsent_batches {
+            step.fail(&format!("proposes in slot {slot} a request that is in flight"));
         }
-        if number.and_then(|it| self.deadlines.get(&it)).is_some_and(|last| *last < step.ticks) {
-            step.breaks(&format!("proposes in slot {slot} a request whose client has given up"));
+        if request_id.and_then(|id| self.deadlines.get(&id)).is_some_and(|last| *last < step.ticks)
+        {
+            step.fail(&format!("proposes in slot {slot} a request whose client has given up"));
         }
     }
 }
 
 impl Term {
-    fn judge_change(&mut self, step: &Step<'_>, next: &Configuration, chosen: Slot) {
+    fn check_membership_change(&mut self, step: &Step<'_>, next: &Configuration, chosen: Slot) {
         let Some(first_noop) = self.first_noop else { return };
         if chosen < first_noop {
-            step.breaks("changes the members before its first no-op is chosen");
+            step.fail("changes the members before its first no-op is chosen");
         }
         if std::mem::replace(&mut self.has_changed_members, true) {
-            step.breaks("changes the members twice under one ballot");
+            step.fail("changes the members twice under one ballot");
         }
-        let found_in = |members: &Configuration| {
-            let is_found = |id: &NodeId| {
-                members.member(*id).is_some_and(|it| is_correct_address(&it.name, &it.address))
+        // Counts the acceptors of `next` that have their correct address in `members`.
+        let count_reachable = |members: &Configuration| {
+            let is_reachable = |id: &NodeId| {
+                members
+                    .member(*id)
+                    .is_some_and(|member| is_correct_address(&member.name, &member.address))
             };
-            next.acceptors().filter(is_found).count()
+            next.acceptors().filter(is_reachable).count()
         };
-        let needed = found_in(step.replica.governing()).min(next.quorums().campaign());
-        if found_in(next) < needed && next.participants().count() > 1 {
-            step.breaks("proposes an address with which no quorum can be reached");
+        let needed = count_reachable(step.replica.governing()).min(next.quorums().campaign());
+        if count_reachable(next) < needed && next.participants().count() > 1 {
+            step.fail("proposes an address with which no quorum can be reached");
         }
     }
 }

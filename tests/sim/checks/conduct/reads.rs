@@ -10,19 +10,19 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 /// This bit is set in the `round` of a `HeartbeatAck` that serves as a read index request.
-pub(super) const QUESTION: u64 = 1 << 63;
+pub(super) const READ_REQUEST_BIT: u64 = 1 << 63;
 
 /// The deadline for repeating a request, in election timeouts. A correct node repeats it after two.
-const ASKED_WITHIN_ELECTIONS: u32 = 3;
+const RETRY_WITHIN_ELECTIONS: u32 = 3;
 
 /// Identifies a read index request by the reading node and its token.
-type Question = (NodeId, u64);
+type RequestId = (NodeId, u64);
 
 /// For each read index request, the highest slot that was chosen when the request was first sent.
-pub(super) type Floors = HashMap<Question, Slot>;
+pub(super) type MinReadIndexes = HashMap<RequestId, Slot>;
 
-struct Waiting {
-    asked: Duration,
+struct WaitingRead {
+    requested_at: Duration,
     deadline: Duration,
     /// The lowest read index received for this read.
     index: Slot,
@@ -31,87 +31,98 @@ struct Waiting {
 #[derive(Default)]
 pub(super) struct Reads {
     /// The deadline of a read that arrived in the current event loop iteration.
-    arrived: Option<Duration>,
-    waiting: BTreeMap<u64, Waiting>,
-    /// The number of heartbeat rounds that the node has started. `came` holds this number at the
-    /// first arrival of each request.
+    new_read_deadline: Option<Duration>,
+    waiting: BTreeMap<u64, WaitingRead>,
+    /// The number of heartbeat rounds that the node has started.
     rounds: u64,
-    came: HashMap<Question, u64>,
+    /// The value of `rounds` when each request first arrived.
+    rounds_at_arrival: HashMap<RequestId, u64>,
 }
 
-fn question(from: NodeId, said: &Statement<Bytes>) -> Option<Question> {
-    match *said {
+/// Returns the id of the read index request in `statement`, if it contains one.
+fn request_id(from: NodeId, statement: &Statement<Bytes>) -> Option<RequestId> {
+    match *statement {
         Statement::ReadIndexRequest { origin, token, .. } => Some((origin, token)),
-        Statement::HeartbeatAck { round, .. } if round >= QUESTION => {
-            Some((from, round - QUESTION))
+        Statement::HeartbeatAck { round, .. } if round >= READ_REQUEST_BIT => {
+            Some((from, round - READ_REQUEST_BIT))
         }
         _ => None,
     }
 }
 
 impl Reads {
-    pub(super) fn judge(&mut self, step: &Step<'_>, floors: &mut Floors) {
-        match step.seen.input {
-            Input::Read { deadline } => self.arrived = Some(*deadline),
+    pub(super) fn check(&mut self, step: &Step<'_>, min_indexes: &mut MinReadIndexes) {
+        match step.observed.input {
+            Input::Read { deadline } => self.new_read_deadline = Some(*deadline),
             // Any message sent in this step is only relayed, so it is not checked.
             Input::Statement(_, Statement::ReadIndex { token, index, .. }) => {
-                self.waiting.entry(*token).and_modify(|it| it.index = it.index.min(*index));
+                self.waiting.entry(*token).and_modify(|read| read.index = read.index.min(*index));
                 return;
             }
-            Input::Statement(from, said) => {
-                if let Some(question) = question(*from, said) {
-                    self.came.entry(question).or_insert(self.rounds);
+            Input::Statement(from, statement) => {
+                if let Some(request) = request_id(*from, statement) {
+                    self.rounds_at_arrival.entry(request).or_insert(self.rounds);
                 }
             }
             _ => {}
         }
-        let mut new = Vec::new();
-        for (_, said) in step.statements() {
-            self.rounds += u64::from(matches!(said, Statement::Heartbeat { .. }));
-            if let Statement::ReadIndex { origin, token, index } = *said {
-                self.judge_answer(step, (origin, token));
-                if let Some(floor) = floors.get(&(origin, token)).filter(|floor| index < **floor) {
-                    step.breaks(&format!(
-                        "gives read index {index}, and {floor} was chosen before"
+        let mut new_tokens = Vec::new();
+        for (_, statement) in step.statements() {
+            self.rounds += u64::from(matches!(statement, Statement::Heartbeat { .. }));
+            if let Statement::ReadIndex { origin, token, index } = *statement {
+                self.check_leadership_confirmed(step, (origin, token));
+                if let Some(min_index) =
+                    min_indexes.get(&(origin, token)).filter(|min_index| index < **min_index)
+                {
+                    step.fail(&format!(
+                        "returns read index {index}, but {min_index} was already chosen"
                     ));
                 }
-            } else if let Some(question @ (_, token)) = question(step.seen.id, said) {
-                self.waiting.entry(token).and_modify(|it| it.asked = step.seen.driver.now());
-                floors.entry(question).or_insert_with(|| {
-                    new.push(token);
+            } else if let Some(request @ (_, token)) = request_id(step.observed.id, statement) {
+                self.waiting
+                    .entry(token)
+                    .and_modify(|read| read.requested_at = step.observed.driver.now());
+                min_indexes.entry(request).or_insert_with(|| {
+                    new_tokens.push(token);
                     step.checks.chosen.highest()
                 });
             }
         }
-        self.judge_waiting(step, &new);
+        self.check_retries(step, &new_tokens);
     }
 
-    fn judge_answer(&self, step: &Step<'_>, answered: Question) {
-        if step.before.awaits_members && step.leads_on() {
-            step.breaks("confirms a read while the members change");
+    /// Checks that a leader confirmed its leadership before it responded to `request`.
+    fn check_leadership_confirmed(&self, step: &Step<'_>, request: RequestId) {
+        if step.before.has_pending_configuration && step.stays_leader() {
+            step.fail("confirms a read while the members change");
         }
-        let mut witnesses = 1;
-        if let Input::Statement(from, said @ Statement::HeartbeatAck { promised, .. }) =
-            step.seen.input
-            && question(*from, said) == Some(answered)
+        // The leader counts itself, and the reader if the request came with a heartbeat response.
+        let mut confirmations = 1;
+        if let Input::Statement(from, statement @ Statement::HeartbeatAck { promised, .. }) =
+            step.observed.input
+            && request_id(*from, statement) == Some(request)
         {
-            witnesses += usize::from(Some(*promised) <= step.before.status.leading);
+            confirmations += usize::from(Some(*promised) <= step.before.status.leading);
         }
         // This only checks that a new round has started, not that a quorum has responded.
-        let needs_round = witnesses < step.replica.governing().quorums().confirmation();
-        if needs_round && step.leads_on() && self.came.get(&answered) == Some(&self.rounds) {
-            step.breaks("confirms a read without a round that began after it");
+        let needs_round = confirmations < step.replica.governing().quorums().confirmation();
+        if needs_round
+            && step.stays_leader()
+            && self.rounds_at_arrival.get(&request) == Some(&self.rounds)
+        {
+            step.fail("confirms a read without a round that began after it");
         }
     }
 
-    /// Checks that the node repeats its requests for waiting reads. `new` holds the tokens first
-    /// sent in this step.
-    fn judge_waiting(&mut self, step: &Step<'_>, new: &[u64]) {
-        let (status, now) = (step.after.status, step.seen.driver.now());
-        if matches!(step.seen.input, Input::EndOfTurn)
-            && let (Some(deadline), [token]) = (self.arrived.take(), new)
+    /// Checks that the node repeats its requests for waiting reads. `new_tokens` holds the tokens
+    /// first sent in this step.
+    fn check_retries(&mut self, step: &Step<'_>, new_tokens: &[u64]) {
+        let (status, now) = (step.after.status, step.observed.driver.now());
+        if matches!(step.observed.input, Input::EndOfIteration)
+            && let (Some(deadline), [token]) = (self.new_read_deadline.take(), new_tokens)
         {
-            self.waiting.insert(*token, Waiting { asked: now, deadline, index: Slot(u64::MAX) });
+            self.waiting
+                .insert(*token, WaitingRead { requested_at: now, deadline, index: Slot(u64::MAX) });
         }
         // A leader or candidate handles its own reads, and a node without a leader has nowhere to
         // send requests.
@@ -119,13 +130,14 @@ impl Reads {
             self.waiting.clear();
         }
         // Skip a removed node, because it rejects its reads.
-        if matches!(step.seen.input, Input::Tick)
-            && step.replica.configurations().newest().keeps_store(step.seen.id)
+        if matches!(step.observed.input, Input::Tick)
+            && step.replica.configurations().newest().keeps_store(step.observed.id)
         {
-            self.waiting.retain(|_, it| now < it.deadline && step.after.applied < it.index);
-            let patience = || TICK * step.seen.driver.timing().election * ASKED_WITHIN_ELECTIONS;
-            if self.waiting.values().any(|it| now > it.asked + patience()) {
-                step.breaks("lets a read wait, and does not ask its leader again");
+            self.waiting.retain(|_, read| now < read.deadline && step.after.applied < read.index);
+            let retry_limit =
+                || TICK * step.observed.driver.timing().election * RETRY_WITHIN_ELECTIONS;
+            if self.waiting.values().any(|read| now > read.requested_at + retry_limit()) {
+                step.fail("does not repeat the read index request of a waiting read");
             }
         }
     }

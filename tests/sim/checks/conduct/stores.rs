@@ -23,105 +23,109 @@ const LAG_REPORTED_TICKS: u64 = 560;
 
 #[derive(Default)]
 pub(super) struct Stores {
-    linked: BTreeSet<NodeId>,
+    connected_peers: BTreeSet<NodeId>,
     /// The newest snapshot that each peer has reported, or `None` if the peer ever reported having
     /// no snapshot.
-    told: BTreeMap<NodeId, Option<Slot>>,
+    reported: BTreeMap<NodeId, Option<Slot>>,
     /// The peers that have sent snapshot chunks to this node.
     sources: BTreeSet<NodeId>,
+    /// The slot of the last snapshot that this node installed from a peer.
     installed: Option<Slot>,
-    /// A chosen slot that the node must apply, and a tick at which the node knew that it was
-    /// chosen.
-    awaited: (Slot, u64),
+    /// A chosen slot that the node must apply.
+    awaited_slot: Slot,
+    /// A tick at which the node knew that `awaited_slot` was chosen.
+    awaited_since: u64,
 }
 
 /// Returns the slot of the snapshot that a message reports, and whether the sender's store is
 /// flagged as copied from a peer.
-fn held(message: &SnapshotMessage) -> Option<(Slot, bool)> {
-    let SnapshotMessage::Held { slot: Slot(word), .. } = message else { return None };
-    (word & NO_SNAPSHOT == 0).then_some((Slot(word & !(COPY | DISPUTED)), word & COPY != 0))
+fn reported_snapshot(message: &SnapshotMessage) -> Option<(Slot, bool)> {
+    let SnapshotMessage::Held { slot: Slot(bits), .. } = message else { return None };
+    (bits & NO_SNAPSHOT == 0).then_some((Slot(bits & !(COPY | DISPUTED)), bits & COPY != 0))
 }
 
 impl Stores {
-    pub(super) fn judge(&mut self, step: &Step<'_>) {
-        match step.seen.input {
-            Input::Link { peer, is_up: true } => _ = self.linked.insert(*peer),
-            Input::Link { peer, is_up: false } => _ = self.linked.remove(peer),
+    pub(super) fn check(&mut self, step: &Step<'_>) {
+        match step.observed.input {
+            Input::Link { peer, is_up: true } => _ = self.connected_peers.insert(*peer),
+            Input::Link { peer, is_up: false } => _ = self.connected_peers.remove(peer),
             Input::Snapshots(from, SnapshotMessage::Piece { .. }) => _ = self.sources.insert(*from),
             Input::Snapshots(from, message) => {
-                if let Some((slot, _)) = held(message) {
-                    let told = self.told.entry(*from).or_insert(Some(slot));
-                    *told = told.filter(|_| slot > Slot(0)).map(|told| told.max(slot));
+                if let Some((slot, _)) = reported_snapshot(message) {
+                    let newest = self.reported.entry(*from).or_insert(Some(slot));
+                    *newest = newest.filter(|_| slot > Slot(0)).map(|old| old.max(slot));
                 }
             }
-            Input::Tick => self.judge_lag(step),
+            Input::Tick => self.check_lag_is_reported(step),
             _ => {}
         }
         let mut before = step.before.applied;
-        for record in step.seen.records {
+        for record in step.observed.records {
             if let Record::Installed(point) = record {
                 (self.installed, before) = (Some(point.slot), point.slot);
             }
         }
         // Each slot is at least one unit of work.
         let slots = step.after.applied.0.saturating_sub(before.0);
-        if step.seen.turn_work_max.is_some_and(|most| slots > most) {
-            step.breaks(&format!("applies {slots} slots in one turn"));
+        if step.observed.turn_work_max.is_some_and(|max| slots > max) {
+            step.fail(&format!("applies {slots} slots in one event loop iteration"));
         }
-        if step.seen.driver.store().is_none_or(|it| it.cluster_version() < COORDINATION_VERSION) {
+        let store = step.observed.driver.store();
+        if store.is_none_or(|store| store.cluster_version() < COORDINATION_VERSION) {
             self.installed = None;
             return;
         }
-        self.judge_copy(step);
+        self.check_copy_flag(step);
         // After damage or a membership change, this check cannot know which stores a node relies
         // on.
-        if step.seen.is_intact && step.checks.members.newest().1.number.0 == 1 {
-            self.judge_truncation(step);
+        if step.observed.is_intact && step.checks.members.newest().1.number.0 == 1 {
+            self.check_truncation(step);
         }
     }
 
-    fn judge_lag(&mut self, step: &Step<'_>) {
-        let (id, driver) = (step.seen.id, step.seen.driver);
-        if step.after.applied >= self.awaited.0 || driver.store().is_none() {
-            self.awaited = (step.after.status.chosen, step.ticks);
-        } else if step.ticks > self.awaited.1 + LAG_REPORTED_TICKS
+    fn check_lag_is_reported(&mut self, step: &Step<'_>) {
+        let (id, driver) = (step.observed.id, step.observed.driver);
+        if step.after.applied >= self.awaited_slot || driver.store().is_none() {
+            (self.awaited_slot, self.awaited_since) = (step.after.status.chosen, step.ticks);
+        } else if step.ticks > self.awaited_since + LAG_REPORTED_TICKS
             && step.replica.configurations().newest().keeps_store(id)
         {
             let identity =
                 Identity { cluster: String::new(), cluster_id: None, node: id.to_string(), id };
             if driver.node_status(&identity).health == Health::Healthy {
-                step.breaks("calls itself healthy, and its store is seconds behind");
+                step.fail("reports itself as healthy, but its store is seconds behind");
             }
         }
     }
 
     /// Returns whether `peer` may have reported its digest for `slot`.
-    fn may_have_told(&self, peer: &NodeId, slot: Slot) -> bool {
-        self.told.get(peer).is_some_and(|told| told.is_none_or(|told| told >= slot))
+    fn may_have_reported(&self, peer: &NodeId, slot: Slot) -> bool {
+        self.reported.get(peer).is_some_and(|newest| newest.is_none_or(|newest| newest >= slot))
     }
 
     /// Checks that other stores can compare their digests with a snapshot before the log entries
     /// that it covers are dropped.
-    fn judge_truncation(&self, step: &Step<'_>) {
-        let Input::SnapshotTaken(slot) = *step.seen.input else { return };
-        if step.seen.records.contains(&Record::TruncationPoint(slot.next()))
-            && self.told.keys().any(|peer| self.linked.contains(peer))
-            && !self.told.keys().any(|peer| self.may_have_told(peer, slot))
+    fn check_truncation(&self, step: &Step<'_>) {
+        let Input::SnapshotTaken(slot) = *step.observed.input else { return };
+        if step.observed.records.contains(&Record::TruncationPoint(slot.next()))
+            && self.reported.keys().any(|peer| self.connected_peers.contains(peer))
+            && !self.reported.keys().any(|peer| self.may_have_reported(peer, slot))
         {
-            step.breaks(&format!("drops the entries up to {slot} before any store could compare"));
+            step.fail(&format!("drops the entries up to {slot} before any store could compare"));
         }
     }
 
     /// Checks that a store installed from a peer's snapshot is flagged as a copy until a different
     /// peer confirms its digest.
-    fn judge_copy(&self, step: &Step<'_>) {
+    fn check_copy_flag(&self, step: &Step<'_>) {
         let Some(slot) = self.installed.filter(|_| self.sources.len() == 1) else { return };
-        for (_, message) in step.seen.sent {
-            let mut others = self.told.keys().filter(|peer| !self.sources.contains(peer));
-            if matches!(message, PeerMessage::Snapshot(it) if held(it) == Some((slot, false)))
-                && !others.any(|peer| self.may_have_told(peer, slot))
+        for (_, message) in step.observed.sent {
+            let mut others = self.reported.keys().filter(|peer| !self.sources.contains(peer));
+            if let PeerMessage::Snapshot(sent) = message
+                && reported_snapshot(sent) == Some((slot, false))
+                && !others.any(|peer| self.may_have_reported(peer, slot))
             {
-                step.breaks(&format!("offers its copy of slot {slot} as a second opinion"));
+                step.fail(&format!("offers its copy of slot {slot} as an independent snapshot"));
             }
         }
     }

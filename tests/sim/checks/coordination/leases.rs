@@ -19,7 +19,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// A moment in the run: the real time, and the newest slot that any store had applied by then.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Sent {
+pub struct Moment {
     pub micros: u64,
     pub slot: Slot,
 }
@@ -28,13 +28,13 @@ pub struct Sent {
 struct Lease {
     ttl_seconds: u64,
     /// When the last acknowledged grant or renewal was sent.
-    sent: Option<Sent>,
+    sent: Option<Moment>,
     /// Whether the holder has requested revocation.
     is_revoked: bool,
     /// The first and the last slot at which a store contained the lease.
-    seen: Option<(Slot, Slot)>,
+    present: Option<(Slot, Slot)>,
     /// When the lease was first seen to be gone from a store.
-    ended: Option<Sent>,
+    ended: Option<Moment>,
     renewed_in: BTreeSet<Slot>,
 }
 
@@ -49,50 +49,52 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub fn asked(&mut self, id: LeaseId, ttl_seconds: u64) {
+    pub fn record_request(&mut self, id: LeaseId, ttl_seconds: u64) {
         self.leases.insert(id, Lease { ttl_seconds, ..Lease::default() });
         self.live.insert(id);
     }
 
-    pub fn revoking(&mut self, id: LeaseId) {
+    pub fn record_revocation(&mut self, id: LeaseId) {
         self.leases.entry(id).or_default().is_revoked = true;
     }
 
     /// Records a successful grant or renewal.
-    pub fn acknowledged(&mut self, id: LeaseId, sent: Sent) {
+    pub fn record_grant_or_renewal(&mut self, id: LeaseId, sent: Moment) {
         self.leases.entry(id).or_default().sent = Some(sent);
     }
 
     /// Checks a response which reported that the lease no longer exists.
-    pub fn refused(&self, id: LeaseId) {
-        if self.leases[&id].seen.is_some() && self.live.contains(&id) {
-            violated("leases", &format!("{id} is said to be gone, and the newest store has it"));
+    pub fn check_reported_gone(&self, id: LeaseId) {
+        if self.leases[&id].present.is_some() && self.live.contains(&id) {
+            violated("leases", &format!("{id} is reported as gone, but the newest store has it"));
         }
     }
 
+    /// Returns whether every lease that was granted has expired or been revoked.
     pub fn are_all_gone(&self) -> bool {
-        self.live.iter().all(|id| self.leases[id].seen.is_none())
+        self.live.iter().all(|id| self.leases[id].present.is_none())
     }
 
-    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+    pub fn record_renewals(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let Payload::Command(command) = &entry.payload else { return };
         for id in renewed_leases(command).unwrap_or_default() {
             self.leases.entry(id).or_default().renewed_in.insert(slot);
         }
     }
 
-    pub(super) fn applied(&mut self, store: &Store<MemoryEngine>, micros: u64) {
+    /// Records which leases the most advanced store contains. `micros` is the current real time.
+    pub(super) fn observe_store(&mut self, store: &Store<MemoryEngine>, micros: u64) {
         let slot = store.applied();
         if slot <= self.slot {
             return;
         }
         self.slot = slot;
         self.live.retain(|id| {
-            let lease = self.leases.get_mut(id).expect("it was asked for");
+            let lease = self.leases.get_mut(id).expect("the lease was requested");
             if store.lease(*id).is_some() {
-                lease.seen = Some((lease.seen.map_or(slot, |(first, _)| first), slot));
-            } else if lease.seen.is_some() {
-                lease.ended = Some(Sent { micros, slot });
+                lease.present = Some((lease.present.map_or(slot, |(first, _)| first), slot));
+            } else if lease.present.is_some() {
+                lease.ended = Some(Moment { micros, slot });
             }
             lease.ended.is_none()
         });
@@ -101,18 +103,20 @@ impl Leases {
     /// Checks all leases at the end of the run, and returns how many expired. `times` holds the
     /// replicated time after each slot. `rate` is the speed of the fastest clock, in nanoseconds
     /// per real microsecond.
-    pub fn complete(&self, times: &[ClusterTime], rate: u64) -> usize {
-        let gaps = times.windows(2).map(|two| (two[1].0 - two[0].0).min(2 * SECOND));
-        let mut sums = vec![0, 0];
-        gaps.for_each(|gap| sums.push(sums[sums.len() - 1] + gap));
-        let between = |from: Slot, to: Slot| {
-            Some(sums.get(to.0 as usize)?.saturating_sub(*sums.get(from.0 as usize)?))
+    pub fn check_lifetimes(&self, times: &[ClusterTime], rate: u64) -> usize {
+        let gaps = times.windows(2).map(|pair| (pair[1].0 - pair[0].0).min(2 * SECOND));
+        // The lease time after each slot. It is zero for slots 0 and 1.
+        let mut lease_times = vec![0, 0];
+        gaps.for_each(|gap| lease_times.push(lease_times[lease_times.len() - 1] + gap));
+        let lease_time_between = |from: Slot, to: Slot| {
+            Some(lease_times.get(to.0 as usize)?.saturating_sub(*lease_times.get(from.0 as usize)?))
         };
         for (id, lease) in &self.leases {
             let ttl = lease.ttl_seconds * SECOND;
-            if let Some((first, last)) = lease.seen {
-                let since = lease.renewed_in.range(first..=last).next_back().unwrap_or(&first);
-                if between(*since, last) > Some(ttl) {
+            if let Some((first, last)) = lease.present {
+                let last_renewal =
+                    lease.renewed_in.range(first..=last).next_back().unwrap_or(&first);
+                if lease_time_between(*last_renewal, last) > Some(ttl) {
                     violated("leases", &format!("{id} outlives its TTL: {lease:?}"));
                 }
             }
@@ -122,10 +126,11 @@ impl Leases {
             };
             // Clocks are read in whole microseconds.
             if (ended.micros + 2).saturating_sub(sent.micros) * rate < ttl {
-                violated("leases", &format!("{id} ends early: {lease:?}"));
+                violated("leases", &format!("{id} expires early: {lease:?}"));
             }
-            if between(sent.slot, ended.slot).is_some_and(|lived| lived < ttl) {
-                violated("leases", &format!("an outage took too much from {id}: {lease:?}"));
+            if lease_time_between(sent.slot, ended.slot).is_some_and(|lived| lived < ttl) {
+                let message = format!("an outage used up too much of the TTL of {id}: {lease:?}");
+                violated("leases", &message);
             }
         }
         self.leases.values().filter(|lease| lease.ended.is_some() && !lease.is_revoked).count()

@@ -3,7 +3,7 @@
 //!
 //! Source: Burrows, "The Chubby Lock Service" (2006), §2.4, sequencers.
 
-use super::Truth;
+use super::ChangeLog;
 use crate::checks::violated;
 use std::collections::BTreeMap;
 
@@ -17,26 +17,28 @@ pub struct Locks {
 impl Locks {
     /// Checks that a client's lock key existed at the revision at which the client was granted the
     /// lock.
-    pub fn granted(truth: &Truth, key: &[u8], token: u64, revision: u64) {
-        if truth.row_at(key, revision).map(|row| row.created) != Some(token) {
+    pub fn check_grant(change_log: &ChangeLog, key: &[u8], token: u64, revision: u64) {
+        if change_log.row_at(key, revision).map(|row| row.created) != Some(token) {
             violated("locks", &format!("token {token} is granted without its key"));
         }
     }
 
-    /// Checks a new holder of a lock that allows up to `most` holders.
-    pub fn acquired(&mut self, token: u64, most: u64, (now, until): (u64, u64)) {
+    /// Checks a new holder of a lock that allows up to `holders_max` holders. The holder believes
+    /// that it holds the lock from `now` to `until`, in real time.
+    pub fn check_new_holder(&mut self, token: u64, holders_max: u64, (now, until): (u64, u64)) {
         let others = self.holders.values().filter(|until| **until > now).count() as u64;
-        if others >= most {
-            violated("locks", &format!("token {token} joins {others} of {most} holders"));
+        if others >= holders_max {
+            violated("locks", &format!("token {token} joins {others} of {holders_max} holders"));
         }
-        if most == 1 && self.holders.last_key_value().is_some_and(|(last, _)| *last >= token) {
-            violated("locks", &format!("token {token} follows a higher one"));
+        if holders_max == 1 && self.holders.last_key_value().is_some_and(|(last, _)| *last >= token)
+        {
+            violated("locks", &format!("token {token} does not exceed the previous token"));
         }
         self.holders.insert(token, until);
     }
 
     /// Updates a holder's deadline after a renewal or a release.
-    pub fn holds_until(&mut self, token: u64, until: u64) {
+    pub fn set_deadline(&mut self, token: u64, until: u64) {
         self.holders.insert(token, until);
     }
 }

@@ -39,10 +39,11 @@ pub type Change = (Bytes, Option<Row>);
 
 /// The reference list of all changes.
 #[derive(Default)]
-pub struct Truth {
+pub struct ChangeLog {
     /// The newest revision that any store has reached.
     pub revision: u64,
     changes: BTreeMap<u64, Vec<Change>>,
+    /// The rows of each key, by the revision that wrote them.
     versions: BTreeMap<Bytes, BTreeMap<u64, Option<Row>>>,
     /// The highest revision in any proposed compaction.
     compacted: u64,
@@ -53,11 +54,11 @@ pub struct Truth {
     history_bytes: u64,
     history_bytes_before: BTreeMap<u64, u64>,
     value_bytes_max: u64,
-    /// A revision after which the cluster version is known to be at least 5.
-    pub budgets_after: Option<u64>,
+    /// A revision after which the cluster version is known to be at least [`BUDGETS`].
+    pub budgets_active_after: Option<u64>,
 }
 
-impl Truth {
+impl ChangeLog {
     pub fn keys_at(&self, revision: u64) -> Keys {
         let row = |key: &Bytes| Some((key.clone(), self.row_at(key, revision)?.clone()));
         self.versions.keys().filter_map(row).collect()
@@ -79,8 +80,8 @@ impl Truth {
     /// reason.
     pub fn check_compacted(&self, check: &str, revision: u64) {
         if revision >= self.compacted && !self.may_exceed_limit(revision) {
-            let most = self.compacted;
-            violated(check, &format!("{revision} is called compacted; no entry goes past {most}"));
+            let highest = self.compacted;
+            violated(check, &format!("{revision} is reported as compacted, above {highest}"));
         }
     }
 }
@@ -88,7 +89,7 @@ impl Truth {
 /// The state of all coordination checks.
 #[derive(Default)]
 pub struct Coordination {
-    pub truth: Truth,
+    pub change_log: ChangeLog,
     pub transactions: transactions::Transactions,
     pub leases: leases::Leases,
     pub locks: locks::Locks,
@@ -100,50 +101,53 @@ impl Coordination {
     pub fn new(params: &Params) -> Coordination {
         let value_bytes_max =
             params.large_value_every.map_or(SMALL_VALUE_BYTES, |_| VALUE_BYTES_MAX);
-        let truth = Truth { value_bytes_max: value_bytes_max as u64, ..Truth::default() };
-        Coordination { truth, ..Coordination::default() }
+        let change_log =
+            ChangeLog { value_bytes_max: value_bytes_max as u64, ..ChangeLog::default() };
+        Coordination { change_log, ..Coordination::default() }
     }
 
-    pub fn count(&mut self, what: &'static str, times: usize) {
-        *self.counts.entry(what).or_default() += times as u64;
+    /// Adds `times` to the statistic `name`.
+    pub fn count(&mut self, name: &'static str, times: usize) {
+        *self.counts.entry(name).or_default() += times as u64;
     }
 
     /// Records any compaction or history limit in an entry that an acceptor voted for.
-    pub fn accepted(&mut self, entry: &Entry<Bytes>) {
+    pub fn record_vote(&mut self, entry: &Entry<Bytes>) {
         let Payload::Command(command) = &entry.payload else { return };
-        let truth = &mut self.truth;
+        let change_log = &mut self.change_log;
         match (decode_upkeep(command), request_in(command)) {
             (Ok(Upkeep::Compact(revision)), _) | (_, Some(Request::Compact(revision))) => {
-                truth.compacted = truth.compacted.max(revision);
+                change_log.compacted = change_log.compacted.max(revision);
             }
             (Ok(Upkeep::HistoryLimit(limit)), _) => {
-                truth.history_limit = truth.history_limit.into_iter().chain([limit.bytes]).min();
+                change_log.history_limit =
+                    change_log.history_limit.into_iter().chain([limit.bytes]).min();
             }
             _ => {}
         }
     }
 
     /// Records the new changes in a store. `micros` is the current real time.
-    pub fn applied(&mut self, store: &Store<MemoryEngine>, micros: u64) {
-        self.leases.applied(store, micros);
+    pub fn observe_store(&mut self, store: &Store<MemoryEngine>, micros: u64) {
+        self.leases.observe_store(store, micros);
         if store.cluster_version() >= BUDGETS {
-            self.truth.budgets_after.get_or_insert(store.revision());
+            self.change_log.budgets_active_after.get_or_insert(store.revision());
         }
-        if store.revision() <= self.truth.revision {
+        if store.revision() <= self.change_log.revision {
             return;
         }
-        for event in store.changes_after(self.truth.revision) {
-            let truth = &mut self.truth;
-            truth.history_bytes_before.entry(event.revision).or_insert(truth.history_bytes);
-            truth.history_bytes += CHANGE_BYTES + event.key.len() as u64 + truth.value_bytes_max;
+        for event in store.changes_after(self.change_log.revision) {
+            let log = &mut self.change_log;
+            log.history_bytes_before.entry(event.revision).or_insert(log.history_bytes);
+            log.history_bytes += CHANGE_BYTES + event.key.len() as u64 + log.value_bytes_max;
             if event.key.starts_with(ROOT.as_bytes()) {
                 let row = event.item.as_ref().map(Row::of);
-                self.transactions.changed(&event.key, row.as_ref());
-                let versions = self.truth.versions.entry(event.key.clone()).or_default();
+                self.transactions.check_value_is_unique(&event.key, row.as_ref());
+                let versions = self.change_log.versions.entry(event.key.clone()).or_default();
                 versions.insert(event.revision, row.clone());
-                self.truth.changes.entry(event.revision).or_default().push((event.key, row));
+                self.change_log.changes.entry(event.revision).or_default().push((event.key, row));
             }
         }
-        self.truth.revision = store.revision();
+        self.change_log.revision = store.revision();
     }
 }

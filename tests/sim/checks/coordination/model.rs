@@ -10,6 +10,7 @@ use paxos_ssh::client::{
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+/// The value and the metadata of a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Row {
     pub value: Bytes,
@@ -32,78 +33,89 @@ type Rows = Vec<(Bytes, Row)>;
 
 /// The model's equivalent of [`OpResult`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum ModelResult {
     Put(Option<Row>),
     Deleted(u64, Rows),
     Read { rows: Rows, count: u64, more: bool },
-    Txn(bool, Vec<Told>),
+    Txn(bool, Vec<ModelResult>),
 }
 
-impl Told {
-    pub fn of(result: &OpResult) -> Told {
-        let rows = |items: &[Item]| items.iter().map(|it| (it.key.clone(), Row::of(it))).collect();
+impl ModelResult {
+    pub fn of(result: &OpResult) -> ModelResult {
+        let rows =
+            |items: &[Item]| items.iter().map(|item| (item.key.clone(), Row::of(item))).collect();
         match result {
-            OpResult::Put { previous } => Told::Put(previous.as_ref().map(Row::of)),
-            OpResult::Delete { count, previous } => Told::Deleted(*count, rows(previous)),
-            OpResult::Get(found) => {
-                Told::Read { rows: rows(&found.items), count: found.count, more: found.more }
+            OpResult::Put { previous } => ModelResult::Put(previous.as_ref().map(Row::of)),
+            OpResult::Delete { count, previous } => ModelResult::Deleted(*count, rows(previous)),
+            OpResult::Get(range) => {
+                ModelResult::Read { rows: rows(&range.items), count: range.count, more: range.more }
             }
             OpResult::Txn { succeeded, results } => {
-                Told::Txn(*succeeded, results.iter().map(Told::of).collect())
+                ModelResult::Txn(*succeeded, results.iter().map(ModelResult::of).collect())
             }
         }
     }
 }
 
-/// One run of a transaction.
-pub struct Run<'a> {
+/// One execution of a transaction.
+pub struct Execution<'a> {
+    /// The keys before the transaction. All comparisons use these, even in nested transactions.
     pub before: &'a Keys,
-    pub now: Keys,
+    pub current: Keys,
     /// The revision that the transaction's writes get.
     pub revision: u64,
-    pub past: &'a dyn Fn(u64) -> Keys,
+    /// Returns the keys at an earlier revision.
+    pub keys_at: &'a dyn Fn(u64) -> Keys,
 }
 
-impl Run<'_> {
-    pub fn txn(&mut self, txn: &Txn) -> (bool, Vec<Told>) {
-        let succeeded = txn.compares.iter().all(|compare| holds(compare, self.before));
+impl Execution<'_> {
+    /// Executes `txn`. Returns whether its comparisons held, and the result of each operation.
+    pub fn txn(&mut self, txn: &Txn) -> (bool, Vec<ModelResult>) {
+        let succeeded = txn.compares.iter().all(|compare| compare_holds(compare, self.before));
         let branch = if succeeded { &txn.then } else { &txn.otherwise };
         (succeeded, branch.iter().map(|operation| self.operation(operation)).collect())
     }
 
-    fn operation(&mut self, operation: &Op) -> Told {
+    fn operation(&mut self, operation: &Op) -> ModelResult {
         match operation {
             Op::Put { key, value, lease, previous } => {
-                let old = self.now.get(key).cloned();
+                let old = self.current.get(key).cloned();
                 let row = Row {
-                    value: value.clone().expect("these clients give values"),
+                    value: value.clone().expect("every simulated put has a value"),
                     revision: self.revision,
                     created: old.as_ref().map_or(self.revision, |old| old.created),
                     version: old.as_ref().map_or(1, |old| old.version + 1),
                     lease: if let Attach::Lease(id) = lease { Some(*id) } else { None },
                 };
-                self.now.insert(key.clone(), row);
-                Told::Put(old.filter(|_| *previous))
+                self.current.insert(key.clone(), row);
+                ModelResult::Put(old.filter(|_| *previous))
             }
             Op::Delete { keys, previous } => {
-                let gone: Rows = self.now.extract_if(.., |key, _| keys.contains(key)).collect();
-                Told::Deleted(gone.len() as u64, if *previous { gone } else { Vec::new() })
+                let deleted: Rows =
+                    self.current.extract_if(.., |key, _| keys.contains(key)).collect();
+                ModelResult::Deleted(
+                    deleted.len() as u64,
+                    if *previous { deleted } else { Vec::new() },
+                )
             }
-            Op::Get(read) => read_of(read, read.revision.map_or(self.now.clone(), self.past)),
+            Op::Get(read) => {
+                read_range(read, read.revision.map_or(self.current.clone(), self.keys_at))
+            }
             Op::Txn(nested) => {
-                let (succeeded, told) = self.txn(nested);
-                Told::Txn(succeeded, told)
+                let (succeeded, results) = self.txn(nested);
+                ModelResult::Txn(succeeded, results)
             }
         }
     }
 }
 
-fn holds(compare: &Compare, keys: &Keys) -> bool {
+fn compare_holds(compare: &Compare, keys: &Keys) -> bool {
     let mut rows: Vec<Row> = keys
         .iter()
         .filter(|(key, _)| compare.keys.contains(key))
         .map(|(_, row)| row.clone())
         .collect();
+    // As in etcd, a missing key fails any comparison of values, and has zeros as metadata.
     if rows.is_empty() && matches!(compare.target, Target::Value(_)) {
         return false;
     } else if rows.is_empty() {
@@ -126,14 +138,14 @@ fn holds(compare: &Compare, keys: &Keys) -> bool {
     })
 }
 
-fn read_of(read: &RangeRead, keys: Keys) -> Told {
+fn read_range(read: &RangeRead, keys: Keys) -> ModelResult {
     let is_read = |key: &Bytes| read.keys.contains(key) && read.after.as_ref() < Some(key);
     let mut rows: Rows = keys.into_iter().filter(|(key, _)| is_read(key)).collect();
     let count = rows.len() as u64;
     if read.detail == Detail::Count {
-        return Told::Read { rows: Vec::new(), count, more: false };
+        return ModelResult::Read { rows: Vec::new(), count, more: false };
     }
-    let within = |(least, most): (u64, u64), revision| least <= revision && revision <= most;
+    let within = |(min, max): (u64, u64), revision| min <= revision && revision <= max;
     rows.retain(|(_, row)| within(read.created, row.created) && within(read.changed, row.revision));
     rows.sort_by(|(one_key, one), (other_key, other)| {
         let order = match read.sort_by {
@@ -151,5 +163,5 @@ fn read_of(read: &RangeRead, keys: Keys) -> Told {
     if read.detail == Detail::Keys {
         rows.iter_mut().for_each(|(_, row)| row.value = Bytes::new());
     }
-    Told::Read { rows, count, more }
+    ModelResult::Read { rows, count, more }
 }

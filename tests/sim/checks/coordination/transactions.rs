@@ -6,8 +6,8 @@
 //!
 //! Source: Papadimitriou, "The Serializability of Concurrent Database Updates" (1979).
 
-use super::Truth;
-use super::model::{Row, Run, Told};
+use super::ChangeLog;
+use super::model::{Execution, ModelResult, Row};
 use crate::checks::violated;
 use bytes::Bytes;
 use paxos_ssh::client::{Txn, TxnResult};
@@ -21,48 +21,66 @@ pub const SHARED: &str = "x/t/";
 #[derive(Default)]
 pub struct Transactions {
     values: BTreeSet<Bytes>,
-    pub has_undoers: bool,
+    pub has_undo_clients: bool,
     /// The revisions created by transactions whose responses have been checked.
-    made: BTreeSet<u64>,
+    claimed_revisions: BTreeSet<u64>,
 }
 
 impl Transactions {
-    pub(super) fn changed(&mut self, key: &[u8], row: Option<&Row>) {
+    pub(super) fn check_value_is_unique(&mut self, key: &[u8], row: Option<&Row>) {
         let value = row.filter(|_| key.starts_with(SHARED.as_bytes())).map(|row| &row.value);
-        if !self.has_undoers && value.is_some_and(|value| !self.values.insert(value.clone())) {
+        if !self.has_undo_clients && value.is_some_and(|value| !self.values.insert(value.clone())) {
             violated("transactions", &format!("{value:?} was written twice"));
         }
     }
 
-    /// Checks a transaction's response. `floor` is the newest revision that any client knew when
-    /// the transaction was first sent.
-    pub fn answered(&mut self, truth: &Truth, txn: &Txn, floor: u64, result: &TxnResult) {
+    /// Checks a transaction's response. `min_revision` is the newest revision that any client knew
+    /// when the transaction was first sent.
+    pub fn check_response(
+        &mut self,
+        log: &ChangeLog,
+        txn: &Txn,
+        min_revision: u64,
+        result: &TxnResult,
+    ) {
         let revision = result.revision;
-        if revision < floor {
-            violated("transactions", &format!("one stands at {revision}, and began after {floor}"));
+        if revision < min_revision {
+            let message =
+                format!("a transaction at revision {revision} began after {min_revision}");
+            violated("transactions", &message);
         }
         let Some(results) = &result.results else {
-            if truth.compacted == 0 && !truth.may_exceed_limit(0) {
-                violated("transactions", "results are left out, and nothing was compacted");
+            if log.compacted == 0 && !log.may_exceed_limit(0) {
+                violated("transactions", "results are omitted, but nothing was compacted");
             }
             return;
         };
-        let told = (result.succeeded, results.iter().map(Told::of).collect::<Vec<_>>());
-        let run_after = |last: u64| {
-            let (before, past) = (truth.keys_at(last), |revision| truth.keys_at(revision));
-            let mut run =
-                Run { before: &before, now: before.clone(), revision: last + 1, past: &past };
-            (run.txn(txn), run.now != before, run.now)
+        let actual = (result.succeeded, results.iter().map(ModelResult::of).collect::<Vec<_>>());
+        // Returns the model's results, whether the model wrote anything, and the keys afterwards.
+        let execute_after = |last: u64| {
+            let (before, keys_at) = (log.keys_at(last), |revision| log.keys_at(revision));
+            let mut execution = Execution {
+                before: &before,
+                current: before.clone(),
+                revision: last + 1,
+                keys_at: &keys_at,
+            };
+            (execution.txn(txn), execution.current != before, execution.current)
         };
-        let (as_read, has_written, _) = run_after(revision);
-        if !has_written && as_read == told {
+        // A transaction without writes reports the revision that it read.
+        let (as_read, has_written, _) = execute_after(revision);
+        if !has_written && as_read == actual {
             return;
         }
-        let (as_write, has_written, after) = run_after(revision.saturating_sub(1));
-        let is_its_own = has_written && revision > floor && self.made.insert(revision);
-        if !is_its_own || as_write != told || after != truth.keys_at(revision) {
-            let what = format!("{txn:?} at {revision} gave {told:?}, and the model {as_write:?}");
-            violated("transactions", &what);
+        // Otherwise it must be the only transaction that created `revision`.
+        let (as_write, has_written, after) = execute_after(revision.saturating_sub(1));
+        let created_revision =
+            has_written && revision > min_revision && self.claimed_revisions.insert(revision);
+        if !created_revision || as_write != actual || after != log.keys_at(revision) {
+            let message = format!(
+                "{txn:?} at {revision} returned {actual:?}, but the model returned {as_write:?}"
+            );
+            violated("transactions", &message);
         }
     }
 }

@@ -194,7 +194,7 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
         violated("survivors", &format!("revisions above {} would be reused", view.revision()));
     }
     if decision.loses_nothing {
-        world.checks.acknowledged.complete(&view);
+        world.checks.acknowledged.check_final_store(&view);
     }
     (extra_entries, decision.loses_nothing)
 }

@@ -49,7 +49,7 @@ pub fn start_write(world: &mut World, at: NodeId, number: u64) {
     let key = Bytes::from(format!("lost{number}"));
     let value = Bytes::from_static(b"value");
     let operation = Operation::put(key, value, Condition::Always);
-    world.checks.validity.asked(&operation);
+    world.checks.validity.record_operation(&operation);
     let deadline = world.default_deadline(at);
     let (caller, reply) = (caller("client"), Box::new(|_| ()));
     let write = Write { caller, operation, request_id: None, deadline, reply };

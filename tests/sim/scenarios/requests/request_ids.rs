@@ -47,7 +47,7 @@ fn put(key: &'static [u8]) -> Operation {
 
 /// Sends a write to a node.
 fn send(world: &mut World, to: Machine, id: Option<String>, operation: Operation) -> ResponseSlot {
-    world.checks.validity.asked(&operation);
+    world.checks.validity.record_operation(&operation);
     let response = ResponseSlot::default();
     let slot = Arc::clone(&response);
     let driver = world.nodes[&to].driver.as_ref().expect("the node is running");
@@ -134,7 +134,7 @@ fn retry_after_many_ids(seed: u64, trace: &Trace) -> Duration {
     let retry = send(&mut world, surviving.expect("there are three nodes"), id, put(KEY));
     let retry = wait_for_outcomes(&mut world, &[retry]).remove(0);
     let original = Outcome::Written { revision: first.mod_revision };
-    world.checks.sessions.told(&Bytes::from_static(KEY), &original, &retry);
+    world.checks.sessions.check_repeated_response(&Bytes::from_static(KEY), &original, &retry);
     if stored_value(&world, leader) != Some(first) {
         violated("sessions", "a write was executed again under its request id");
     }

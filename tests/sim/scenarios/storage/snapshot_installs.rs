@@ -136,7 +136,7 @@ fn a_waiting_write_runs_once(seed: u64, trace: &Trace) {
     }
     let operation =
         Operation::put(Bytes::from_static(KEY), Bytes::from_static(b"value"), Condition::Always);
-    fixture.world.checks.validity.asked(&operation);
+    fixture.world.checks.validity.record_operation(&operation);
     let deadline = fixture.world.default_deadline(laggard) + 2 * DONE_WITHIN;
     let response = Arc::new(Mutex::new(None));
     let destination = Arc::clone(&response);
@@ -156,7 +156,7 @@ fn a_waiting_write_runs_once(seed: u64, trace: &Trace) {
     let driver = fixture.world.nodes[&fixture.leader].driver.as_ref().expect("the node is running");
     let view = driver.views().load_full().expect("the node has a store");
     assert!(view.get(KEY).is_some(), "the write was never executed");
-    fixture.world.checks.sessions.complete(&view);
+    fixture.world.checks.sessions.check_final_store(&view);
 }
 
 /// A witness (a voter without a store) still has the missing entries, but is unreachable until the

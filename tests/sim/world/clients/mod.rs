@@ -14,7 +14,7 @@ mod responses;
 mod sending;
 
 use crate::checks::Machine;
-use crate::checks::linearizable::{self, Open};
+use crate::checks::linearizable::{self, OperationId};
 use crate::world::node::ProcessId;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
@@ -49,7 +49,7 @@ struct WriteRequest {
     operation: Operation,
     request_id: Option<String>,
     /// For a register: the handle and the operation that the linearizability checker has recorded.
-    register: Option<(Open, linearizable::Operation)>,
+    register: Option<(OperationId, linearizable::Operation)>,
     /// Whether an attempt may have been applied without an acknowledgement.
     may_be_applied: bool,
     /// The expected outcome, if this request reuses the id of a completed request.
@@ -66,7 +66,7 @@ enum InFlight {
     Read {
         min_revision: u64,
         register: u64,
-        history_entry: Open,
+        history_entry: OperationId,
         response: Pending<ReadResult>,
     },
     List {

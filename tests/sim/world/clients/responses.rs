@@ -56,9 +56,9 @@ impl<T: Send + 'static> Attempt<T> {
 impl Listing {
     /// Checks that a page continues the previous page. Returns whether to read another page.
     fn check_page(&mut self, found: &Found, acknowledged: &mut Acknowledged) -> bool {
-        acknowledged.read(self.min_revision, found.revision);
+        acknowledged.check_read(self.min_revision, found.revision);
         let after = self.previous_page.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
-        acknowledged.listed(&after, found);
+        acknowledged.check_listing(&after, found);
         let last = found.records.last().map(|record| record.key.clone());
         let last = last.or(self.previous_page.as_ref().map(|(key, _)| key.clone()));
         // Stop if the revision has changed. A real node would fail the listing in this case.
@@ -97,7 +97,7 @@ impl World {
                     }
                     Attempt::Succeeded((revision, value)) => {
                         client.completed.reads += 1;
-                        self.checks.acknowledged.read(min_revision, revision);
+                        self.checks.acknowledged.check_read(min_revision, revision);
                         let decode = |(value, modified)| Some((decode_value(&value)?, modified));
                         let decoded = value.and_then(decode);
                         client.last_read.insert(register, decoded);
@@ -115,8 +115,8 @@ impl World {
                 }
                 Attempt::Succeeded(found) => {
                     client.completed.lists += 1;
-                    self.checks.acknowledged.read(min_revision, found.revision);
-                    self.checks.acknowledged.listed(&after, &found);
+                    self.checks.acknowledged.check_read(min_revision, found.revision);
+                    self.checks.acknowledged.check_listing(&after, &found);
                     None
                 }
                 _ => None,
@@ -160,7 +160,11 @@ impl World {
     ) {
         if let Some(expected_outcome) = &request.expected_outcome {
             if let Attempt::Succeeded(outcome) = attempt {
-                self.checks.sessions.told(&request.key, expected_outcome, &outcome);
+                self.checks.sessions.check_repeated_response(
+                    &request.key,
+                    expected_outcome,
+                    &outcome,
+                );
             }
             return;
         }
@@ -170,8 +174,8 @@ impl World {
         match attempt {
             Attempt::Succeeded(outcome) => self.handle_write_outcome(client, request, &outcome),
             Attempt::Refused | Attempt::Full if !request.may_be_applied => match request.register {
-                Some((history_entry, _)) => self.checks.registers.forget(history_entry),
-                None => self.checks.acknowledged.refused(&request.key),
+                Some((history_entry, _)) => self.checks.registers.discard(history_entry),
+                None => self.checks.acknowledged.record_rejection(&request.key),
             },
             Attempt::Refused | Attempt::Full | Attempt::Unknown | Attempt::NoResponse => {
                 request.may_be_applied = true;
@@ -221,18 +225,18 @@ impl World {
                 violated("sessions", "an unconditional put failed");
             };
             let value = encode_value(request.value, self.params.large_value_every);
-            self.checks.acknowledged.wrote(&request.key, value, revision);
+            self.checks.acknowledged.record_write(&request.key, value, revision);
             return;
         };
         if let Some(revision) = revision {
-            self.checks.acknowledged.changed(revision);
+            self.checks.acknowledged.record_change(revision);
         }
         // For operations that can fail, record whether the client was told that they took effect.
-        if let linearizable::Operation::WriteIf { told, .. }
-        | linearizable::Operation::Delete { told }
-        | linearizable::Operation::DeleteIf { told, .. } = &mut operation
+        if let linearizable::Operation::WriteIf { result, .. }
+        | linearizable::Operation::Delete { result }
+        | linearizable::Operation::DeleteIf { result, .. } = &mut operation
         {
-            *told = Some(revision.is_some());
+            *result = Some(revision.is_some());
         }
         let now = self.now_micros();
         self.checks.registers.end(history_entry, operation, now);

@@ -72,7 +72,7 @@ impl World {
         client.sent_at = self.now_micros();
         self.clients.last_number += 1;
         let in_flight = if let Some(request) = client.retry.take() {
-            self.checks.sessions.repeated();
+            self.checks.sessions.count_retry();
             self.start_write(id, machine, request)
         } else {
             match self.choose_request_kind(client) {
@@ -148,14 +148,14 @@ impl World {
             0..4 => (put(Condition::Always), linearizable::Operation::Write(number)),
             4..6 => {
                 let recorded =
-                    linearizable::Operation::WriteIf { holds, value: number, told: None };
+                    linearizable::Operation::WriteIf { holds, value: number, result: None };
                 (put(condition), recorded)
             }
             6 if last_read.is_some() => {
-                (delete(condition), linearizable::Operation::DeleteIf { holds, told: None })
+                (delete(condition), linearizable::Operation::DeleteIf { holds, result: None })
             }
             _ => {
-                let recorded = linearizable::Operation::Delete { told: None };
+                let recorded = linearizable::Operation::Delete { result: None };
                 (delete(Condition::Always), recorded)
             }
         };
@@ -172,7 +172,7 @@ impl World {
     }
 
     fn start_write(&mut self, id: u64, machine: Machine, request: WriteRequest) -> InFlight {
-        self.checks.validity.asked(&request.operation);
+        self.checks.validity.record_operation(&request.operation);
         let (response, reply) = Pending::new();
         let write = Write {
             caller: caller(&format!("client{id}")),

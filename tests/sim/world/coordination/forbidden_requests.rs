@@ -22,7 +22,7 @@ pub(super) async fn send_forbidden_requests(ctx: Rc<ActorContext>) {
     loop {
         ctx.sleep(ctx.below(1_000_000)).await;
         // The cluster rejects these requests from cluster version 5.
-        if ctx.checks().truth.budgets_after.is_some() {
+        if ctx.checks().change_log.budgets_active_after.is_some() {
             use_foreign_lease(&ctx).await;
             has_exceeded = has_exceeded || exceed_budget(&ctx).await;
         }

@@ -26,12 +26,12 @@ impl HeldLease<'_> {
     /// because ids that the cluster assigns are positive.
     async fn grant(ctx: &ActorContext) -> HeldLease<'_> {
         let (id, ttl_seconds) = (LeaseId(-ctx.unique_number().cast_signed()), 2 + ctx.below(3));
-        ctx.checks().leases.asked(id, ttl_seconds);
+        ctx.checks().leases.record_request(id, ttl_seconds);
         let request = Request::GrantLease { id: Some(id), ttl_seconds, note: String::new() };
         let sent = ctx.stamp_request();
         let response = ctx.write(&request).await;
         let Ok(Response::Lease(_)) = response else { unexpected(&request, &response) };
-        ctx.checks().leases.acknowledged(id, sent);
+        ctx.checks().leases.record_grant_or_renewal(id, sent);
         let mut lease = HeldLease { ctx, id, ttl_seconds, valid_until: 0 };
         lease.extend_validity(sent.micros);
         lease
@@ -44,7 +44,7 @@ impl HeldLease<'_> {
         holders_max: u64,
     ) -> Option<(HeldLease<'_>, TxnResult)> {
         let (id, ttl_seconds) = (LeaseId(-ctx.unique_number().cast_signed()), 2 + ctx.below(3));
-        ctx.checks().leases.asked(id, ttl_seconds);
+        ctx.checks().leases.record_request(id, ttl_seconds);
         let request =
             Request::contend(Contender::among(LOCK_NAME, id, holders_max), ttl_seconds, "");
         let (request_id, sent) = (format!("w{}", ctx.unique_number()), ctx.stamp_request());
@@ -56,7 +56,7 @@ impl HeldLease<'_> {
                 Some(other) => unexpected(&request, &other),
             }
         };
-        ctx.checks().leases.acknowledged(id, sent);
+        ctx.checks().leases.record_grant_or_renewal(id, sent);
         ctx.checks().count("joins with their grant", 1);
         let mut lease = HeldLease { ctx, id, ttl_seconds, valid_until: 0 };
         lease.extend_validity(sent.micros);
@@ -80,12 +80,12 @@ impl HeldLease<'_> {
         let sent = ctx.stamp_request();
         match ctx.try_once(&request, None).await {
             Some(Ok(Response::Lease(_))) => {
-                ctx.checks().leases.acknowledged(self.id, sent);
+                ctx.checks().leases.record_grant_or_renewal(self.id, sent);
                 ctx.checks().count("renewals", 1);
                 self.extend_validity(sent.micros);
             }
             Some(Err(Refusal::NoLease)) => {
-                ctx.checks().leases.refused(self.id);
+                ctx.checks().leases.check_reported_gone(self.id);
                 return false;
             }
             Some(other) => unexpected(&request, &other),
@@ -95,7 +95,7 @@ impl HeldLease<'_> {
     }
 
     async fn revoke(&self) {
-        self.ctx.checks().leases.revoking(self.id);
+        self.ctx.checks().leases.record_revocation(self.id);
         // Ignore a refusal, because the lease may have expired already.
         let _ = self.ctx.write(&Request::RevokeLease(self.id)).await;
     }
@@ -132,7 +132,7 @@ pub(super) async fn hold_leases(ctx: Rc<ActorContext>) {
         while ctx.retry(&show, None).await.is_ok() {
             ctx.sleep(300_000).await;
         }
-        ctx.checks().leases.refused(lease.id);
+        ctx.checks().leases.check_reported_gone(lease.id);
         let read = lease.txn(Txn::of(vec![Op::get(&leased), Op::get(&detached)])).await;
         // Any result other than a read yields a count that fails the comparison below.
         let count = |result: &OpResult| {
@@ -159,7 +159,7 @@ pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
         let Ok(Response::Txn(TxnResult { revision, .. })) = response else {
             unexpected(&request, &response)
         };
-        let id = ctx.checks().truth.row_at(key.as_bytes(), revision).and_then(|row| row.lease);
+        let id = ctx.checks().change_log.row_at(key.as_bytes(), revision).and_then(|row| row.lease);
         let Some(id) = id else { violated("leases", &format!("{key} got no lease")) };
         let attaches_second_key = ctx.per_mille(300);
         let mut operations = vec![if ctx.per_mille(500) { put.clone() } else { Op::delete(&key) }];
@@ -170,17 +170,17 @@ pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
         let exists = ctx.retry(&Request::ShowLease { id, keys: false }, None).await.is_ok();
 
         let checks = &mut *ctx.checks();
-        let truth = &checks.truth;
-        let has_second_key = truth
-            .row_at(second_key.as_bytes(), truth.revision)
+        let change_log = &checks.change_log;
+        let has_second_key = change_log
+            .row_at(second_key.as_bytes(), change_log.revision)
             .is_some_and(|row| row.lease == Some(id));
         if has_second_key && !exists {
             violated("leases", &format!("{id} has ended, but its second key remains"));
         }
-        // Revisions after `budgets_after` were written at cluster version 5 or later.
+        // Revisions after `budgets_active_after` were written at cluster version 5 or later.
         if is_applied
             && !attaches_second_key
-            && truth.budgets_after.is_some_and(|after| revision > after)
+            && change_log.budgets_active_after.is_some_and(|after| revision > after)
         {
             if exists {
                 violated("leases", &format!("{id} was created by a put, and outlives its key"));
@@ -210,14 +210,18 @@ pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders_max: u64) {
         if let Some(token) = wait_for_lock(&mut lease, &mut contender, joined, renews).await
             && lease.is_valid()
         {
-            ctx.checks().locks.acquired(token, holders_max, (ctx.now.get(), lease.valid_until));
+            ctx.checks().locks.check_new_holder(
+                token,
+                holders_max,
+                (ctx.now.get(), lease.valid_until),
+            );
             ctx.checks().count("locks", 1);
             // Hold the lock for a few renewals.
             for _ in 0..ctx.below(3) {
                 ctx.sleep(ctx.below(200_000)).await;
                 let valid_until = lease.valid_until;
                 if lease.renew().await && ctx.now.get() < valid_until {
-                    ctx.checks().locks.holds_until(token, lease.valid_until);
+                    ctx.checks().locks.set_deadline(token, lease.valid_until);
                 } else {
                     break;
                 }
@@ -228,7 +232,7 @@ pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders_max: u64) {
                 continue;
             }
             // The client stops using the lock before it releases it.
-            ctx.checks().locks.holds_until(token, 0);
+            ctx.checks().locks.set_deadline(token, 0);
         }
         lease.revoke().await;
     }
@@ -252,7 +256,12 @@ async fn wait_for_lock(
         // again.
         match contender.judge(&result) {
             Standing::Holds(token) => {
-                Locks::granted(&ctx.checks().truth, contender.key(), token, result.revision);
+                Locks::check_grant(
+                    &ctx.checks().change_log,
+                    contender.key(),
+                    token,
+                    result.revision,
+                );
                 return Some(token);
             }
             Standing::Gone => return None,

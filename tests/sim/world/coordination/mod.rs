@@ -2,8 +2,8 @@
 //!
 //! Each client, called an *actor*, is an `async` function that the simulator polls. The actor and
 //! the simulator exchange requests and responses through a shared [`ActorContext`]. The actors
-//! report their responses to the checks, which compare them with `truth`, a model of the store's
-//! history.
+//! report their responses to the checks, which compare them with `change_log`, a model of the
+//! store's history.
 
 mod forbidden_requests;
 mod leases_and_locks;
@@ -12,7 +12,7 @@ mod undo;
 mod watchers;
 pub mod worst_client;
 
-use crate::checks::coordination::leases::Sent;
+use crate::checks::coordination::leases::Moment;
 use crate::checks::coordination::{Coordination, ROOT};
 use crate::checks::{Machine, violated};
 use crate::world::requests::Pending;
@@ -85,8 +85,8 @@ impl ActorContext {
 
     /// Returns the current time and slot, which the lease checks need for a request that is about
     /// to be sent.
-    fn stamp_request(&self) -> Sent {
-        Sent { micros: self.now.get(), slot: self.checks().leases.slot }
+    fn stamp_request(&self) -> Moment {
+        Moment { micros: self.now.get(), slot: self.checks().leases.slot }
     }
 
     async fn sleep(&self, micros: u64) {

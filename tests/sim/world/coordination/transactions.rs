@@ -152,11 +152,11 @@ pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
         match (ctx.retry(&request, Some(&id)).await, generator.oldest_read) {
             (Ok(Response::Txn(result)), _) => {
                 let checks = &mut *ctx.checks();
-                checks.transactions.answered(&checks.truth, &txn, min_revision, &result);
+                checks.transactions.check_response(&checks.change_log, &txn, min_revision, &result);
                 checks.count("transactions", 1);
             }
             (Err(Refusal::Compacted { .. }), Some(oldest_read)) => {
-                ctx.checks().truth.check_compacted("transactions", oldest_read);
+                ctx.checks().change_log.check_compacted("transactions", oldest_read);
             }
             (Err(Refusal::NoSession), _) => (nonce, sequence) = (ctx.unique_number(), 0),
             (other, _) => unexpected(&request, &other),
@@ -180,7 +180,7 @@ pub(super) async fn read_impatiently(ctx: Rc<ActorContext>) {
         match ctx.try_once(&request, None).await {
             Some(Ok(Response::Txn(result))) => {
                 let checks = &mut *ctx.checks();
-                checks.transactions.answered(&checks.truth, &txn, min_revision, &result);
+                checks.transactions.check_response(&checks.change_log, &txn, min_revision, &result);
                 checks.count("impatient reads", 1);
             }
             None | Some(Err(Refusal::Version(_))) => {}
@@ -195,7 +195,7 @@ pub(super) async fn compact(ctx: &ActorContext, revision: u64) {
         let mut read = RangeRead::new(KeyRange::Prefix(shared_key("")));
         read.revision = Some(revision);
         if ctx.retry(&Request::txn(Txn::of(vec![Op::Get(read)])), None).await.is_err() {
-            ctx.checks().truth.check_compacted("transactions", revision);
+            ctx.checks().change_log.check_compacted("transactions", revision);
         }
         ctx.checks().count("compactions", 1);
     }

@@ -63,7 +63,7 @@ async fn check_undo(ctx: &ActorContext, revision: u64, seen: &SeenRevisions) {
 
 /// Repeatedly undoes one recent revision, or all changes since a recent revision.
 pub(super) async fn undo_recent_changes(ctx: Rc<ActorContext>) {
-    ctx.checks().transactions.has_undoers = true;
+    ctx.checks().transactions.has_undo_clients = true;
     loop {
         let revision =
             current_revision(&ctx).await.saturating_sub(ctx.below(REVISIONS_BACK_MAX)).max(1);

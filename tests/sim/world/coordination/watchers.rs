@@ -18,7 +18,7 @@ pub(super) async fn watch(ctx: Rc<ActorContext>) {
     let keys = if ctx.per_mille(400) { KeyRange::prefix(ROOT) } else { draw_range(&ctx) };
     let (watcher, previous) = (ctx.unique_number(), ctx.per_mille(500));
     let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
-    while !ctx.is_stopping.get() || poll.from.revision <= ctx.checks().truth.revision {
+    while !ctx.is_stopping.get() || poll.from.revision <= ctx.checks().change_log.revision {
         if ctx.per_mille(20) {
             ctx.sleep(ctx.below(2_000_000)).await;
         }
@@ -53,13 +53,13 @@ pub(super) async fn poll_watch(ctx: &ActorContext, poll: &mut Poll) -> bool {
     let request = Request::Watch(poll.clone());
     match ctx.retry(&request, None).await {
         Ok(Response::Events(page)) => {
-            watches::answered(&ctx.checks().truth, poll, &page);
+            watches::check_page(&ctx.checks().change_log, poll, &page);
             ctx.checks().count("events", page.events.len());
             poll.from = page.next;
             true
         }
         Err(Refusal::Compacted { oldest }) => {
-            ctx.checks().truth.check_compacted("watches", poll.from.revision);
+            ctx.checks().change_log.check_compacted("watches", poll.from.revision);
             poll.from = Position::at(oldest);
             false
         }

@@ -161,7 +161,7 @@ impl World {
         node.initialize(record.clone());
         self.trace(&format!("{machine} is reinitialized with a new voter identity"));
         self.damage.record_reinitialization(machine);
-        self.checks.reinitialized(machine, record);
+        self.checks.on_reinitialized(machine, record);
     }
 
     /// Injects silent data loss: either the disk ignores syncs until a power cut, or an old backup
@@ -177,7 +177,7 @@ impl World {
         let draw = self.random.below(3);
         if draw == 1 {
             self.trace(&format!("an operator copies the directory of {machine}"));
-            let records = self.checks.durability.copy(machine);
+            let records = self.checks.durability.backup(machine);
             self.backups.entry(machine).or_insert_with(|| (disk.backup(), records));
             return true;
         }
@@ -190,7 +190,7 @@ impl World {
                 self.trace(&format!("{machine} is given an old copy of its directory"));
                 self.kill(machine);
                 disk.swap(&backup);
-                self.checks.durability.put_back(machine, records);
+                self.checks.durability.restore_backup(machine, records);
                 self.schedule(duration_micros, Action::Restart(machine));
             }
             None => {

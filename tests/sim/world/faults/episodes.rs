@@ -124,7 +124,7 @@ impl World {
             }
             EpisodeStep::AwaitResponse { old, new, write } => {
                 if let Some(Ok(Outcome::Written { revision })) = write.take() {
-                    self.checks.acknowledged.changed(revision);
+                    self.checks.acknowledged.record_change(revision);
                 }
                 self.crash_new_leader(new);
                 self.reconnect_old_leader(old);
@@ -221,7 +221,7 @@ impl World {
             let (backup, reply) = Pending::new();
             self.deliver_event(machine, Event::TakeSnapshot(TakeSnapshot { reply }));
             if let Some(Ok(Some(backup))) = backup.take() {
-                self.checks.members.installed(machine, &backup.head.point);
+                self.checks.members.check_installed_snapshot(machine, &backup.head.point);
             }
         }
     }

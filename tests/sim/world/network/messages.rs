@@ -22,7 +22,7 @@ impl World {
             let encoded = encode_peer(&message, self.protocol());
             check_round_trip(&message, &decode_peer(&encoded).expect("the message decodes"));
             if let PeerMessage::Paxos(message) = &message {
-                self.checks.sent(machine, message);
+                self.checks.on_message_sent(machine, message);
             }
             let (bytes, lane) = (encoded.len(), lane(&message, encoded.len()));
             if lane == Lane::Consensus && bytes > CONSENSUS_MESSAGE_BYTES_MAX {

@@ -82,7 +82,7 @@ impl World {
         let Some(driver) = &mut node.driver else { return };
         driver.finish();
         let notes = driver.take_notes();
-        self.check_step(machine, &Input::EndOfTurn, &notes);
+        self.check_step(machine, &Input::EndOfIteration, &notes);
         self.report_to_checks(machine, notes);
         self.collect_output(machine);
         self.charge_cpu_time(machine);

@@ -180,7 +180,7 @@ impl World {
                 if self.trace.wants_steps() {
                     self.trace(&format!("{machine} durable up to {}", position.0));
                 }
-                self.checks.durable(machine, position);
+                self.checks.on_durable(machine, position);
                 self.deliver_event(machine, Event::Persisted(position, took));
             }
             LogEvent::Full => self.deliver_event(machine, Event::DiskFull(true)),

@@ -29,7 +29,7 @@ impl World {
         let process_id = node.process_id;
         // Normally, the log must contain every record that was reported as durable.
         if self.damage.may_have_lost_records(machine) {
-            let has_lost_records = self.checks.forgot(machine, &recovered);
+            let has_lost_records = self.checks.on_start_after_data_loss(machine, &recovered);
             if has_lost_records {
                 *self.stats.faults.entry("lost durable records").or_default() += 1;
                 let is_voter =
@@ -43,9 +43,9 @@ impl World {
                 self.damage.end_silent_loss(machine);
             }
         } else {
-            self.checks.started(machine, &recovered);
+            self.checks.on_start(machine, &recovered);
         }
-        self.conduct.started(machine);
+        self.conduct.on_start(machine);
         self.report_loaded_snapshot(machine);
         self.recorder_positions.insert(machine, (process_id, 0));
         if let Some(bytes) = self.params.store_limit {

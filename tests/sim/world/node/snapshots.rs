@@ -85,7 +85,7 @@ impl World {
             if let SnapshotEvent::Loaded(loaded) = &event
                 && let Some(store) = &loaded.store
             {
-                self.checks.copies.snapshot(machine, store.applied());
+                self.checks.copies.record_snapshot(machine, store.applied());
                 // Check that the node did not discard a correct store to load this snapshot.
                 self.check_discarded();
                 // A value that was corrupted in memory spreads with the snapshot.
@@ -141,11 +141,11 @@ impl World {
         else {
             return;
         };
-        self.checks.copies.snapshot(machine, slot);
+        self.checks.copies.record_snapshot(machine, slot);
         let is_corrupted = self.memory.corrupted.contains(&machine)
             && file.windows(CORRUPTED_VALUE.len()).any(|bytes| bytes == CORRUPTED_VALUE);
         if has_store && !self.damage.is_damaged(machine) && !is_corrupted {
-            self.checks.snapshots.taken(machine, slot, &file);
+            self.checks.snapshots.check_file(machine, slot, &file);
         }
     }
 
@@ -155,7 +155,7 @@ impl World {
         let has_store = self.nodes[&machine].store().is_some();
         let status = self.status_at(machine).filter(|_| has_store);
         if let Some(slot) = status.and_then(|status| status.snapshots.slot) {
-            self.checks.copies.snapshot(machine, slot);
+            self.checks.copies.record_snapshot(machine, slot);
         }
     }
 }

@@ -132,7 +132,7 @@ impl World {
         let rate = self.params.bytes_per_second.filter(|_| self.params.large_value_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
         let transfers = Duration::from_micros(transfer * TIMEOUT_TRANSFERS);
-        // `has_marks` shows that the cluster has reached version 4.
+        // `has_leader_marks` shows that the cluster has reached version 4.
         let has_deadlines = self.checks.time.has_leader_marks();
         let syncs = if has_deadlines { TIMEOUT_SYNCS } else { TIMEOUT_SYNCS_WITHOUT_DEADLINES };
         BASE_TIMEOUT + self.slowest_sync() * syncs + transfers

@@ -6,7 +6,10 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 /// Folders with third-party or uncommitted files.
-const SKIPPED: [&str; 6] = [".git", "target", "keys", "corpus", "artifacts", "node_modules"];
+const SKIPPED: [&str; 5] = [".git", "target", "corpus", "artifacts", "node_modules"];
+
+/// The keys of local clusters. Source folders of the same name are read.
+const KEYS_FOLDER: &str = "keys";
 
 /// Larger files are data.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
@@ -49,7 +52,7 @@ fn visit(folder: &Path, path: &str, files: &mut Vec<Source>) {
         let path = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
         // Symbolic links are skipped, because their targets are outside the tree or visited anyway.
         let Ok(kind) = entry.file_type() else { continue };
-        if SKIPPED.contains(&name.as_str()) {
+        if SKIPPED.contains(&name.as_str()) || path == KEYS_FOLDER {
             continue;
         }
         if kind.is_dir() {
@@ -70,6 +73,7 @@ fn the_project_was_read() {
     for path in [
         "Cargo.toml",
         "src/lib.rs",
+        "src/controller/keys/mod.rs",
         "src/protocol/paxos/ballot.rs",
         "tests/tidy/main.rs",
         ".ci/run",

@@ -1,33 +1,36 @@
-//! Tests that lease renewals and lock releases succeed while other calls exhaust a sidecar's
-//! limits.
+//! Tests that clients of a sidecar's etcd API can renew leases and release locks while other calls
+//! exhaust the sidecar's limits. Otherwise an overload would make them lose their locks.
 
-use super::services::one_node;
-use super::{Format, Server, Stream, all_changes, block_on, create, with_timeout};
+use super::{
+    GrpcStream, Server, all_changes, block_on, create_request, grant_with_ttl, one_node,
+    with_timeout,
+};
 use crate::permit;
 use futures::{StreamExt, stream};
 use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh::internal::etcd::frames::Format;
 use paxos_ssh::internal::etcd::messages::{
-    Contend, Done, GrantRequest, LeaderRequest, Lease, LockResponse, PutRequest, Renewed,
-    UnlockRequest,
+    Contend, Done, LeaderRequest, Lease, LockResponse, PutRequest, Renewed, UnlockRequest,
 };
 use paxos_ssh::internal::etcd::methods::Method;
 use paxos_ssh::internal::etcd::status::Status;
 
 /// Grants lease 1, and takes a lock under it.
-async fn hold(client: &Client) -> LockResponse {
-    client.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 3600, id: 1 }).await.unwrap();
+async fn acquire_lock(client: &Client) -> LockResponse {
+    grant_with_ttl(client, 1, 3600).await;
     let contend = Contend { name: "job".into(), lease: 1, ..Default::default() };
     client.call(Method::Lock, &contend).await.unwrap()
 }
 
-async fn renewing(client: &Client) -> Stream {
-    let mut renewals = Stream::open(client, Method::KeepAlive, &Lease { id: 1 }).await;
+/// Opens a keep-alive stream for lease 1, and checks the first renewal.
+async fn open_keep_alive(client: &Client) -> GrpcStream {
+    let mut renewals = GrpcStream::open(client, Method::KeepAlive, &Lease { id: 1 }).await;
     assert!(renewals.next::<Renewed>().await.ttl > 0);
     renewals
 }
 
 async fn renew_and_release(client: &Client, held: LockResponse) {
-    renewing(client).await;
+    open_keep_alive(client).await;
     with_timeout(client.call::<Done>(Method::Unlock, &UnlockRequest { key: held.key }))
         .await
         .unwrap();
@@ -35,41 +38,44 @@ async fn renew_and_release(client: &Client, held: LockResponse) {
 }
 
 #[test]
-fn waits_and_streams_leave_connections_for_renewals_and_releases() {
+fn long_running_calls_leave_connections_for_renewals_and_releases() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar_with(&cluster, &["--etcd-auth=none", "--connections-max=3"]);
     block_on(async {
         let watcher = sidecar.grpc().await;
-        let _first = Stream::watch(&watcher, all_changes()).await;
+        let _first = GrpcStream::watch(&watcher, all_changes()).await;
         // Streams on the same connection share that connection's permit.
-        let _second = Stream::watch(&watcher, all_changes()).await;
-        let held = hold(&watcher).await;
+        let _second = GrpcStream::watch(&watcher, all_changes()).await;
+        let held = acquire_lock(&watcher).await;
 
-        let late = sidecar.grpc().await;
+        // With this limit, only one connection may carry long-running calls. Those on a second
+        // connection are refused. For a watch, the error has a code that makes clients retry.
+        let second_client = sidecar.grpc().await;
         let contend = Contend { name: "other".into(), lease: 1, ..Default::default() };
         for (method, request) in [
-            (Method::Watch, Format::Grpc.encode(&create(all_changes()))),
+            (Method::Watch, Format::Grpc.encode(&create_request(all_changes()))),
             (Method::Observe, Format::Grpc.encode(&LeaderRequest { name: "job".into() })),
             (Method::Lock, Format::Grpc.encode(&contend)),
             (Method::Campaign, Format::Grpc.encode(&contend)),
         ] {
-            let opened = with_timeout(late.open(method.grpc_path(), stream::iter([request]))).await;
-            let like = if method == Method::Watch {
+            let opened =
+                with_timeout(second_client.open(method.grpc_path(), stream::iter([request]))).await;
+            let expected = if method == Method::Watch {
                 Status::NOT_SERVED
             } else {
                 Status::TOO_MANY_REQUESTS
             };
             let Status { code, message } = opened.err().unwrap();
-            assert!(code == like.code && message.ends_with("too many requests"), "{method:?}");
+            assert!(code == expected.code && message.ends_with("too many requests"), "{method:?}");
         }
-        drop(late);
+        drop(second_client);
 
         // Keep-alive streams are never rejected, so idle ones are evicted to admit new clients.
         let mut idle = Vec::new();
         for _ in 0..3 {
             let client = with_timeout(sidecar.grpc()).await;
-            idle.push((renewing(&client).await, client));
+            idle.push((open_keep_alive(&client).await, client));
         }
         renew_and_release(&with_timeout(sidecar.grpc()).await, held).await;
     });
@@ -82,7 +88,8 @@ fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
         let client = sidecar.grpc().await;
-        let held = hold(&client).await;
+        let held = acquire_lock(&client).await;
+        // Open more watch streams than the connection's memory limit allows.
         let opening = stream::repeat(()).take(12_400);
         let opening = opening.map(|()| client.open(Method::Watch.grpc_path(), stream::pending()));
         let streams: Vec<_> = opening.buffered(64).collect().await;
@@ -94,38 +101,41 @@ fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
 /// Counts the writes that complete while a renewal is in flight. If the renewal shared their queue,
 /// it would wait for nearly all pending writes.
 #[test]
-fn a_renewal_overtakes_the_large_requests_before_it() {
+fn a_renewal_overtakes_queued_large_writes() {
     const WRITERS: usize = 256;
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
     block_on(async {
         let (holder, writer) = (sidecar.grpc().await, sidecar.grpc().await);
-        hold(&holder).await;
-        let mut renewals = renewing(&holder).await;
-        let (written, mut count) = tokio::sync::watch::channel(0);
+        acquire_lock(&holder).await;
+        let mut renewals = open_keep_alive(&holder).await;
+        let (completed_sender, mut completed) = tokio::sync::watch::channel(0);
         let request =
             PutRequest { key: "k".into(), value: vec![0; 256 << 10].into(), ..Default::default() };
         let write = async || loop {
             let _may_be_refused = writer.call::<Done>(Method::Put, &request).await;
-            written.send_modify(|count| *count += 1);
+            completed_sender.send_modify(|completed| *completed += 1);
         };
         let renew = async {
-            count.wait_for(|count| *count >= WRITERS).await.unwrap();
-            let mut waited_for = Vec::new();
+            completed.wait_for(|completed| *completed >= WRITERS).await.unwrap();
+            let mut writes_per_renewal = Vec::new();
             for _ in 0..5 {
-                let before = *count.borrow();
+                let before = *completed.borrow();
                 renewals.send(&Lease { id: 1 });
                 renewals.next::<Renewed>().await;
-                waited_for.push(*count.borrow() - before);
+                writes_per_renewal.push(*completed.borrow() - before);
             }
-            waited_for
+            writes_per_renewal
         };
-        let waited_for = tokio::select! {
+        let writes_per_renewal = tokio::select! {
             _ = futures::future::join_all((0..WRITERS).map(|_| write())) => unreachable!(),
-            waited_for = renew => waited_for,
+            writes_per_renewal = renew => writes_per_renewal,
         };
-        println!("renewals waited for {waited_for:?} writes");
-        assert!(waited_for.iter().any(|writes| *writes < WRITERS / 2), "{waited_for:?}");
+        println!("renewals waited for {writes_per_renewal:?} writes");
+        assert!(
+            writes_per_renewal.iter().any(|writes| *writes < WRITERS / 2),
+            "{writes_per_renewal:?}"
+        );
     });
 }

@@ -1,28 +1,34 @@
-//! Tests sidecar users, who log in by password or certificate. The node checks their permissions.
+//! Tests the users of a sidecar's etcd API, who are listed in the file `--etcd-users`. A user logs
+//! in with a password, or with a TLS certificate that has the user's name. The sidecar forwards
+//! each call with the user's permissions, and the node checks them.
 
 use super::certificates::{self, connect};
-use super::services::one_node;
-use super::{Server, Stream, all_changes, all_keys, block_on, create, put, until, with_timeout};
+use super::{
+    ANY_ID, GrpcStream, Server, all_changes, all_keys, block_on, changes_of, create_request, grant,
+    log_in, one_node, put, put_with_lease, wait_until, with_timeout,
+};
 use crate::permit;
 use paxos_ssh::internal::etcd::client::Client;
 use paxos_ssh::internal::etcd::messages::{
-    AtRevision, AuthenticateRequest, AuthenticateResponse, Contend, Done, GrantRequest, Lease,
-    PutRequest, RangeRequest, Renewed, TimeToLiveRequest, TimeToLiveResponse, WatchCreate,
-    WatchResponse,
+    AtRevision, Contend, Done, Lease, RangeRequest, TimeToLiveRequest, TimeToLiveResponse,
+    WatchCreate, WatchResponse,
 };
 use paxos_ssh::internal::etcd::methods::Method;
 use paxos_ssh::internal::etcd::status::Status;
 use std::os::unix::fs::PermissionsExt;
 use support::Cluster;
 
+/// The users file. Its byte order mark and CRLF line endings must be tolerated. `greedy` lists more
+/// permissions than the sidecar itself has.
 const USERS: &str = "\u{feff}# Saved on Windows.\r
 alice: {rights: \"write:app/a/\", password_file: alice.password}\r
 bob: {rights: \"write:app/b/,read:app/shared/\"}\r
 greedy: {rights: admin}\r
 ";
 
-/// A sidecar whose own certificate may write `app/`.
-fn sidecar(cluster: &Cluster, flags: &[&str]) -> Server {
+/// Starts a sidecar with [`USERS`], whose own SSH certificate may write only under `app/`. The
+/// first call for a cluster also creates the keys and files.
+fn start_sidecar(cluster: &Cluster, flags: &[&str]) -> Server {
     let config = cluster.path("keys/app.config");
     if !config.exists() {
         certificates::make(cluster, "bob greedy unlisted");
@@ -33,122 +39,132 @@ fn sidecar(cluster: &Cluster, flags: &[&str]) -> Server {
         std::fs::write(cluster.path("alice.password"), "first\n").unwrap();
     }
     let flags = [&["--ssh-config", config.to_str().unwrap()], flags].concat();
-    certificates::sidecar(cluster, "client-ca=ca.pem users=users", &flags)
+    certificates::start_sidecar(cluster, "client-ca=ca.pem users=users", &flags)
 }
 
-pub async fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, Status> {
-    let login = AuthenticateRequest { name: name.into(), password: password.into() };
-    let answer: AuthenticateResponse = client.call(Method::Authenticate, &login).await?;
-    let mut client = client.clone();
-    client.token = Some(answer.token);
-    Ok(client)
-}
-
-async fn write(client: &Client, key: &'static str, lease: i64) -> Result<(), Status> {
-    let request = PutRequest { key: key.into(), lease, ..Default::default() };
-    client.call::<Done>(Method::Put, &request).await.map(drop)
+/// Writes a key without a lease.
+async fn try_put(client: &Client, key: &str) -> Result<(), Status> {
+    put_with_lease(client, key, 0).await
 }
 
 #[test]
-fn a_user_has_the_rights_that_both_its_entry_and_the_sidecar_have() {
+fn a_user_has_only_the_permissions_that_both_its_entry_and_the_sidecar_have() {
     let _permit = permit::ordinary();
     let cluster = one_node();
-    let sidecar = sidecar(&cluster, &[]);
+    let sidecar = start_sidecar(&cluster, &[]);
     block_on(async {
-        let named = async |name| connect(&cluster, &sidecar.address, name).await.unwrap();
-        let (bob, greedy) = (named("bob").await, named("greedy").await);
+        let connect_as = async |name| connect(&cluster, &sidecar.address, name).await.unwrap();
+        let (bob, greedy) = (connect_as("bob").await, connect_as("greedy").await);
+        // Alice uses Bob's connection. Her token takes precedence over his certificate.
         let alice = log_in(&bob, "alice", "first").await.unwrap();
         put(&alice, "app/a/k", "v").await;
         put(&bob, "app/b/k", "v").await;
         put(&greedy, "app/shared/k", "v").await;
         for (client, key) in [(&alice, "app/b/k"), (&bob, "app/shared/k"), (&greedy, "other")] {
-            assert_eq!(write(client, key, 0).await, Err(Status::DENIED), "{key}");
+            assert_eq!(try_put(client, key).await, Err(Status::DENIED), "{key}");
         }
+        // The history names both the sidecar and its user.
         let history = cluster.ssh("node1", "paxos history --prefix app/").expect(0).output();
         assert!(history.contains("app (alice)") && history.contains("app (bob)"), "{history}");
 
-        let (key, range_end) = (bytes::Bytes::from("app/"), bytes::Bytes::from("app0"));
-        let count = RangeRequest { key, range_end, count_only: true, ..Default::default() };
-        assert!(greedy.call::<Done>(Method::Range, &count).await.is_ok());
-        let denied = Err(Status::DENIED);
-        assert_eq!(bob.call::<Done>(Method::Range, &count).await, denied);
-        assert_eq!(greedy.call::<Done>(Method::Range, &all_keys()).await, denied);
-        assert_eq!(bob.call::<Done>(Method::HashKv, &AtRevision::default()).await, denied);
-        assert_eq!(greedy.call::<Done>(Method::Compact, &AtRevision { revision: 2 }).await, denied);
-        let plan = WatchCreate { key: count.key, range_end: count.range_end, ..all_changes() };
-        let mut watch = Stream::open(&bob, Method::Watch, &create(plan)).await;
-        assert!(watch.next::<WatchResponse>().await.cancel_reason.ends_with("permission denied"));
-
-        // A lease of alice, first without keys and then with one.
-        let grant = async |client: &Client| {
-            client
-                .call::<Renewed>(Method::Grant, &GrantRequest { ttl: 600, id: 0 })
-                .await
-                .unwrap()
-                .id
-        };
-        let id = grant(&alice).await;
-        for _ in 0..2 {
-            assert_eq!(write(&bob, "app/b/k", id).await, Err(Status::DENIED));
-            assert_eq!(bob.call::<Done>(Method::Revoke, &Lease { id }).await, denied);
-            assert_eq!(bob.call::<Done>(Method::KeepAlive, &Lease { id }).await, denied);
-            assert!(alice.call::<Done>(Method::KeepAlive, &Lease { id }).await.is_ok());
-            write(&alice, "app/a/leased", id).await.unwrap();
-        }
-        let asked = TimeToLiveRequest { id, keys: true };
-        let shown = bob.call::<TimeToLiveResponse>(Method::TimeToLive, &asked).await;
-        assert!(shown.as_ref().map_or(true, |lease| lease.keys.is_empty()), "{shown:?}");
-        let lock =
-            Contend { name: "app/a/lock".into(), lease: grant(&bob).await, value: "".into() };
-        assert_eq!(with_timeout(bob.call::<Done>(Method::Lock, &lock)).await, denied);
+        check_reads_and_maintenance(&bob, &greedy).await;
+        check_leases_belong_to_their_user(&alice, &bob).await;
     });
 }
 
+async fn check_reads_and_maintenance(bob: &Client, greedy: &Client) {
+    // This range is the prefix `app/`, of which Bob may read only a part.
+    let (key, range_end) = (bytes::Bytes::from("app/"), bytes::Bytes::from("app0"));
+    let count = RangeRequest { key, range_end, count_only: true, ..Default::default() };
+    assert!(greedy.call::<Done>(Method::Range, &count).await.is_ok());
+    let denied = Err(Status::DENIED);
+    assert_eq!(bob.call::<Done>(Method::Range, &count).await, denied);
+    assert_eq!(greedy.call::<Done>(Method::Range, &all_keys()).await, denied);
+    assert_eq!(bob.call::<Done>(Method::HashKv, &AtRevision::default()).await, denied);
+    assert_eq!(greedy.call::<Done>(Method::Compact, &AtRevision { revision: 2 }).await, denied);
+    let prefix = WatchCreate { key: count.key, range_end: count.range_end, ..all_changes() };
+    let mut watch = GrpcStream::open(bob, Method::Watch, &create_request(prefix)).await;
+    assert!(watch.next::<WatchResponse>().await.cancel_reason.ends_with("permission denied"));
+}
+
+async fn check_leases_belong_to_their_user(alice: &Client, bob: &Client) {
+    let denied = Err(Status::DENIED);
+    let id = grant(alice, ANY_ID).await;
+    // Alice's lease has no keys in the first iteration, and one key in the second.
+    for _ in 0..2 {
+        assert_eq!(put_with_lease(bob, "app/b/k", id).await, Err(Status::DENIED));
+        assert_eq!(bob.call::<Done>(Method::Revoke, &Lease { id }).await, denied);
+        assert_eq!(bob.call::<Done>(Method::KeepAlive, &Lease { id }).await, denied);
+        assert!(alice.call::<Done>(Method::KeepAlive, &Lease { id }).await.is_ok());
+        put_with_lease(alice, "app/a/leased", id).await.unwrap();
+    }
+    // Bob cannot list the lease's keys, or take a lock under Alice's prefix.
+    let request = TimeToLiveRequest { id, keys: true };
+    let result = bob.call::<TimeToLiveResponse>(Method::TimeToLive, &request).await;
+    assert!(result.as_ref().map_or(true, |lease| lease.keys.is_empty()), "{result:?}");
+    let lock =
+        Contend { name: "app/a/lock".into(), lease: grant(bob, ANY_ID).await, value: "".into() };
+    assert_eq!(with_timeout(bob.call::<Done>(Method::Lock, &lock)).await, denied);
+}
+
 #[test]
-fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
+fn a_login_is_valid_at_every_sidecar_until_the_user_changes_or_is_removed() {
     let _permit = permit::ordinary();
-    let (cluster, flag) = (one_node(), "--etcd-socket");
+    let cluster = one_node();
     let socket = cluster.path("etcd.sock");
-    let sidecars = [sidecar(&cluster, &[flag, socket.to_str().unwrap()]), sidecar(&cluster, &[])];
+    let sidecars = [
+        start_sidecar(&cluster, &["--etcd-socket", socket.to_str().unwrap()]),
+        start_sidecar(&cluster, &[]),
+    ];
+    // The socket bypasses the list of users, so only its owner may connect.
     assert_eq!(socket.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     block_on(async {
-        let named = async |at: usize, name| connect(&cluster, &sidecars[at].address, name).await;
+        let connect_as =
+            async |index: usize, name| connect(&cluster, &sidecars[index].address, name).await;
         let (mut bob, unlisted) =
-            (named(0, "bob").await.unwrap(), named(1, "unlisted").await.unwrap());
-        assert_eq!(write(&unlisted, "app/b/k", 0).await, Err(Status::DENIED));
+            (connect_as(0, "bob").await.unwrap(), connect_as(1, "unlisted").await.unwrap());
+        assert_eq!(try_put(&unlisted, "app/b/k").await, Err(Status::DENIED));
         for (name, password) in [("alice", "wrong"), ("bob", ""), ("nobody", "first"), ("", "")] {
             assert_eq!(log_in(&bob, name, password).await.err(), Some(Status::WRONG_PASSWORD));
         }
+        // Alice logs in at the second sidecar. Her token also works at the first, on Bob's
+        // connection.
         let mut alice = log_in(&unlisted, "alice", "first").await.unwrap();
-        let mut moved = bob.clone();
-        moved.token = alice.token.clone();
-        write(&moved, "app/a/k", 0).await.unwrap();
+        let mut alice_at_first = bob.clone();
+        alice_at_first.token = alice.token.clone();
+        try_put(&alice_at_first, "app/a/k").await.unwrap();
 
-        let own = |key: &'static str| WatchCreate { key: key.into(), ..Default::default() };
-        let mut of_alice = Stream::watch(&alice, own("app/a/k")).await;
-        let mut of_bob = Stream::watch(&bob, own("app/b/k")).await;
+        // A new password closes Alice's watch and invalidates her token, but does not affect Bob.
+        let mut alice_watch = GrpcStream::watch(&alice, changes_of("app/a/k")).await;
+        let mut bob_watch = GrpcStream::watch(&bob, changes_of("app/b/k")).await;
         std::fs::write(cluster.path("alice.password"), "second").unwrap();
-        let ended = with_timeout(of_alice.answers.next::<WatchResponse>()).await;
+        let ended = with_timeout(alice_watch.responses.next::<WatchResponse>()).await;
         assert_eq!(ended.unwrap_err().code, Status::NOT_SERVED.code);
-        until("both know", async || write(&moved, "app/a/k", 0).await.is_err()).await;
-        // The certificate of this connection may write that key.
-        assert_eq!(write(&moved, "app/b/k", 0).await, Err(Status::INVALID_TOKEN));
+        wait_until("both sidecars have the new password", async || {
+            try_put(&alice_at_first, "app/a/k").await.is_err()
+        })
+        .await;
+        // The sidecar does not fall back to Bob's certificate, which may write this key.
+        assert_eq!(try_put(&alice_at_first, "app/b/k").await, Err(Status::INVALID_TOKEN));
         alice = log_in(&alice, "alice", "second").await.unwrap();
-        write(&alice, "app/a/k", 0).await.unwrap();
-        write(&bob, "app/b/k", 0).await.unwrap();
-        assert_eq!(of_bob.next::<WatchResponse>().await.events.len(), 1);
+        try_put(&alice, "app/a/k").await.unwrap();
+        try_put(&bob, "app/b/k").await.unwrap();
+        assert_eq!(bob_watch.next::<WatchResponse>().await.events.len(), 1);
 
-        // An error in the users file or a password file must not delay a removal made in the other.
+        // Deleting Alice's password takes effect although the users file is invalid.
         std::fs::write(cluster.path("users"), "[").unwrap();
         std::fs::remove_file(cluster.path("alice.password")).unwrap();
-        until("her password ends", async || write(&alice, "app/a/k", 0).await.is_err()).await;
+        wait_until("Alice is refused", async || try_put(&alice, "app/a/k").await.is_err()).await;
+        // Removing Bob takes effect although Alice's password file is missing.
         std::fs::write(cluster.path("users"), USERS.replace("bob:", "carol:")).unwrap();
-        assert!(with_timeout(of_bob.answers.next::<WatchResponse>()).await.is_err());
-        until("it is closed", async || write(&bob, "app/b/k", 0).await != Err(Status::DENIED))
-            .await;
-        bob = named(0, "bob").await.unwrap();
-        assert_eq!(write(&bob, "app/b/k", 0).await, Err(Status::DENIED));
+        assert!(with_timeout(bob_watch.responses.next::<WatchResponse>()).await.is_err());
+        wait_until("Bob's connection is closed", async || {
+            try_put(&bob, "app/b/k").await != Err(Status::DENIED)
+        })
+        .await;
+        bob = connect_as(0, "bob").await.unwrap();
+        assert_eq!(try_put(&bob, "app/b/k").await, Err(Status::DENIED));
         bob.token = Some(String::new());
-        assert_eq!(write(&bob, "app/b/k", 0).await, Err(Status::INVALID_TOKEN));
+        assert_eq!(try_put(&bob, "app/b/k").await, Err(Status::INVALID_TOKEN));
     });
 }

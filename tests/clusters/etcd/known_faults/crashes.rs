@@ -1,9 +1,12 @@
-//! Stores stay equal and complete through crashes and compactions.
+//! Tests that all nodes keep equal and complete data through crashes and compactions.
 
-use super::rig::with_rig;
-use super::{changes_from, compact, equal_stores, put_op, retried, revision_of, write};
-use crate::etcd::services::one_node;
-use crate::etcd::{Server, Stream, all_keys, block_on};
+use super::fixture::with_pinned_sidecars;
+use super::operations::{
+    call_with_retries, changes_from, compact, expect_equal_stores, put_op, revision_of,
+    write_revisions,
+};
+use crate::etcd::{DELETE_EVENT, GrpcStream, Server, all_keys, block_on, one_node};
+use crate::permit;
 use bytes::Bytes;
 use paxos_ssh::internal::etcd::client::Client;
 use paxos_ssh::internal::etcd::messages::{
@@ -19,25 +22,23 @@ use tokio::task::JoinSet;
 
 const WRITERS: usize = 12;
 
-/// The event type of a deletion in etcd's API.
-const DELETE: i32 = 1;
-
-fn crash(cluster: &Cluster, nodes: &[&'static str]) {
+fn kill_and_restart(cluster: &Cluster, nodes: &[&'static str]) {
     nodes.iter().for_each(|node| cluster.kill(node));
     nodes.iter().for_each(|node| cluster.start_node(node));
 }
 
+/// The state that concurrent writers share.
 #[derive(Default)]
 struct Load {
-    /// Keys with their revisions.
+    /// The keys of the successful puts, with their revisions.
     acknowledged: Mutex<Vec<(Bytes, i64)>>,
-    is_over: AtomicBool,
+    should_stop: AtomicBool,
 }
 
 impl Load {
     /// Puts each key once. The puts are unconditional, so a put that is applied twice is visible.
     async fn write(self: Arc<Load>, client: Client, writer: usize) {
-        for number in (0..u64::MAX).take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
+        for number in (0..u64::MAX).take_while(|_| !self.should_stop.load(Ordering::Relaxed)) {
             let put = PutRequest { key: format!("{writer}/{number}").into(), ..Default::default() };
             match client.call::<Done>(Method::Put, &put).await.map(|done| done.header.unwrap()) {
                 Ok(header) => self.acknowledged.lock().unwrap().push((put.key, header.revision)),
@@ -46,6 +47,7 @@ impl Load {
         }
     }
 
+    /// Waits until ten more puts per writer have succeeded, on average.
     fn wait_for_writes(&self) {
         let count = || self.acknowledged.lock().unwrap().len();
         let wanted = count() + 10 * WRITERS;
@@ -53,6 +55,8 @@ impl Load {
     }
 }
 
+/// Kills and restarts the nodes of each round while clients write. Then checks that every node has
+/// each acknowledged write exactly once.
 async fn crash_under_load(cluster: &Cluster, clients: &[Client], rounds: &[&[&'static str]]) {
     let (load, mut writers) = (Arc::new(Load::default()), JoinSet::new());
     for (writer, client) in clients.iter().cycle().take(WRITERS).enumerate() {
@@ -60,14 +64,15 @@ async fn crash_under_load(cluster: &Cluster, clients: &[Client], rounds: &[&[&'s
     }
     load.wait_for_writes();
     for nodes in rounds {
-        crash(cluster, nodes);
+        kill_and_restart(cluster, nodes);
         load.wait_for_writes();
     }
-    load.is_over.store(true, Ordering::Relaxed);
+    load.should_stop.store(true, Ordering::Relaxed);
     writers.join_all().await;
-    let store = equal_stores(clients).await;
+    let store = expect_equal_stores(clients).await;
     assert_eq!(revision_of(&store), 1 + store.count, "each put makes one revision");
-    let stored: BTreeMap<_, _> = store.kvs.iter().map(|it| (&it.key, it.mod_revision)).collect();
+    let stored: BTreeMap<_, _> =
+        store.kvs.iter().map(|entry| (&entry.key, entry.mod_revision)).collect();
     for (key, revision) in load.acknowledged.lock().unwrap().iter() {
         assert_eq!(stored.get(key), Some(revision), "{key:?}");
     }
@@ -76,15 +81,15 @@ async fn crash_under_load(cluster: &Cluster, clients: &[Client], rounds: &[&[&'s
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of crashes"]
 fn crashes_under_load_leave_equal_stores() {
-    with_rig(async |rig, clients| {
+    with_pinned_sidecars(async |fixture, clients| {
         let rounds: [&[&str]; 4] = [&["node1"], &["node2"], &["node3"], &NODES];
-        crash_under_load(&rig.cluster, clients, &rounds).await;
+        crash_under_load(&fixture.cluster, clients, &rounds).await;
     });
 }
 
 #[test]
 fn a_single_node_keeps_acknowledged_writes() {
-    let _permit = crate::permit::ordinary();
+    let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecars = [(); 2].map(|()| Server::sidecar(&cluster));
     block_on(async {
@@ -96,52 +101,60 @@ fn a_single_node_keeps_acknowledged_writes() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of crashes"]
 fn a_compaction_at_a_delete_keeps_its_event_and_revision() {
-    with_rig(async |rig, clients| {
+    with_pinned_sidecars(async |fixture, clients| {
+        // The deletion is revision 4. Every node must refuse a watch from revision 3, and deliver
+        // the deletion to a watch from revision 4.
         let check = async || {
-            assert_eq!(revision_of(&equal_stores(clients).await), 4);
+            assert_eq!(revision_of(&expect_equal_stores(clients).await), 4);
             for client in clients {
-                let mut too_early = Stream::watch(client, changes_from(3)).await;
+                let mut too_early = GrpcStream::watch(client, changes_from(3)).await;
                 assert_eq!(too_early.next::<WatchResponse>().await.compact_revision, 4);
-                let mut stream = Stream::watch(client, changes_from(4)).await;
+                let mut stream = GrpcStream::watch(client, changes_from(4)).await;
                 let message: WatchResponse = stream.next().await;
                 let [event] = &message.events[..] else { panic!("{message:?}") };
                 let deleted = event.kv.as_ref().unwrap();
-                assert_eq!((event.kind, deleted.mod_revision), (DELETE, 4));
+                assert_eq!((event.kind, deleted.mod_revision), (DELETE_EVENT, 4));
                 assert_eq!(deleted.key, "2/a");
             }
         };
-        write(&clients[0], 2..=3, 1).await;
+        write_revisions(&clients[0], 2..=3).await;
         let delete = DeleteRequest { key: "2/a".into(), ..Default::default() };
-        retried::<Done>(&clients[1], Method::Delete, &delete).await.unwrap();
+        call_with_retries::<Done>(&clients[1], Method::Delete, &delete).await.unwrap();
         // Compact the key's creation first, so that only its deletion remains in the history.
         compact(&clients[2], 3).await;
         compact(&clients[2], 4).await;
         check().await;
-        crash(&rig.cluster, &NODES);
+        kill_and_restart(&fixture.cluster, &NODES);
         check().await;
-        rig.truncate_logs(&clients[0], &[0, 1, 2]).await;
-        crash(&rig.cluster, &NODES);
+        // The first restart replayed the logs. The second one loads snapshots.
+        fixture.truncate_logs(&clients[0], &[0, 1, 2]).await;
+        kill_and_restart(&fixture.cluster, &NODES);
         check().await;
-        write(&clients[1], 5..=5, 1).await;
+        write_revisions(&clients[1], 5..=5).await;
     });
 }
 
 #[test]
-fn a_transaction_that_reads_a_compacted_revision_writes_nowhere() {
-    with_rig(async |rig, clients| {
-        write(&clients[0], 2..=4, 1).await;
+fn a_transaction_that_reads_a_compacted_revision_writes_on_no_node() {
+    with_pinned_sidecars(async |fixture, clients| {
+        write_revisions(&clients[0], 2..=4).await;
         compact(&clients[0], 4).await;
         let request_range = Some(Box::new(RangeRequest { revision: 2, ..all_keys() }));
         let read = RequestOp { request_range, ..Default::default() };
         let success = vec![put_op("refused".to_owned(), 1), read];
         let txn = TxnRequest { success, ..Default::default() };
         for client in clients {
-            assert_eq!(retried::<Done>(client, Method::Txn, &txn).await, Err(Status::COMPACTED));
+            assert_eq!(
+                call_with_retries::<Done>(client, Method::Txn, &txn).await,
+                Err(Status::COMPACTED)
+            );
         }
-        write(&clients[0], 5..=5, 1).await;
-        assert_eq!(equal_stores(clients).await.count, 8);
-        // When nodes replay their logs, no client is waiting for the result of the range request.
-        crash(&rig.cluster, &NODES);
-        assert_eq!(equal_stores(clients).await.count, 8);
+        write_revisions(&clients[0], 5..=5).await;
+        // Revisions 2 to 5 have two keys each, and the key `refused` is absent.
+        assert_eq!(expect_equal_stores(clients).await.count, 8);
+        // The transaction must also fail when nodes replay their logs, although no client is then
+        // waiting for the result of its read.
+        kill_and_restart(&fixture.cluster, &NODES);
+        assert_eq!(expect_equal_stores(clients).await.count, 8);
     });
 }

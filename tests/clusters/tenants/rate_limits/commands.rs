@@ -1,7 +1,10 @@
-//! Runs every command that writes, under every kind of rate limit and over every route. Each cell
-//! of the table has its own tenant and prefix, so all cells wait for their limits concurrently.
+//! Runs every command that writes, under every kind of rate limit and over every route.
+//!
+//! A command that needs several requests must wait for the limit and finish, instead of failing
+//! halfway. A single write fails with `busy`. Each combination is a [`Case`] with its own tenant
+//! and prefix, so that all cases can wait for their limits concurrently.
 
-use super::{company_config, with_company};
+use super::fixture::{deploy_with_company_ca, write_company_ssh_config};
 use crate::coordination::{sh, shell};
 use crate::etcd::{Server, block_on, put};
 use crate::permit;
@@ -9,25 +12,33 @@ use serde_json::{Value, json};
 use std::sync::Mutex;
 use support::{ALL_ROLES, ChildGuard, Cluster, poll_until};
 
+/// How the command reaches the cluster.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Route {
+    /// The `paxos` client runs the command and connects to a node.
     Local,
-    /// The command runs on a node that stores no data.
+    /// `ssh` runs the command on the node `edge`, which stores no data.
     Ssh,
+    /// The command goes through the socket of a sidecar.
     Sidecar,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Expected {
     Finishes,
-    /// The command finishes, but a node cannot run it.
-    FinishesLocally,
-    /// The command fails with `busy` and this exit status.
+    /// The command finishes, but is not tested with [`Route::Ssh`], because a node cannot run it.
+    FinishesExceptOverSsh,
+    /// The command fails with `busy` and this exit code. The code is 75, except for `lock`, where
+    /// 75 would mean that a held lock was lost.
     Busy(i32),
 }
 
-/// Shell functions. `limited` is `paxos` for the cell's tenant, and `$P` is the cell's prefix.
-/// `exhaust` delays the tenant's next write for longer than the default timeout.
+/// Shell functions for the scripts below. `$ID` is the case's ID, and `$P` is its key prefix.
+///
+/// - `limited ARGS` is `paxos ARGS` as the rate-limited tenant. Plain `paxos` has no limit.
+/// - `keys COUNT VALUE` prints input for `paxos import`.
+/// - `exhaust` delays the tenant's next write for longer than the default timeout.
+/// - `has COUNT` checks the number of keys under the prefix.
 const FUNCTIONS: &str = r#"set -e
     keys() { for n in $(seq $1); do printf '{"key":"%s%s","value":"%s"}\n' $P $n $2; done; }
     exhaust() { seq -f "then put x$P%g $LONG" 128 | limited txn; }
@@ -35,9 +46,10 @@ const FUNCTIONS: &str = r#"set -e
     LONG=$(printf %050d 0)
 "#;
 
-const LEASE: &str = "paxos lease grant 10m >$ID.data; exhaust";
+const GRANT_AND_EXHAUST: &str = "paxos lease grant 10m >$ID.data; exhaust";
 
-/// The preparation, the command with a check of its effect, and the expected result.
+/// Each entry has a preparation script, a script that runs the command and checks its effect, and
+/// the expected result.
 const COMMANDS: [(&str, &str, Expected); 11] = [
     ("", "keys 130 $LONG | limited import; has 130", Expected::Finishes),
     (
@@ -52,29 +64,41 @@ const COMMANDS: [(&str, &str, Expected); 11] = [
     ),
     ("exhaust", "limited lock ${P}l --at-least 5m; has 1", Expected::Finishes),
     ("exhaust", "limited elect ${P}l me --wait 5m", Expected::Finishes),
-    (LEASE, "limited lock ${P}l --lease $(cat $ID.data) --wait 5m; has 1", Expected::Finishes),
+    (
+        GRANT_AND_EXHAUST,
+        "limited lock ${P}l --lease $(cat $ID.data) --wait 5m; has 1",
+        Expected::Finishes,
+    ),
     (
         "exhaust",
         "limited register ${P}k v -- paxos watch ${P}k --initial --limit 1",
-        Expected::FinishesLocally,
+        Expected::FinishesExceptOverSsh,
     ),
-    ("exhaust", "limited import --from-etcd $ETCD $P --add; has 1", Expected::FinishesLocally),
+    (
+        "exhaust",
+        "limited import --from-etcd $ETCD $P --add; has 1",
+        Expected::FinishesExceptOverSsh,
+    ),
     ("exhaust", "limited put ${P}k v", Expected::Busy(75)),
     ("exhaust", "limited delete --prefix $P", Expected::Busy(75)),
     ("exhaust", "limited lock ${P}l --wait 1s", Expected::Busy(69)),
 ];
 
+/// One command, with one rate limit and one route.
 #[derive(Debug)]
-struct Cell {
+struct Case {
     id: String,
-    command: (&'static str, &'static str, Expected),
+    preparation: &'static str,
+    command: &'static str,
+    expected: Expected,
+    /// The tenant's entry in `paxos_limits`.
     rate: Value,
     route: Route,
 }
 
-fn cells() -> Vec<Cell> {
-    let mut cells = Vec::new();
-    for command @ (.., expected) in COMMANDS {
+fn cases() -> Vec<Case> {
+    let mut cases = Vec::new();
+    for (preparation, command, expected) in COMMANDS {
         // For a refusal, the delay must outlast the test even on a slow machine.
         let (writes, bytes) =
             if matches!(expected, Expected::Busy(_)) { (1, 10) } else { (20, 1500) };
@@ -84,23 +108,25 @@ fn cells() -> Vec<Cell> {
             json!({"writes_per_second": writes, "bytes_per_second": bytes}),
         ] {
             for route in [Route::Local, Route::Ssh, Route::Sidecar] {
-                if (expected, route) != (Expected::FinishesLocally, Route::Ssh) {
-                    let id = format!("c{}", cells.len());
-                    cells.push(Cell { id, command, rate: rate.clone(), route });
+                if (expected, route) != (Expected::FinishesExceptOverSsh, Route::Ssh) {
+                    let id = format!("c{}", cases.len());
+                    let rate = rate.clone();
+                    cases.push(Case { id, preparation, command, expected, rate, route });
                 }
             }
         }
     }
-    cells
+    cases
 }
 
-impl Cell {
-    /// Runs the cell. `preparing` lets one cell prepare at a time, which spreads out the logins.
+impl Case {
+    /// Runs the case. `etcd` is the address of an etcd to import from. `preparing` lets one case
+    /// prepare at a time, which spreads out the logins.
     fn check(&self, cluster: &Cluster, etcd: &str, preparing: &Mutex<()>) {
-        let Cell { id, command: (preparation, command, expected), route, .. } = self;
-        let turn = preparing.lock();
+        let Case { id, preparation, command, expected, route, .. } = self;
+        let guard = preparing.lock();
         let node = if *route == Route::Ssh { "edge" } else { "node1" };
-        let config = company_config(cluster, id, id, node);
+        let config = write_company_ssh_config(cluster, id, id, node);
         let _sidecar = (*route == Route::Sidecar).then(|| {
             let start = format!("exec paxos sidecar --socket $PWD/{id}.sock --api-socket=off");
             let mut start = shell(cluster, &format!("{start} 2>{id}.log"));
@@ -120,13 +146,15 @@ impl Cell {
         let context = format!("ID={id} P={id}/ ETCD={etcd}; limited() {{ {client} \"$@\"; }}");
         let run = |script: &str| sh(cluster, &format!("{context}; {FUNCTIONS}{script}"));
         run(preparation).expect(0);
-        drop(turn);
-        let ran = run(command);
+        drop(guard);
+        let result = run(command);
         let is_expected = match expected {
-            Expected::Busy(exit) => ran.code() == *exit && ran.output().contains("its rate allows"),
-            Expected::Finishes | Expected::FinishesLocally => ran.code() == 0,
+            Expected::Busy(exit_code) => {
+                result.code() == *exit_code && result.output().contains("its rate allows")
+            }
+            Expected::Finishes | Expected::FinishesExceptOverSsh => result.code() == 0,
         };
-        assert!(is_expected, "{self:?}: exit {}: {}", ran.code(), ran.output());
+        assert!(is_expected, "{self:?}: exit {}: {}", result.code(), result.output());
     }
 }
 
@@ -134,25 +162,25 @@ impl Cell {
 #[ignore = "long, so .ci/run runs it; see the other tests of rate limits"]
 fn commands_with_several_requests_finish_and_single_writes_are_refused() {
     let _permit = permit::ordinary();
-    let mut cells = cells();
-    let limits = cells.iter().map(|cell| (format!("ca:company/{}", cell.id), cell.rate.clone()));
+    let mut cases = cases();
+    let limits = cases.iter().map(|case| (format!("ca:company/{}", case.id), case.rate.clone()));
     let limits: Value = limits.collect();
     let nodes = [("node1", ALL_ROLES), ("edge", "")];
-    let cluster = with_company(&nodes, |_| format!("paxos_limits: {limits}"));
-    let needs_etcd = |cell: &Cell| cell.command.1.contains("$ETCD");
+    let cluster = deploy_with_company_ca(&nodes, |_| format!("paxos_limits: {limits}"));
+    let needs_etcd = |case: &Case| case.command.contains("$ETCD");
     let etcd = Server::etcd(&cluster, "http", &[]);
     match &etcd {
-        None => cells.retain(|cell| !needs_etcd(cell)),
+        None => cases.retain(|case| !needs_etcd(case)),
         Some(etcd) => block_on(async {
-            for cell in cells.iter().filter(|cell| needs_etcd(cell)) {
-                put(&etcd.grpc().await, &format!("{}/k", cell.id), "v").await;
+            for case in cases.iter().filter(|case| needs_etcd(case)) {
+                put(&etcd.grpc().await, &format!("{}/k", case.id), "v").await;
             }
         }),
     }
-    let (address, preparing) = (etcd.as_ref().map_or("", |it| &it.address), Mutex::new(()));
+    let (address, preparing) = (etcd.as_ref().map_or("", |etcd| &etcd.address), Mutex::new(()));
     std::thread::scope(|scope| {
-        for cell in &cells {
-            scope.spawn(|| cell.check(&cluster, address, &preparing));
+        for case in &cases {
+            scope.spawn(|| case.check(&cluster, address, &preparing));
         }
     });
 }

@@ -1,50 +1,6 @@
-//! Tests rate limits for every form of tenant name, and with every command that writes.
+//! Tests rate limits (`paxos_limits` in the inventory) for every form of tenant name, and with
+//! every command that writes.
 
 mod commands;
+mod fixture;
 mod names;
-
-use crate::coordination::sh;
-use std::fs;
-use support::{Cluster, Quorums, free_port, inventory};
-
-/// Creates the key pair `file`, and returns its public key.
-fn new_key(cluster: &Cluster, file: &str) -> String {
-    let script = format!("ssh-keygen -q -N '' -C '' -t ed25519 -f {file} && cat {file}.pub");
-    sh(cluster, &script).expect(0).stdout().trim().to_owned()
-}
-
-fn with_variable(inventory: &str, variable: &str) -> String {
-    inventory.replacen("vars:\n", &format!("vars:\n    {variable}\n"), 1)
-}
-
-/// Deploys a cluster that trusts the CA `company`.
-fn with_company(nodes: &[(&'static str, &str)], variable: impl Fn(&Cluster) -> String) -> Cluster {
-    let cluster = Cluster::undeployed(nodes.iter().map(|(name, _)| *name).collect());
-    let ports: Vec<u16> = nodes.iter().map(|_| free_port()).collect();
-    let key = new_key(&cluster, "company");
-    let cas = format!("paxos_user_cas: {{company: {{key: '{key}', principals: {{dev: admin}}}}}}");
-    let text = with_variable(&inventory(nodes, &ports, Quorums::Majority), &cas);
-    cluster.deploy_inventory(&with_variable(&text, &variable(&cluster)));
-    cluster
-}
-
-/// Writes an SSH configuration that logs in to `node` with the key `file`, and returns its name.
-fn config_for(cluster: &Cluster, file: &str, node: &str) -> String {
-    let all = format!("\n{}", fs::read_to_string(cluster.ssh_config()).unwrap());
-    let block = all.split("\nHost ").find(|block| block.starts_with(node)).unwrap();
-    let is_identity =
-        |line: &str| line.contains("IdentityFile") || line.contains("CertificateFile");
-    let block = Vec::from_iter(block.lines().filter(|line| !is_identity(line))).join("\n");
-    let (name, key) = (format!("{file}.config"), cluster.path(file));
-    let text = format!("Host {block}\n  IdentityFile {}\n", key.display());
-    fs::write(cluster.path(&name), text).unwrap();
-    name
-}
-
-/// Like [`config_for`], with a new key that the company's CA signs for `key_id`.
-fn company_config(cluster: &Cluster, file: &str, key_id: &str, node: &str) -> String {
-    new_key(cluster, file);
-    let sign = format!("ssh-keygen -q -s company -I '{key_id}' -n dev -V -5m:+1h {file}.pub");
-    sh(cluster, &sign).expect(0);
-    config_for(cluster, file, node)
-}

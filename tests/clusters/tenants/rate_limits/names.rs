@@ -1,9 +1,11 @@
-//! Copies each form of tenant name from `paxos users` into `paxos_limits`.
+//! Tests that every form of tenant name that `paxos users` prints can be pasted into
+//! `paxos_limits`, and that `paxos-ctl plan` warns about a name that can never match.
 
-use super::{company_config, config_for, new_key, with_company, with_variable};
+use super::fixture::{
+    deploy_with_company_ca, new_key, with_variable, write_company_ssh_config, write_ssh_config,
+};
 use crate::coordination::{sh, shell};
-use crate::etcd::users::log_in;
-use crate::etcd::{Server, block_on};
+use crate::etcd::{Server, block_on, log_in};
 use crate::permit;
 use paxos_ssh::internal::etcd::messages::{Done, PutRequest};
 use paxos_ssh::internal::etcd::methods::Method;
@@ -11,26 +13,27 @@ use serde_json::{Value, json};
 use std::fs;
 use support::{ALL_ROLES, Cluster, free_port, poll_until};
 
-/// The users of each sidecar, and how a table shows their names.
+/// The users of each sidecar, and how `paxos users` prints their names.
 const USERS: [(&str, &str); 3] =
     [("batch", "batch"), ("team/a", "team/a"), ("\u{202e}odd", r"\xE2\x80\xAEodd")];
 
-enum Client<'a> {
-    /// The connection flags of the `paxos` command.
-    Flags(String),
-    /// A sidecar and one of its users.
-    Via(&'a Server, &'a str),
+/// How a tenant connects.
+enum Tenant<'a> {
+    /// With the `paxos` command and these flags.
+    Direct(String),
+    /// Through the etcd API of this sidecar, as this user.
+    ViaSidecar(&'a Server, &'a str),
 }
 
-impl Client<'_> {
+impl Tenant<'_> {
     /// Writes a value that exhausts a limit of one byte per second. Returns false if it is refused.
-    fn writes(&self, cluster: &Cluster) -> bool {
+    fn try_write(&self, cluster: &Cluster) -> bool {
         let value = "v".repeat(1000);
         match self {
-            Client::Flags(flags) => {
+            Tenant::Direct(flags) => {
                 sh(cluster, &format!("paxos {flags} put k {value}")).code() == 0
             }
-            Client::Via(sidecar, user) => block_on(async {
+            Tenant::ViaSidecar(sidecar, user) => block_on(async {
                 let client = log_in(&sidecar.grpc().await, user, "secret").await.unwrap();
                 let put = PutRequest { key: "k".into(), value: value.into(), ..Default::default() };
                 client.call::<Done>(Method::Put, &put).await.is_ok()
@@ -39,9 +42,10 @@ impl Client<'_> {
     }
 }
 
-/// Deploys a node that accepts the plain keys `listed` and `keyed`.
-fn with_people() -> Cluster {
-    let cluster = with_company(&[("node1", ALL_ROLES)], |cluster| {
+/// Deploys a node that accepts the plain SSH keys `listed` and `keyed`, and writes the users file
+/// for the sidecars.
+fn deploy_cluster() -> Cluster {
+    let cluster = deploy_with_company_ca(&[("node1", ALL_ROLES)], |cluster| {
         let person = |name| (name, json!({"rights": "write", "key": new_key(cluster, name)}));
         format!("paxos_people: {}", Value::from_iter(["listed", "keyed"].map(person)))
     });
@@ -51,80 +55,92 @@ fn with_people() -> Cluster {
     cluster
 }
 
-fn issued_config(cluster: &Cluster, name: &str) -> String {
+/// Issues a certificate from the cluster's own CA, and returns the path of its SSH configuration.
+fn issue_certificate(cluster: &Cluster, name: &str) -> String {
     cluster.keys(&["issue", name, "--role", "write"]).expect(0);
     format!("keys/people/{name}.ssh_config")
 }
 
-fn sidecar(cluster: &Cluster, config: &str) -> Server {
+/// Starts a sidecar that logs in with this SSH configuration, and logs to the file `sidecars`.
+fn start_sidecar(cluster: &Cluster, config: &str) -> Server {
     let address = format!("127.0.0.1:{}", free_port());
     let flags = "--socket=off --api-socket=off --etcd-users=$PWD/users --etcd-listen";
     let mut command = shell(cluster, &format!("exec paxos sidecar {flags} {address} 2>>sidecars"));
-    Server::listening(command.env("PAXOS_CFG__SSH_CONFIG", cluster.path(config)), address)
+    Server::start(command.env("PAXOS_CFG__SSH_CONFIG", cluster.path(config)), address)
 }
 
-fn limits<'a>(names: impl Iterator<Item = &'a str>) -> String {
+/// Returns the inventory line that limits each of these tenants to one byte per second.
+fn limits_variable<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let limits: Value = names.map(|name| (name, json!({"bytes_per_second": 1}))).collect();
     format!("paxos_limits: {limits}")
 }
 
 #[test]
-fn every_name_that_users_prints_takes_a_limit_and_appears_in_the_logs() {
+fn every_tenant_name_can_be_given_a_limit_and_appears_in_the_logs() {
     let _permit = permit::ordinary();
-    let cluster = &with_people();
-    let company = |file, key_id| company_config(cluster, file, key_id, "node1");
+    let cluster = &deploy_cluster();
+    let company = |file, key_id| write_company_ssh_config(cluster, file, key_id, "node1");
+    // Each entry of both lists has the expected tenant name and an SSH configuration.
     let sidecars = [
-        ("app", issued_config(cluster, "app")),
-        ("keyed", config_for(cluster, "keyed", "node1")),
+        ("app", issue_certificate(cluster, "app")),
+        ("keyed", write_ssh_config(cluster, "keyed", "node1")),
         ("ca:company/apps/web", company("web", "apps/web")),
     ];
-    let sidecars = sidecars.map(|(name, config)| (name, sidecar(cluster, &config)));
+    let sidecars = sidecars.map(|(name, config)| (name, start_sidecar(cluster, &config)));
     let direct = [
-        ("ci", issued_config(cluster, "ci")),
-        ("person:local", issued_config(cluster, "local")),
-        ("listed", config_for(cluster, "listed", "node1")),
+        ("ci", issue_certificate(cluster, "ci")),
+        ("person:local", issue_certificate(cluster, "local")),
+        ("listed", write_ssh_config(cluster, "listed", "node1")),
         ("ca:company/bob", company("bob", "bob")),
         (r"ca:company/CORP\\tom", company("tom", r"CORP\tom")),
         ("ca:company/a/b:%20#{c}", company("odd", "a/b: #{c}")),
     ];
-    let direct = direct.map(|(name, it)| (name.to_owned(), Client::Flags(format!("-F {it}"))));
+    let direct =
+        direct.map(|(name, config)| (name.to_owned(), Tenant::Direct(format!("-F {config}"))));
     let (mut tenants, socket) = (Vec::from(direct), cluster.directory("node1").join("paxos.sock"));
-    tenants.push(("local".to_owned(), Client::Flags(format!("--socket {}", socket.display()))));
+    tenants.push(("local".to_owned(), Tenant::Direct(format!("--socket {}", socket.display()))));
     for (name, sidecar) in &sidecars {
-        let via = |(user, shown)| (format!("via:{name}/{shown}"), Client::Via(sidecar, user));
+        let via =
+            |(user, shown)| (format!("via:{name}/{shown}"), Tenant::ViaSidecar(sidecar, user));
         tenants.extend(USERS.map(via));
     }
-    for (name, client) in &tenants {
-        assert!(client.writes(cluster), "{name}");
+    // A tenant appears in `paxos users` after its first request.
+    for (name, tenant) in &tenants {
+        assert!(tenant.try_write(cluster), "{name}");
     }
     poll_until("`users` shows every name", || {
         let table = sh(cluster, "paxos users").expect(0).stdout();
         tenants.iter().all(|(name, _)| table.contains(&format!("\n{name} "))).then_some(())
     });
 
-    let limits = limits(tenants.iter().map(|(name, _)| name.as_str()));
+    let limits = limits_variable(tenants.iter().map(|(name, _)| name.as_str()));
     cluster.edit_inventory(|text| with_variable(&text, &limits));
     let deployed = cluster.deploy().expect(0).output();
     assert!(!deployed.contains("may never apply"), "{deployed}");
+    // Each tenant's first write exhausts its limit, so the second is refused.
     std::thread::scope(|scope| {
-        for (name, client) in &tenants {
+        for (name, tenant) in &tenants {
             scope.spawn(move || {
                 assert_eq!(
-                    [client.writes(cluster), client.writes(cluster)],
+                    [tenant.try_write(cluster), tenant.try_write(cluster)],
                     [true, false],
                     "{name}"
                 );
             });
         }
     });
-    let has = |log: &str, name: &str| log.contains(name) || log.contains(&format!("{name:?}"));
+    // The node logs every limited tenant, and a sidecar logs its own users.
+    let mentions = |log: &str, name: &str| log.contains(name) || log.contains(&format!("{name:?}"));
     poll_until("the logs show every name", || {
-        let node = cluster.ctl(&["logs", "--lines", "500"]).expect(0).stdout();
-        let node: String = node.lines().filter(|line| line.contains("tenant")).collect();
-        let sidecars = fs::read_to_string(cluster.path("sidecars")).unwrap();
+        let node_log = cluster.ctl(&["logs", "--lines", "500"]).expect(0).stdout();
+        let node_log: String = node_log.lines().filter(|line| line.contains("tenant")).collect();
+        let sidecar_log = fs::read_to_string(cluster.path("sidecars")).unwrap();
         let mut names = tenants.iter().map(|(name, _)| name);
         names
-            .all(|it| has(&node, it) && (!it.starts_with("via:") || has(&sidecars, it)))
+            .all(|name| {
+                mentions(&node_log, name)
+                    && (!name.starts_with("via:") || mentions(&sidecar_log, name))
+            })
             .then_some(())
     });
 }
@@ -132,7 +148,8 @@ fn every_name_that_users_prints_takes_a_limit_and_appears_in_the_logs() {
 #[test]
 fn a_limit_that_cannot_match_gets_a_warning() {
     let _permit = permit::ordinary();
-    let cluster = with_people();
+    let cluster = deploy_cluster();
+    // Each case has a name in `paxos_limits`, and a part of the expected warning, if any.
     let cases = [
         ("operator", None),
         ("operatr", Some("did you mean \"operator\"")),
@@ -161,11 +178,12 @@ fn a_limit_that_cannot_match_gets_a_warning() {
         "paxos_sidecar_users": {"batch": user},
     });
     cluster.edit_inventory(|text| {
-        let text = with_variable(&text, &limits(cases.iter().map(|(name, _)| *name)));
+        let text = with_variable(&text, &limits_variable(cases.iter().map(|(name, _)| *name)));
         let text = with_variable(&text, "paxos_quotas: {'jobs/*': 1MiB, logs/: 1MiB}");
         format!("{text}paxos_sidecars:\n  hosts:\n    app: {app}\n")
     });
     let plan = cluster.ctl(&["plan"]).output();
+    // Prefixes in `paxos_quotas` get the same kind of warning.
     let quotas = [("jobs/*", Some("the prefix \"jobs/\"")), ("logs/", None)];
     for (name, expected) in cases.into_iter().chain(quotas) {
         let warning = plan.lines().find(|line| line.contains(&format!("\"{name}\" may never")));

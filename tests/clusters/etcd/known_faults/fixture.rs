@@ -4,8 +4,9 @@
 //! that node's state. To prevent this, the advertised addresses point to a proxy that resets client
 //! connections, and each sidecar is given the real port of its own node.
 
-use super::{equal_stores, put_op, retried};
+use super::operations::{call_with_retries, expect_equal_stores, put_op};
 use crate::etcd::{Server, block_on};
+use crate::permit;
 use crate::proxy::{Ports, Proxy, Shape, inventory};
 use paxos_ssh::internal::etcd::client::Client;
 use paxos_ssh::internal::etcd::messages::{Done, TxnRequest};
@@ -13,40 +14,47 @@ use paxos_ssh::internal::etcd::methods::Method;
 use std::fs;
 use support::{Cluster, NODES, free_port, poll_until};
 
-/// A snapshot is due after 64 MiB of entries.
+/// A node takes a snapshot after this many MiB of log entries.
 const SNAPSHOT_AFTER_MIB: usize = 64;
 
-pub(super) struct Rig {
+/// Three nodes whose links pass through a proxy. Methods identify a node by its index in [`NODES`].
+pub(super) struct PartitionableCluster {
     pub(super) cluster: Cluster,
     network: Proxy,
 }
 
-fn cut() -> Shape {
+/// Returns the settings for a link that delivers nothing. A [`Shape`] describes the faults of one
+/// direction of a link.
+fn blocked() -> Shape {
     Shape { cut: true, ..Shape::default() }
 }
 
+/// Returns the indices of the other two nodes.
 fn peers(node: usize) -> [usize; 2] {
     [1, 2].map(|step| (node + step) % NODES.len())
 }
 
-/// Runs a test with a client for each node. The store is empty, at revision 1.
-pub(super) fn with_rig(test: impl AsyncFnOnce(&Rig, &[Client])) {
-    let _permit = crate::permit::ordinary();
-    let rig = Rig::found();
-    let sidecars = [0, 1, 2].map(|node| rig.sidecar(&[node], "--etcd-auth=none"));
+/// Runs a test with three clients. Client `i` uses a sidecar that reaches only node `i`. The store
+/// is empty, at revision 1.
+pub(super) fn with_pinned_sidecars(test: impl AsyncFnOnce(&PartitionableCluster, &[Client])) {
+    let _permit = permit::ordinary();
+    let fixture = PartitionableCluster::start();
+    let sidecars = [0, 1, 2].map(|node| fixture.sidecar(&[node], "--etcd-auth=none"));
     block_on(async {
         let clients = futures::future::join_all(sidecars.iter().map(Server::grpc)).await;
-        equal_stores(&clients).await;
-        Box::pin(test(&rig, &clients)).await;
+        expect_equal_stores(&clients).await;
+        Box::pin(test(&fixture, &clients)).await;
     });
 }
 
-impl Rig {
-    fn found() -> Rig {
+impl PartitionableCluster {
+    fn start() -> PartitionableCluster {
         let cluster = Cluster::undeployed(NODES.to_vec());
         let ports = NODES.map(|_| Ports { advertised: free_port(), real: free_port() });
         let network = Proxy::for_cluster(&cluster, &ports);
         cluster.deploy_inventory(&inventory(&ports));
+        // Point the SSH configuration at the nodes' real ports, and make the proxy reset all
+        // clients.
         let mut config = fs::read_to_string(cluster.ssh_config()).unwrap();
         for (node, Ports { advertised, real }) in ports.iter().enumerate() {
             config = config.replace(&format!("Port {advertised}\n"), &format!("Port {real}\n"));
@@ -57,10 +65,10 @@ impl Rig {
             );
         }
         fs::write(cluster.ssh_config(), config).unwrap();
-        Rig { cluster, network }
+        PartitionableCluster { cluster, network }
     }
 
-    /// A sidecar that reaches only these nodes.
+    /// Starts a sidecar that reaches only these nodes, with one further flag.
     pub(super) fn sidecar(&self, nodes: &[usize], flag: &str) -> Server {
         let config = format!("\n{}", fs::read_to_string(self.cluster.ssh_config()).unwrap());
         let block = |node: &usize| {
@@ -74,6 +82,7 @@ impl Rig {
         Server::sidecar_at(&self.cluster, format!("127.0.0.1:{port}"), &flags)
     }
 
+    /// Sets the faults of the links between `node` and its peers.
     fn shape_links(&self, node: usize, incoming: Shape, outgoing: Shape) {
         for peer in peers(node) {
             self.network.set_shape(peer, node, incoming);
@@ -83,15 +92,16 @@ impl Rig {
 
     /// Cuts the node off from its peers, but not from its sidecar.
     pub(super) fn isolate(&self, node: usize) {
-        self.shape_links(node, cut(), cut());
+        self.shape_links(node, blocked(), blocked());
         self.network.reset(node);
     }
 
     /// Delays the messages of peers to the node until it rejoins.
     pub(super) fn hold_messages_to(&self, node: usize) {
-        self.shape_links(node, cut(), Shape::default());
+        self.shape_links(node, blocked(), Shape::default());
     }
 
+    /// Restores the links between the node and its peers.
     pub(super) fn rejoin(&self, node: usize) {
         self.shape_links(node, Shape::default(), Shape::default());
     }
@@ -107,11 +117,12 @@ impl Rig {
     pub(super) async fn truncate_logs(&self, client: &Client, nodes: &[usize]) {
         let first_slot = |node: &usize| self.metric(*node, "paxos_log_first_slot");
         let before = nodes.iter().map(first_slot).max().unwrap();
-        // The branch is not taken, so the value is in the log only.
+        // A transaction without comparisons never takes its failure branch, so this 1 MiB value
+        // grows the log without changing the store.
         let failure = vec![put_op("padding".to_owned(), 1 << 20)];
         let padding = TxnRequest { failure, ..Default::default() };
         for _ in 0..=SNAPSHOT_AFTER_MIB {
-            retried::<Done>(client, Method::Txn, &padding).await.unwrap();
+            call_with_retries::<Done>(client, Method::Txn, &padding).await.unwrap();
         }
         for node in nodes {
             poll_until("the log is truncated", || (first_slot(node) > before).then_some(()));

@@ -1,40 +1,39 @@
 //! Tests that a sidecar stays within the memory limit of the Kubernetes example, whatever clients
 //! send or leave unread.
 
-use super::{Response, Sidecar, one_node};
+use super::{Response, Sidecar};
+use crate::etcd::one_node;
 use crate::permit;
 use std::io::Read;
-use std::process::{Command, Stdio};
-use support::{ChildGuard, poll_until};
+use std::process::Stdio;
+use support::{ChildGuard, Cluster, poll_until};
 
 const MIB: usize = 1 << 20;
 
 /// The limit in `k8s/examples/application.yaml`, minus an allowance for the binary's code.
 const LIMIT_MIB: usize = 128 - 16;
 
-impl Sidecar {
-    #[track_caller]
-    fn expect_little_memory(&self) {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.0.id()));
-        let status = status.unwrap();
-        let mebibytes = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-            line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
-        };
-        // Exclude the mapped code, whose size depends on the build profile.
-        let peak = mebibytes("VmHWM:") - mebibytes("RssFile:");
-        println!("the sidecar took {peak} MiB");
-        assert!(peak < LIMIT_MIB, "the sidecar took {peak} MiB");
-    }
+#[track_caller]
+fn assert_peak_memory_is_within_limit(sidecar: &Sidecar) {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", sidecar.process.0.id()));
+    let status = status.unwrap();
+    let mebibytes = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
+    };
+    // Exclude the mapped code, whose size depends on the build profile.
+    let peak = mebibytes("VmHWM:") - mebibytes("RssFile:");
+    println!("the sidecar used {peak} MiB");
+    assert!(peak < LIMIT_MIB, "the sidecar used {peak} MiB");
+}
 
-    /// Starts a `paxos` command and reads only the first byte of its output.
-    fn stalled(&self, words: &[&str], input: Stdio) -> ChildGuard {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
-        command.env("PAXOS_SOCKET", self.folder.join("paxos.sock")).args(words);
-        let mut program = ChildGuard(command.stdin(input).stdout(Stdio::piped()).spawn().unwrap());
-        program.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-        program
-    }
+/// Starts a `paxos` command and reads only the first byte of its output.
+fn start_stalled_command(sidecar: &Sidecar, args: &[&str], input: Stdio) -> ChildGuard {
+    let mut command = sidecar.paxos_command();
+    command.args(args);
+    let mut child = ChildGuard(command.stdin(input).stdout(Stdio::piped()).spawn().unwrap());
+    child.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    child
 }
 
 #[test]
@@ -44,41 +43,45 @@ fn large_bodies_wait_for_memory_on_both_sockets() {
     let (sidecar, value) = (&Sidecar::start(&cluster, &[]), &vec![0; MIB]);
     std::thread::scope(|scope| {
         for _ in 0..100 {
-            scope.spawn(|| sidecar.ask_with("PUT /v1/kv/k?timeout=60s", "", value).expect(200));
+            scope.spawn(|| sidecar.request_with("PUT /v1/kv/k?timeout=60s", "", value).expect(200));
         }
         for _ in 0..40 {
             scope.spawn(|| sidecar.paxos(&[b"--timeout=60s", b"put", b"k", b"-"], value).expect(0));
         }
     });
-    sidecar.expect_little_memory();
+    assert_peak_memory_is_within_limit(sidecar);
 }
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of a sidecar's memory"]
-fn unread_answers_take_little_memory_and_their_clients_make_way() {
+fn unread_responses_use_bounded_memory_and_their_clients_are_evicted() {
     let _permit = permit::exclusive();
     let cluster = one_node();
     let (sidecar, value) = (Sidecar::start(&cluster, &[]), vec![b'v'; MIB]);
     for key in 0..8 {
-        sidecar.ask_with(&format!("PUT /v1/kv/large/{key}"), "", &value).expect(200);
+        sidecar.request_with(&format!("PUT /v1/kv/large/{key}"), "", &value).expect(200);
     }
     let send = |count, target: &str, body: &[u8]| {
         (0..count).map(|_| sidecar.send(target, "", body)).collect::<Vec<_>>()
     };
+    // These responses total 260 MiB, and are not read until later.
     let unread = [
         send(100, "GET /v1/kv/large/0?timeout=8s", b""),
         send(20, "GET /v1/kv?prefix=large/&timeout=8s", b""),
     ];
-    sidecar.ask_with("PUT /v1/kv/small?timeout=60s", "", b"1").expect(200);
-    let is_quiet = || sidecar.metric("paxos_sidecar_requests_in_progress") == "0";
-    poll_until("all are answered or refused", || is_quiet().then_some(()));
-    assert_eq!(sidecar.ask("GET /v1/kv/small").body, b"1");
+    sidecar.request_with("PUT /v1/kv/small?timeout=60s", "", b"1").expect(200);
+    let is_idle = || sidecar.metric("paxos_sidecar_requests_in_progress") == "0";
+    poll_until("no request is in progress", || is_idle().then_some(()));
+    assert_eq!(sidecar.request("GET /v1/kv/small").body, b"1");
     // This request waits until a client that holds memory is evicted.
-    assert_eq!(sidecar.ask("GET /v1/kv/large/1?timeout=60s").expect(200).body, value);
-    let answers: Vec<Response> = unread.into_iter().flatten().map(Response::read).collect();
-    assert!(answers.iter().all(|answer| [200, 503].contains(&answer.status)));
-    assert!(answers.iter().any(|answer| answer.status == 503 && answer.code() == "busy"));
+    assert_eq!(sidecar.request("GET /v1/kv/large/1?timeout=60s").expect(200).body, value);
+    let responses: Vec<Response> = unread.into_iter().flatten().map(Response::read).collect();
+    assert!(responses.iter().all(|response| [200, 503].contains(&response.status)));
+    assert!(
+        responses.iter().any(|response| response.status == 503 && response.error_code() == "busy")
+    );
 
+    // Large streams and transactions all succeed if their clients do read.
     let streams = [
         send(30, "GET /v1/export?prefix=large/&timeout=60s", b""),
         send(30, "GET /v1/watch?prefix=large/&from_revision=1&limit=8&timeout=60s", b""),
@@ -89,21 +92,27 @@ fn unread_answers_take_little_memory_and_their_clients_make_way() {
             scope.spawn(|| assert!(Response::read(stream).expect(200).body.len() > MIB));
         }
     });
-    sidecar.expect_little_memory();
+    assert_peak_memory_is_within_limit(&sidecar);
 }
 
 #[test]
-fn a_list_on_the_socket_is_that_of_a_node_and_waits_for_its_reader() {
+fn lists_on_the_socket_match_those_of_a_node_and_stalled_readers_use_bounded_memory() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let log = std::fs::File::create(cluster.path("sidecar.log")).unwrap();
-    let sidecar = Sidecar::start_logging(&cluster, &[], log.into());
+    let sidecar = Sidecar::start_with_log(&cluster, &[], log.into());
     let small = (0..9000).map(|key| format!("{{\"key\":\"small/{key}\",\"value\":\"\\t\"}}\n"));
-    sidecar.ask_with("POST /v1/import", "", small.collect::<String>().as_bytes()).expect(200);
+    sidecar.request_with("POST /v1/import", "", small.collect::<String>().as_bytes()).expect(200);
     for key in 0..60 {
-        sidecar.ask_with(&format!("PUT /v1/kv/large/{key}"), "", &[b'v'; MIB]).expect(200);
+        sidecar.request_with(&format!("PUT /v1/kv/large/{key}"), "", &[b'v'; MIB]).expect(200);
     }
-    for words in [
+    check_lists_match_those_of_a_node(&cluster, &sidecar);
+    check_stalled_readers(&cluster, &sidecar);
+    assert_peak_memory_is_within_limit(&sidecar);
+}
+
+fn check_lists_match_those_of_a_node(cluster: &Cluster, sidecar: &Sidecar) {
+    for args in [
         "list small/",
         "list small/ -o json",
         "list small/ -o json --limit 8192",
@@ -111,22 +120,31 @@ fn a_list_on_the_socket_is_that_of_a_node_and_waits_for_its_reader() {
         "list large/1 -o json",
         "list nothing -o json",
     ] {
-        let split: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        let of_node = cluster.ssh("node1", &format!("paxos {words}")).expect(0).stdout;
-        assert!(sidecar.paxos(&split, b"").expect(0).stdout == of_node, "{words}");
+        let split: Vec<&[u8]> = args.split(' ').map(str::as_bytes).collect();
+        let node_output = cluster.ssh("node1", &format!("paxos {args}")).expect(0).stdout;
+        assert!(sidecar.paxos(&split, b"").expect(0).stdout == node_output, "{args}");
     }
-    let list = || sidecar.stalled(&["--timeout=60s", "list", "large/"], Stdio::null());
+}
+
+/// A list waits for a stalled reader, and still shows the keys as they were when it started.
+fn check_stalled_readers(cluster: &Cluster, sidecar: &Sidecar) {
+    let list =
+        || start_stalled_command(sidecar, &["--timeout=60s", "list", "large/"], Stdio::null());
     let mut lists = [list(), list(), list()];
     // Batch output has no backpressure, so a client that stops reading is disconnected.
     std::fs::write(cluster.path("batch"), "get large/0\n".repeat(200)).unwrap();
-    let mut batch =
-        sidecar.stalled(&["batch"], std::fs::File::open(cluster.path("batch")).unwrap().into());
+    let mut batch = start_stalled_command(
+        sidecar,
+        &["batch"],
+        std::fs::File::open(cluster.path("batch")).unwrap().into(),
+    );
     let log = || std::fs::read_to_string(cluster.path("sidecar.log")).unwrap();
-    poll_until("the batch is cut off", || log().contains("disconnected a client").then_some(()));
+    poll_until("the batch is disconnected", || {
+        log().contains("disconnected a client").then_some(())
+    });
     std::io::copy(batch.0.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap();
     assert!(!batch.0.wait().unwrap().success());
-    sidecar.ask("DELETE /v1/kv/large/9").expect(200);
+    sidecar.request("DELETE /v1/kv/large/9").expect(200);
     let text = std::io::read_to_string(lists[0].0.stdout.take().unwrap()).unwrap();
     assert_eq!((text.lines().count(), lists[0].0.wait().unwrap().code()), (60, Some(0)));
-    sidecar.expect_little_memory();
 }

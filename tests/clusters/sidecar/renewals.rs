@@ -1,23 +1,23 @@
 //! Tests that lease renewals and lock releases succeed while other clients exhaust a sidecar's
-//! limits, and while the sidecar shuts down.
+//! limits, and while the sidecar shuts down. Otherwise an overload would make clients lose their
+//! locks.
+//!
+//! With `--connections-max=5`, three connections may carry long-running requests, such as watches
+//! and waits for a lock. `--requests-max` is the number of permits for ordinary requests.
 
-use super::{Response, Sidecar, one_node};
+use super::{Response, Sidecar};
+use crate::etcd::one_node;
 use crate::permit;
 use paxos_ssh::wire::local::{PieceKind, piece_header};
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use support::{ChildGuard, WAIT_TIMEOUT, poll_until};
-
-fn grant(sidecar: &Sidecar) -> String {
-    let granted = sidecar.ask("POST /v1/lease?ttl=1h").expect(200).json();
-    granted["lease"].as_str().unwrap().to_owned()
-}
 
 /// Sends a request with a timeout, so that the test fails if the connection is never served.
 #[track_caller]
-fn ask(sidecar: &Sidecar, target: &str) -> Response {
+fn request_with_timeout(sidecar: &Sidecar, target: &str) -> Response {
     let stream = sidecar.send(target, "", b"");
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     Response::read(stream)
@@ -33,7 +33,7 @@ fn send_command(sidecar: &Sidecar, line: &str) -> UnixStream {
 }
 
 /// Starts a write that waits for its value, and holds a request permit meanwhile.
-fn unfinished_write(sidecar: &Sidecar) -> UnixStream {
+fn start_unfinished_write(sidecar: &Sidecar) -> UnixStream {
     let stream = send_command(sidecar, "paxos put k -");
     poll_until("the write is in progress", || {
         (sidecar.metric("paxos_sidecar_requests_in_progress") == "1").then_some(())
@@ -41,73 +41,81 @@ fn unfinished_write(sidecar: &Sidecar) -> UnixStream {
     stream
 }
 
-/// Starts `paxos WORDS` on the socket, and waits for its first line.
-fn running(sidecar: &Sidecar, words: &str, input: &[u8]) -> ChildGuard {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
-    command.env("PAXOS_SOCKET", sidecar.folder.join("paxos.sock")).args(words.split(' '));
+/// Starts `paxos ARGS` on the socket, and waits for its first line.
+fn start_command(sidecar: &Sidecar, args: &str, input: &[u8]) -> ChildGuard {
+    let mut command = sidecar.paxos_command();
+    command.args(args.split(' '));
     let mut child =
         ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     child.0.stdin.as_mut().unwrap().write_all(input).unwrap();
     let line = BufReader::new(child.0.stdout.as_mut().unwrap()).lines().next();
-    assert!(line.is_some(), "paxos {words} ended");
+    assert!(line.is_some(), "paxos {args} exited without output");
     child
 }
 
 #[test]
-fn waits_over_http_leave_connections_for_renewals_and_releases() {
+fn long_running_http_requests_leave_connections_for_renewals_and_releases() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &["--connections-max=5"]);
-    let [holder, first, second, third, late] = [(); 5].map(|()| grant(&sidecar));
-    sidecar.ask(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
+    let [holder, first, second, third, late] = [(); 5].map(|()| sidecar.grant_lease());
+    sidecar.request(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
     let mut queued = 1;
     let [first, _second, _third] = [first, second, third].map(|lease| {
         let waiter = sidecar.send(&format!("POST /v1/lock/job?lease={lease}"), "", b"");
         queued += 1;
-        let has_joined = || sidecar.ask("GET /v1/kv?prefix=job/&count").json()["count"] == queued;
-        poll_until("it is in the queue", || has_joined().then_some(()));
+        let has_joined =
+            || sidecar.request("GET /v1/kv?prefix=job/&count").json()["count"] == queued;
+        poll_until("the waiter is in the queue", || has_joined().then_some(()));
         waiter
     });
+    // The three waiters have used up the share for long-running requests. Short ones still work.
     let wait = format!("POST /v1/lock/job?lease={late}");
     for target in ["GET /v1/export", &wait, "GET /v1/watch/k", "GET /v1/election/job"] {
-        assert_eq!(ask(&sidecar, target).expect(503).code(), "busy", "{target}");
+        assert_eq!(
+            request_with_timeout(&sidecar, target).expect(503).error_code(),
+            "busy",
+            "{target}"
+        );
     }
-    ask(&sidecar, &format!("{wait}&wait=0s")).expect(409);
-    ask(&sidecar, &format!("PUT /v1/lease/{holder}")).expect(200);
-    ask(&sidecar, &format!("DELETE /v1/lease/{holder}")).expect(200);
+    request_with_timeout(&sidecar, &format!("{wait}&wait=0s")).expect(409);
+    request_with_timeout(&sidecar, &format!("PUT /v1/lease/{holder}")).expect(200);
+    request_with_timeout(&sidecar, &format!("DELETE /v1/lease/{holder}")).expect(200);
+    // The first waiter gets the lock, which frees a connection for a long-running request.
     Response::read(first).expect(200);
-    ask(&sidecar, "GET /v1/export").expect(200);
+    request_with_timeout(&sidecar, "GET /v1/export").expect(200);
 }
 
 #[test]
-fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
+fn long_running_commands_leave_connections_for_renewals_and_releases() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &["--connections-max=5"]);
-    let lease = grant(&sidecar);
-    sidecar.ask_with("PUT /v1/kv/k", "", b"v").expect(200);
-    let _waits = [
-        running(&sidecar, "watch k --initial", b""),
-        running(&sidecar, "lock job --ttl 1h", b""),
-        running(&sidecar, "batch", b"get k\n"),
+    let lease = sidecar.grant_lease();
+    sidecar.request_with("PUT /v1/kv/k", "", b"v").expect(200);
+    let _long_running = [
+        start_command(&sidecar, "watch k --initial", b""),
+        start_command(&sidecar, "lock job --ttl 1h", b""),
+        start_command(&sidecar, "batch", b"get k\n"),
     ];
-    let paxos = |words: &str| {
-        sidecar.paxos(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), b"get k\n")
+    let paxos = |args: &str| {
+        sidecar.paxos(&args.split(' ').map(str::as_bytes).collect::<Vec<_>>(), b"get k\n")
     };
-    // `lock` exits with 69, because 75 would mean that a held lock was lost.
-    for (words, exit) in [
+    // Exit code 75 means busy. `lock` exits with 69 instead, because for that command 75 means that
+    // a held lock was lost.
+    for (args, exit_code) in [
         ("batch", 75),
         ("--timeout 2s watch k --initial --limit 1", 75),
         ("--timeout 2s lock other --wait 0s", 69),
     ] {
-        let said = paxos(words).expect(exit).output();
-        assert!(said.contains("connections_max"), "{words}: {said}");
+        let output = paxos(args).expect(exit_code).output();
+        assert!(output.contains("connections_max"), "{args}: {output}");
     }
     paxos(&format!("lease renew {lease}")).expect(0);
     paxos(&format!("lease revoke {lease}")).expect(0);
     // A renewal needs no permit, so it reaches the node, which reports that the lease is gone.
-    let said = paxos(&format!("lease renew {lease} --keep")).output();
-    assert!(said.contains("there is no lease"), "{said}");
+    let output = paxos(&format!("lease renew {lease} --keep")).output();
+    assert!(output.contains("there is no lease"), "{output}");
 }
 
 #[test]
@@ -115,13 +123,14 @@ fn renewals_and_releases_do_not_count_towards_requests_max() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
-    let [first, second] = [(); 2].map(|()| grant(&sidecar));
-    let held = sidecar.ask(&format!("POST /v1/lock/job?lease={first}")).expect(200).json();
-    let _takes_the_place = unfinished_write(&sidecar);
-    assert_eq!(sidecar.ask("DELETE /v1/kv/k").expect(503).code(), "busy");
-    sidecar.ask(&format!("PUT /v1/lease/{first}")).expect(200);
-    sidecar.ask(&format!("DELETE /v1/kv/{}", held["key"].as_str().unwrap())).expect(200);
-    sidecar.ask(&format!("DELETE /v1/lease/{first}")).expect(200);
+    let [first, second] = [(); 2].map(|()| sidecar.grant_lease());
+    let held = sidecar.request(&format!("POST /v1/lock/job?lease={first}")).expect(200).json();
+    let _holds_the_permit = start_unfinished_write(&sidecar);
+    assert_eq!(sidecar.request("DELETE /v1/kv/k").expect(503).error_code(), "busy");
+    sidecar.request(&format!("PUT /v1/lease/{first}")).expect(200);
+    // Deleting a lock's key releases the lock.
+    sidecar.request(&format!("DELETE /v1/kv/{}", held["key"].as_str().unwrap())).expect(200);
+    sidecar.request(&format!("DELETE /v1/lease/{first}")).expect(200);
     for verb in ["renew", "revoke"] {
         sidecar.paxos(&[b"lease", verb.as_bytes(), second.as_bytes()], b"").expect(0);
     }
@@ -132,26 +141,30 @@ fn a_shutdown_ends_streams_at_once_and_serves_renewals_while_it_waits() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let mut sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
-    let [holder, waiter, other] = [(); 3].map(|()| grant(&sidecar));
-    sidecar.ask(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
+    let [holder, waiter, other] = [(); 3].map(|()| sidecar.grant_lease());
+    sidecar.request(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
     let wait = format!("lock job --lease {waiter}");
     let commands = ["watch k", "elect job --observe", &wait, "batch", "logs --follow"];
-    let streams = commands.map(|words| send_command(&sidecar, &format!("paxos {words}")));
+    let streams = commands.map(|args| send_command(&sidecar, &format!("paxos {args}")));
     let queued = || cluster.ssh("node1", "paxos list job/ --count").stdout();
     poll_until("the waiter is in the queue", || (queued() == "2\n").then_some(()));
     // None of the streams holds the only request permit.
-    let unfinished = unfinished_write(&sidecar);
+    let unfinished = start_unfinished_write(&sidecar);
     sidecar.signal(Signal::TERM);
     for mut stream in streams {
         stream.read_to_end(&mut Vec::new()).unwrap();
     }
-    ask(&sidecar, "GET /readyz").expect(503);
-    assert_eq!(ask(&sidecar, "GET /v1/kv/k").expect(503).code(), "no_quorum");
-    ask(&sidecar, &format!("PUT /v1/lease/{holder}")).expect(200);
-    ask(&sidecar, &format!("DELETE /v1/lease/{other}")).expect(200);
+    // The unfinished write delays the exit. Meanwhile only renewals and releases are served.
+    request_with_timeout(&sidecar, "GET /readyz").expect(503);
+    assert_eq!(
+        request_with_timeout(&sidecar, "GET /v1/kv/k").expect(503).error_code(),
+        "no_quorum"
+    );
+    request_with_timeout(&sidecar, &format!("PUT /v1/lease/{holder}")).expect(200);
+    request_with_timeout(&sidecar, &format!("DELETE /v1/lease/{other}")).expect(200);
     drop(unfinished);
     assert!(poll_until("the sidecar exits", || sidecar.process.0.try_wait().unwrap()).success());
-    assert_eq!(queued(), "2\n", "the waiter keeps its place");
+    assert_eq!(queued(), "2\n", "the waiter stays in the queue");
 }
 
 #[test]
@@ -159,9 +172,9 @@ fn a_release_is_completed_although_its_client_has_gone() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &[]);
-    for lease in [(); 10].map(|()| grant(&sidecar)) {
+    for lease in [(); 10].map(|()| sidecar.grant_lease()) {
         drop(send_command(&sidecar, &format!("paxos lease revoke {lease}")));
-        let is_gone = || sidecar.ask(&format!("GET /v1/lease/{lease}")).status == 404;
+        let is_gone = || sidecar.request(&format!("GET /v1/lease/{lease}")).status == 404;
         poll_until("the lease is revoked", || is_gone().then_some(()));
     }
 }

@@ -30,10 +30,11 @@ mod tls;
 mod users;
 mod watches;
 
+pub use crate::coordination::one_node;
 pub use calls::{
     ANY_ID, DELETE_EVENT, GrpcStream, PROGRESS_ID, ZERO, all_changes, all_keys, changes_of,
     create_request, grant, grant_with_ttl, log_in, progress_request, put, put_with_lease, range,
 };
 pub use gateway::Gateway;
 pub use runtime::{block_on, wait_until, with_timeout};
-pub use server::{Server, one_node};
+pub use server::Server;

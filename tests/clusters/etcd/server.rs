@@ -3,12 +3,7 @@
 use super::Gateway;
 use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
 use std::process::{Command, Stdio};
-use support::{ALL_ROLES, ChildGuard, Cluster, Quorums, free_port, poll_until};
-
-/// Starts a cluster with the single node `node1`.
-pub fn one_node() -> Cluster {
-    Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority)
-}
+use support::{ChildGuard, Cluster, free_port, poll_until};
 
 /// A process that serves etcd's API on a port.
 pub struct Server {

@@ -3,8 +3,7 @@
 //! Such a reader pins an old version of the store in the node's memory. If its output goes to a
 //! pager that quits, the node must notice that, so that `ssh` exits.
 
-use crate::coordination::shell;
-use crate::etcd::one_node;
+use crate::coordination::{one_node, shell};
 use crate::permit;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};

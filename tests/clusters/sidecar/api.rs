@@ -2,7 +2,7 @@
 //! leases, locks and the cluster's status.
 
 use super::{Response, Sidecar};
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use serde_json::Value;
 use support::{Cluster, poll_until};

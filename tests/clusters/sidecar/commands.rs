@@ -5,7 +5,7 @@
 //! settings).
 
 use super::Sidecar;
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use std::ffi::OsStr;
 use std::fs;

@@ -4,7 +4,7 @@ use super::Sidecar;
 use super::http_client::exchange;
 use super::secret::mount_newest_certificate;
 use super::writers::{wait_for_writes, write_during};
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use rustix::process::Signal;
 use std::fs;

@@ -3,7 +3,7 @@
 
 use super::Sidecar;
 use super::secret::mount_newest_certificate;
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use std::fs;
 use std::process::Command;

@@ -3,7 +3,7 @@
 
 use super::http_client::encode_request;
 use super::{Response, Sidecar};
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};

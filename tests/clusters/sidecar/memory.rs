@@ -2,7 +2,7 @@
 //! send or leave unread.
 
 use super::{Response, Sidecar};
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use std::io::Read;
 use std::process::Stdio;

@@ -6,7 +6,7 @@
 //! and waits for a lock. `--requests-max` is the number of permits for ordinary requests.
 
 use super::{Response, Sidecar};
-use crate::etcd::one_node;
+use crate::coordination::one_node;
 use crate::permit;
 use paxos_ssh::wire::local::{PieceKind, piece_header};
 use rustix::process::Signal;

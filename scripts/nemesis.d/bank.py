@@ -1,4 +1,8 @@
-"""Transfers between accounts whose total never changes."""
+"""The bank workload of scripts/nemesis: transfers money between accounts, in transactions.
+
+The total of all accounts must never change. Each transfer also writes its unique name to the key
+w/last, so that the watch history shows whether it was applied, and how often.
+"""
 
 from __future__ import annotations
 
@@ -10,25 +14,31 @@ from typing import Any, Callable, List, Optional
 from records import Json, Transfer
 
 ACCOUNTS, TOTAL = 5, 500
-ATTEMPTS = 8
-# After this time, the Python client and the sidecar have sent a write to a second node.
+ATTEMPTS, RETRY_SECONDS = 8, 0.3
+# After this time, the Python client and the sidecar have also sent a write to a second node
+# (hedging). Transfers that take longer are counted, to show that a run has tested this.
 LATE_SECONDS = 2
 
-# Takes the compares, the operations and a request id.
+# Executes a transaction, given its conditions, its operations and a request id.
 Txn = Callable[[List[Json], List[Json], Optional[str]], Any]
 
 
 def opening_puts() -> list[Json]:
+    """Returns the operations that create the accounts, with equal balances."""
     return [{"op": "put", "key": f"w/bank/{number}", "value": str(TOTAL // ACCOUNTS)}
             for number in range(ACCOUNTS)]
 
 
-def transfer(txn: Txn, errors: tuple[type[Exception], ...], chance: random.Random,
+def transfer(txn: Txn, errors: tuple[type[Exception], ...], rng: random.Random,
              client: str) -> Transfer:
-    """Moves an amount if both accounts are unchanged. Raises one of `errors` if the read fails."""
+    """Reads all accounts, and moves an amount between two of them unless they have changed since.
+
+    `errors` are the exceptions that `txn` may raise. A failed read raises its error. A failed write
+    is retried with the same request id, so the cluster must apply it at most once.
+    """
     accounts = txn([], [{"op": "get", "prefix": "w/bank/"}], None)["results"][0]["items"]
     total = sum(int(account["value"]) for account in accounts)
-    pair, amount = chance.sample(accounts, 2), chance.randint(1, 9)
+    pair, amount = rng.sample(accounts, 2), rng.randint(1, 9)
     name = f"{client}-{uuid.uuid4().hex[:12]}"
     compares = [{"key": account["key"], "revision": account["revision"]} for account in pair]
     puts = [{"op": "put", "key": account["key"], "value": str(int(account["value"]) + change)}
@@ -37,10 +47,9 @@ def transfer(txn: Txn, errors: tuple[type[Exception], ...], chance: random.Rando
     late_at = time.monotonic() + LATE_SECONDS
     for _ in range(ATTEMPTS):
         try:
-            # With the same request id each time.
-            answer = txn(compares, puts, name)
-            return Transfer(name, "yes" if answer["succeeded"] else "no", answer["revision"], total,
-                            time.monotonic() > late_at)
+            response = txn(compares, puts, name)
+            outcome = "yes" if response["succeeded"] else "no"
+            return Transfer(name, outcome, response["revision"], total, time.monotonic() > late_at)
         except errors:
-            time.sleep(0.3)
-    return Transfer(name, "unknown", 0, total)
+            time.sleep(RETRY_SECONDS)
+    return Transfer(name, "unknown", revision=0, total_read=total)

@@ -1,4 +1,8 @@
-"""Checks of watches, transfers, locks and progress. Each yields what is wrong."""
+"""The checks that scripts/nemesis applies to watches, bank transfers and locks.
+
+Each check yields one message for each violation. `history` is the list of watch events for all keys
+under w/. The accounts are the keys under w/bank/, and each transfer writes its name to w/last.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +14,15 @@ from records import Event, LedgerLine, Transfer
 
 
 def same_events(source: str, events: Sequence[Event], history: Sequence[Event]) -> Iterator[str]:
-    for number, (seen, wanted) in enumerate(zip_longest(events, history), 1):
-        if seen != wanted:
-            yield f"{source}: event {number} of {len(history)} is {seen}, and not {wanted}"
+    """Checks that a watcher or a node (`source`) has exactly the events of the history."""
+    for number, (actual, expected) in enumerate(zip_longest(events, history), 1):
+        if actual != expected:
+            yield f"{source}: event {number} of {len(history)} is {actual}, and not {expected}"
             return
 
 
 def order(history: Sequence[Event]) -> Iterator[str]:
+    """Checks that revisions never decrease, and that no event is repeated."""
     for before, after in zip(history, history[1:]):
         if after.revision < before.revision:
             yield f"revision {after.revision} came after {before.revision}"
@@ -25,6 +31,7 @@ def order(history: Sequence[Event]) -> Iterator[str]:
 
 
 def totals(history: Sequence[Event]) -> Iterator[str]:
+    """Checks that the accounts add up to TOTAL at every revision."""
     balances: dict[str, int] = {}
     for revision, events in groupby(history, lambda event: event.revision):
         balances.update((event.key, int(event.value or 0))
@@ -33,23 +40,25 @@ def totals(history: Sequence[Event]) -> Iterator[str]:
             yield f"the total at revision {revision} is {sum(balances.values())}"
 
 
-def transfers(answers: Iterable[Transfer], history: Sequence[Event]) -> Iterator[str]:
-    applied: dict[str | None, int] = {}
+def transfers(results: Iterable[Transfer], history: Sequence[Event]) -> Iterator[str]:
+    """Checks that each transfer was applied at most once, and as its client was told."""
+    applied: dict[str | None, int] = {}  # the revision of each transfer, by its name
     for event in history:
         if event.key == "w/last":
             if event.value in applied:
                 yield f"transfer {event.value} was applied twice"
             applied[event.value] = event.revision
-    for answer in answers:
-        if answer.total_read != TOTAL:
-            yield f"transfer {answer.name} read a total of {answer.total_read}"
-        wanted = answer.revision if answer.outcome == "yes" else None
-        if answer.outcome != "unknown" and applied.get(answer.name) != wanted:
-            yield (f"transfer {answer.name} was answered {answer.outcome} at revision "
-                   f"{answer.revision}; in the history its revision is {applied.get(answer.name)}")
+    for result in results:
+        if result.total_read != TOTAL:
+            yield f"transfer {result.name} read a total of {result.total_read}"
+        expected = result.revision if result.outcome == "yes" else None
+        if result.outcome != "unknown" and applied.get(result.name) != expected:
+            yield (f"transfer {result.name} was answered {result.outcome} at revision "
+                   f"{result.revision}; in the history its revision is {applied.get(result.name)}")
 
 
 def fencing(history: Sequence[Event]) -> Iterator[str]:
+    """Checks that the fencing tokens that lock holders write to w/fence never decrease."""
     tokens = [int(event.value or 0) for event in history if event.key == "w/fence"]
     for before, after in zip(tokens, tokens[1:]):
         if after < before:
@@ -57,11 +66,16 @@ def fencing(history: Sequence[Event]) -> Iterator[str]:
 
 
 def exclusion(ledger: Sequence[LedgerLine]) -> Iterator[str]:
+    """Checks that no lock holder was still working after the next one had started.
+
+    Each holder keeps appending the same line to the ledger, so a different line needs a higher
+    token.
+    """
     for before, after in zip(ledger, ledger[1:]):
         if after != before and after.token <= before.token:
             yield f"holders overlap: {after} after {before}"
 
 
 def stalled(before: Mapping[str, int], after: Mapping[str, int]) -> list[str]:
-    """The clients of `before` that have not succeeded since."""
+    """Returns the clients whose count of successes has not grown from `before` to `after`."""
     return [client for client, count in before.items() if after[client] <= count]

@@ -1,6 +1,12 @@
-"""Starts and stops all clients, and collects what they observe.
+"""Starts and stops the clients of a default scripts/nemesis run, and records what they observe.
 
-c1 and c2 run the local program, c2 also the Python client, and c3 a sidecar.
+The clients run on three hosts, and on the hub, which no fault affects (see network.py):
+
+- c1, c2 and c3 compete for one lock with `paxos lock`.
+- c1 and the hub run `paxos watch`. Their watchers are named "local" and "hub".
+- c2 runs the Python client, for a watch, the lock, bank transfers and leases.
+- c3 runs a sidecar, whose HTTP API is used for a watch, bank transfers and leases.
+- The hub runs a second sidecar, which is used to observe leases that are never renewed.
 """
 
 from __future__ import annotations
@@ -20,134 +26,147 @@ from typing import Any, Callable, Iterable
 import bank
 import probes
 from network import CLIENT_HOSTS, HUB
-from processes import in_thread, note, now, spawn
+from processes import log_event, now, spawn, start_thread
 from records import Arrival, Event, Json, LedgerLine, Observations, RenewedLease, Transfer
 from sidecar import CALL_ERRORS, Sidecar
 
 LOCK_TTL = "4s"
+# A holder keeps the lock for one of these numbers of steps, of 0.1 s each. --slice waits until
+# every client has held the lock, so it uses short times.
+HOLD_STEPS, SLICE_HOLD_STEPS = [3, 10, 30, 70], [3, 5]
+HTTP_LEASE_CLIENTS = 3
+TRANSFER_PAUSE_SECONDS, RETRY_SECONDS, STOP_SECONDS = 0.15, 0.3, 60
 WATCH = ["watch", "--prefix", "w/", "--from-revision", "1", "-o", "json", "--timeout", "20s"]
 
 
 def read_ledger() -> list[LedgerLine]:
-    # A holder may be writing the last line.
+    """Reads the file to which each lock holder keeps appending its fencing token."""
+    # Drop the last line, which may be incomplete.
     lines = Path("ledger").read_text().split("\n")[:-1]
     return [LedgerLine(int(token), holder) for token, holder in map(str.split, lines)]
 
 
 class Clients:
-    def __init__(self, seen: Observations, seed: int, plant: str | None, is_slice: bool) -> None:
-        self._seen, self._seed, self._plant = seen, seed, plant
-        # The slice waits until each client had the lock, so its turns are short.
-        self._steps = [3, 5] if is_slice else [3, 10, 30, 70]
+    def __init__(self, observed: Observations, seed: int, plant: str | None,
+                 is_slice: bool) -> None:
+        """`plant` is the deliberate mistake that --plant selects, if any."""
+        self._observed, self._seed, self._plant = observed, seed, plant
+        self._steps = SLICE_HOLD_STEPS if is_slice else HOLD_STEPS
         self._stop = threading.Event()
         self._workers: list[threading.Thread] = []
         self._processes: dict[str, Popen[str]] = {}
-        self.lockers: dict[str, Popen[str]] = {}
+        self.lockers: dict[str, Popen[str]] = {}  # the latest `paxos lock` on each host
         self.sidecar = Sidecar("sidecar", "c3")
         self._hub_sidecar = Sidecar("hub-sidecar", HUB)
 
     def start(self) -> None:
-        seen = self._seen
+        observed = self._observed
         Path("ledger").touch()
-        seen.events = {name: [] for name in ("local", "hub", "python", "http")}
-        seen.transfers = {"http": [], "python": []}
-        seen.renewed = {"http": [], "python": []}
+        observed.events = {name: [] for name in ("local", "hub", "python", "http")}
+        observed.transfers = {"http": [], "python": []}
+        observed.renewed = {"http": [], "python": []}
 
         pin = ["--to", "n1"] if self._plant == "pinned-client" else []
         for name, host, flags in (("local", "c1", pin), ("hub", HUB, [])):
-            self._follow(f"watch-{name}", host, ["bin/paxos", "-F", "ssh_config", *flags, *WATCH],
-                         partial(self._record_event, name))
-        self._python("watch", partial(self._record_event, "python"))
-        in_thread(self._watch_over_http)
+            command = ["bin/paxos", "-F", "ssh_config", *flags, *WATCH]
+            self._start_program(f"watch-{name}", host, command, partial(self._record_event, name))
+        self._start_python("watch", partial(self._record_event, "python"))
+        start_thread(self._watch_over_http)
 
-        clock = probes.LeaseClock(self._hub_sidecar, seen, self._plant == "renewal")
+        monitor = probes.LeaseMonitor(self._hub_sidecar, observed, self._plant == "renewal")
+        transfers, leases = observed.transfers["python"], observed.renewed["python"]
         self._workers = [
-            *(in_thread(partial(self._contend, host)) for host in CLIENT_HOSTS),
-            in_thread(self._transfer_over_http),
-            *(in_thread(partial(probes.renew_and_abandon, self.sidecar, self._chance(f"lease{n}"),
-                                self._stop, seen.renewed["http"])) for n in range(3)),
-            in_thread(partial(clock.run, self._stop)),
-            self._python("lock", print),
-            self._python("bank", lambda it: seen.transfers["python"].append(Transfer(*it))),
-            self._python("lease", lambda it: seen.renewed["python"].append(RenewedLease(**it))),
+            *(start_thread(partial(self._compete_for_lock, host)) for host in CLIENT_HOSTS),
+            start_thread(self._transfer_over_http),
+            *(start_thread(partial(self._renew_over_http, n)) for n in range(HTTP_LEASE_CLIENTS)),
+            start_thread(partial(monitor.run, self._stop)),
+            self._start_python("lock", print),
+            self._start_python("bank", lambda fields: transfers.append(Transfer(*fields))),
+            self._start_python("lease", lambda fields: leases.append(RenewedLease(**fields))),
         ]
 
     def stop(self) -> None:
-        """Stops all but the watchers."""
+        """Stops all clients except the watchers, which still have to receive the last events."""
         self._stop.set()
         Path("stop").touch()
-        deadline = now() + 60
+        deadline = now() + STOP_SECONDS
         for worker in self._workers:
             while worker.is_alive() and now() < deadline:
                 for locker in list(self.lockers.values()):
                     locker.terminate()
                 worker.join(1)
         if any(worker.is_alive() for worker in self._workers):
-            self._seen.wrong.append("a client still works 60 s after it was told to stop")
+            self._observed.wrong.append(f"a client did not stop within {STOP_SECONDS} s")
 
     def frequent_progress(self) -> dict[str, int]:
-        """For each client that succeeds about every second, a count that grows when it does."""
-        seen = self._seen
+        """Returns a count of successes for each client that succeeds about every second."""
+        observed = self._observed
         return {
-            **{f"watcher {name}": len(events) for name, events in seen.events.items()},
-            **{f"transfers of {name}": sum(it.outcome != "unknown" for it in transfers)
-               for name, transfers in seen.transfers.items()},
-            "lease readings": len(seen.heartbeats),
+            **{f"watcher {name}": len(events) for name, events in observed.events.items()},
+            **{f"transfers of {name}": sum(transfer.outcome != "unknown" for transfer in transfers)
+               for name, transfers in observed.transfers.items()},
+            "lease readings": len(observed.heartbeats),
         }
 
     def progress(self) -> dict[str, int]:
-        """The same for all clients."""
-        seen, steps = self._seen, Counter(line.holder for line in set(read_ledger()))
+        """Returns a count of successes for every client."""
+        observed = self._observed
+        times_held = Counter(line.holder for line in set(read_ledger()))
         return {
             **self.frequent_progress(),
-            **{f"leases of {name}": len(leases) for name, leases in seen.renewed.items()},
-            **{f"lock of {name}": steps[name] for name in [*CLIENT_HOSTS, "python"]},
-            "fenced writes": sum(it.event.key == "w/fence" for it in seen.events["hub"]),
-            "ends of unrenewed leases": sum(lease.has_ended() for lease in seen.unrenewed),
+            **{f"leases of {name}": len(leases) for name, leases in observed.renewed.items()},
+            **{f"lock of {name}": times_held[name] for name in [*CLIENT_HOSTS, "python"]},
+            "fenced writes": sum(event.key == "w/fence" for event, _time in observed.events["hub"]),
+            "expired unrenewed leases": sum(lease.has_expired() for lease in observed.unrenewed),
         }
 
-    def ended_by_themselves(self) -> list[str]:
-        ended = [it.name for it in (self.sidecar, self._hub_sidecar) if it.process.has_ended()]
+    def unexpected_exits(self) -> list[str]:
+        sidecars = self.sidecar, self._hub_sidecar
+        exited = [sidecar.name for sidecar in sidecars if sidecar.process.has_exited()]
         for name, process in self._processes.items():
             status = process.poll()
             was_stopped = status == 0 and self._stop.is_set() and "watch" not in name
             if status is not None and not was_stopped:
-                ended.append(f"{name} (exit {status})")
-        return ended
+                exited.append(f"{name} (exit {status})")
+        return exited
 
-    def _chance(self, name: str) -> random.Random:
+    def _new_rng(self, name: str) -> random.Random:
         return random.Random(f"{self._seed}{name}")
 
-    def _follow(self, name: str, host: str, words: list[str],
-                record: Callable[[Any], None]) -> threading.Thread:
+    def _start_program(self, name: str, host: str, command: list[str],
+                       record: Callable[[Any], None]) -> threading.Thread:
         """Starts a program, and records each line of JSON that it prints."""
-        process = self._processes[name] = spawn(name, host, *words, piped=True)
+        process = self._processes[name] = spawn(name, host, *command, piped=True)
 
         def read() -> None:
             for line in process.stdout or ():
                 record(json.loads(line))
 
-        return in_thread(read)
+        return start_thread(read)
 
-    def _python(self, role: str, record: Callable[[Any], None]) -> threading.Thread:
-        words = [sys.executable, "lib/python_client.py", role, str(self._seed),
-                 str(max(self._steps))]
-        return self._follow(f"python-{role}", "c2", words, record)
+    def _start_python(self, role: str, record: Callable[[Any], None]) -> threading.Thread:
+        command = [sys.executable, "lib/python_client.py", role, str(self._seed),
+                   str(max(self._steps))]
+        return self._start_program(f"python-{role}", "c2", command, record)
 
-    def _record_event(self, watcher: str, line: Json) -> None:
-        if line.get("type") in ("put", "delete"):
-            self._seen.events[watcher].append(Arrival(Event.of(line), now()))
-        elif "error" in line:
-            note(f"watcher {watcher}: {line['error']}")
+    def _record_event(self, watcher: str, fields: Json) -> None:
+        if fields.get("type") in ("put", "delete"):
+            self._observed.events[watcher].append(Arrival(Event.from_json(fields), now()))
+        elif "error" in fields:
+            log_event(f"watcher {watcher}: {fields['error']}")
 
     def _watch_over_http(self) -> None:
         while True:
             self.read_http_watch()
-            time.sleep(0.3)
+            time.sleep(RETRY_SECONDS)
 
     def read_http_watch(self) -> None:
-        """Only a sidecar that was killed may end the stream. The next call resumes it."""
-        arrivals = self._seen.events["http"]
+        """Records watch events over HTTP until the stream ends, which only a killed sidecar may
+        cause.
+
+        The watch resumes at the last recorded revision, and skips that revision's recorded events.
+        """
+        arrivals = self._observed.events["http"]
         first = arrivals[-1].event.revision if arrivals else 1
         repeated = sum(arrival.event.revision == first for arrival in arrivals)
         process, is_streaming = self.sidecar.process, False
@@ -157,8 +176,8 @@ class Clients:
                 is_streaming = stream.status == 200
                 if is_streaming:
                     self._record_stream(stream, repeated)
-        if is_streaming and not process.has_ended(within=2):
-            self._seen.wrong.append("the sidecar ended a watch")
+        if is_streaming and not process.has_exited(within=2):
+            self._observed.wrong.append("the sidecar ended a watch")
 
     def _record_stream(self, lines: Iterable[bytes], repeated: int) -> None:
         for number, line in enumerate(lines):
@@ -166,19 +185,25 @@ class Clients:
                 self._record_event("http", json.loads(line))
 
     def _transfer_over_http(self) -> None:
-        chance = self._chance("bank")
-        while not self._stop.wait(0.15):
+        rng = self._new_rng("bank")
+        while not self._stop.wait(TRANSFER_PAUSE_SECONDS):
             with contextlib.suppress(*CALL_ERRORS):
-                done = bank.transfer(self.sidecar.txn, CALL_ERRORS, chance, "http")
-                self._seen.transfers["http"].append(done)
+                transfer = bank.transfer(self.sidecar.txn, CALL_ERRORS, rng, "http")
+                self._observed.transfers["http"].append(transfer)
 
-    def _contend(self, host: str) -> None:
-        chance, socket = self._chance(host), self.sidecar.socket
-        way = ["--socket", socket] if host == self.sidecar.host else ["-F", "ssh_config"]
+    def _renew_over_http(self, client_number: int) -> None:
+        rng = self._new_rng(f"lease{client_number}")
+        probes.renew_and_abandon(self.sidecar, rng, self._stop, self._observed.renewed["http"])
+
+    def _compete_for_lock(self, host: str) -> None:
+        """Runs holder.sh under `paxos lock` on a host, again and again."""
+        rng, socket = self._new_rng(host), self.sidecar.socket
+        route = ["--socket", socket] if host == self.sidecar.host else ["-F", "ssh_config"]
         while not self._stop.is_set():
-            steps, manner = chance.choice(self._steps), chance.choice(["polite", "deaf"])
+            steps = rng.choice(self._steps)
+            on_sigterm = rng.choice(["exit", "ignore"])
             locker = self.lockers[host] = spawn(
-                f"lock-{host}", host, "bin/paxos", *way, "lock", "lock", "--ttl", LOCK_TTL,
-                "--", "sh", "lib/holder.sh", host, str(steps), socket, manner)
-            self._seen.lock_exits.append(locker.wait())
-            self._stop.wait(0.3)
+                f"lock-{host}", host, "bin/paxos", *route, "lock", "lock", "--ttl", LOCK_TTL,
+                "--", "sh", "lib/holder.sh", host, str(steps), socket, on_sigterm)
+            self._observed.lock_exits.append(locker.wait())
+            self._stop.wait(RETRY_SECONDS)

@@ -1,4 +1,8 @@
-"""The faults. Each function begins one, and returns the steps that end it."""
+"""The faults of a default scripts/nemesis run; `scripts/nemesis --help` describes each one.
+
+Each function injects a fault, and returns the list of functions (`Undo`) that repair it. The
+*holder* is the client that holds the lock for which all clients compete.
+"""
 
 from __future__ import annotations
 
@@ -10,21 +14,26 @@ from subprocess import Popen, run
 from typing import Callable, Sequence
 
 from clients import read_ledger
-from cluster import PORT_BASE, Cluster
+from cluster import Cluster, port_of
 from fixtures.cluster import Failure, poll_until
-from network import CLIENT_HOSTS, HUB, Undo, cut, drop, inside
-from processes import Daemon, note, spawn
+from network import CLIENT_HOSTS, HUB, Undo, cut, drop, on_host
+from processes import Daemon, log_event, spawn
 from sidecar import Sidecar
 
 TAKEOVER_SECONDS = 60
+# A write waits for up to two syncs, so this delay makes clients also try a second node (hedging).
+SLOW_SYNC_MILLIS = 1500
+SLOW_LINK_BYTES_PER_SECOND = 8_000
 
 
 @dataclass
 class Targets:
+    """The nodes and processes that the next fault can affect."""
+
     cluster: Cluster
     sidecar: Sidecar
     leader: str
-    node: str  # any member
+    node: str  # a random member
     holder: str  # the host of the lock's last holder
     locker: Popen[str]  # the `paxos lock` on that host
 
@@ -40,40 +49,45 @@ class Targets:
         return [node for node in self.members if node not in nodes]
 
 
-def minority_with_holder(on: Targets) -> list[Undo]:
-    minority = [on.leader, *on.followers][:(len(on.members) - 1) // 2]
-    return cut([*minority, on.holder], on.all_but(minority))
+def minority_with_holder(targets: Targets) -> list[Undo]:
+    """Cuts the holder and a minority of nodes, including the leader, off from the others."""
+    minority = [targets.leader, *targets.followers][:(len(targets.members) - 1) // 2]
+    return cut([*minority, targets.holder], targets.all_but(minority))
 
 
-def takeover(on: Targets) -> list[Undo]:
-    """The same, with a holder that does not finish, until another client has the lock."""
+def takeover(targets: Targets) -> list[Undo]:
+    """Cuts the holder off as `minority_with_holder` does, and waits until it has lost the lock.
+
+    The file `stay` makes the holder continue working, and the holder confirms that with `staying`.
+    """
     stay, staying = Path("stay"), Path("staying")
     staying.unlink(missing_ok=True)
     stay.touch()
     if not poll_until(TAKEOVER_SECONDS, staying.exists):
         raise Failure(f"no client held the lock in {TAKEOVER_SECONDS} s")
     held = read_ledger()[-1]
-    undo = minority_with_holder(replace(on, holder=held.host))
+    undo = minority_with_holder(replace(targets, holder=held.host))
     if not poll_until(TAKEOVER_SECONDS, lambda: read_ledger()[-1].token > held.token):
         raise Failure(f"no client took the lock from {held.holder} in {TAKEOVER_SECONDS} s")
-    note(f"  {read_ledger()[-1].holder} took the lock from {held.holder}")
+    log_event(f"  {read_ledger()[-1].holder} took the lock from {held.holder}")
     return [*undo, stay.unlink]
 
 
-def leader_takes_no_calls(on: Targets) -> list[Undo]:
-    """Only the connections that the leader opens work."""
-    return [drop(on.leader, on.followers, f"tcp dport {PORT_BASE + int(on.leader[1:])}")]
+def block_leader_port(targets: Targets) -> list[Undo]:
+    """Blocks the followers' connections to the leader, but not those that the leader opens."""
+    return [drop(targets.leader, targets.followers, f"tcp dport {port_of(targets.leader)}")]
 
 
-def loss(on: Targets) -> list[Undo]:
-    senders = on.members + CLIENT_HOSTS
-    return [drop(node, senders, "numgen random mod 100 < 15") for node in on.members]
+def loss(targets: Targets) -> list[Undo]:
+    """Makes each node drop 15 % of the packets from other nodes and from clients."""
+    senders = targets.members + CLIENT_HOSTS
+    return [drop(node, senders, "numgen random mod 100 < 15") for node in targets.members]
 
 
 def limit_bandwidth(node: str, bytes_per_second: int) -> list[Undo]:
     """Limits both directions, each with a queue of 400 ms."""
-    def tc(host: str, words: str) -> None:
-        run(inside(host, "tc", "qdisc", *words.split()), check=True)
+    def tc(host: str, arguments: str) -> None:
+        run(on_host(host, "tc", "qdisc", *arguments.split()), check=True)
 
     ends, bits = [(node, "eth0"), (HUB, f"to-{node}")], bytes_per_second * 8
     for host, device in ends:
@@ -82,6 +96,7 @@ def limit_bandwidth(node: str, bytes_per_second: int) -> list[Undo]:
 
 
 def slow_disk(pid: int, millis: int) -> list[Undo]:
+    """Delays each sync of a process, by attaching strace to it."""
     calls = "fsync,fdatasync"
     tracer = spawn("strace", HUB, "strace", "-f", "-qq", "-o", "/dev/null", "-e", f"trace={calls}",
                    "-e", f"inject={calls}:delay_exit={millis * 1000}", "-p", str(pid))
@@ -90,13 +105,14 @@ def slow_disk(pid: int, millis: int) -> list[Undo]:
     return [tracer.kill, tracer.wait]
 
 
-def slow_disks(on: Targets) -> list[Undo]:
-    """A write waits for up to two syncs, which is long enough for the clients to hedge it."""
-    return [step for node in on.members for step in slow_disk(on.cluster.processes[node].pid, 1500)]
+def slow_disks(targets: Targets) -> list[Undo]:
+    pids = [targets.cluster.processes[node].pid for node in targets.members]
+    return [undo for pid in pids for undo in slow_disk(pid, SLOW_SYNC_MILLIS)]
 
 
-def slow_links(on: Targets) -> list[Undo]:
-    return [step for node in on.members for step in limit_bandwidth(node, 8_000)]
+def slow_links(targets: Targets) -> list[Undo]:
+    return [undo for node in targets.members
+            for undo in limit_bandwidth(node, SLOW_LINK_BYTES_PER_SECOND)]
 
 
 def pause(process: Daemon | Popen[str]) -> list[Undo]:
@@ -106,12 +122,12 @@ def pause(process: Daemon | Popen[str]) -> list[Undo]:
 
 def kill(processes: dict[str, Daemon]) -> None:
     for name, process in processes.items():
-        # The restart would hide it.
-        if process.has_ended():
-            raise Failure(f"{name} ended by itself")
+        # Report a crash now, because the restart after this fault would hide it.
+        if process.has_exited():
+            raise Failure(f"{name} exited unexpectedly")
         process.send_signal(signal.SIGKILL)
     for name, process in processes.items():
-        if not process.has_ended(within=60):
+        if not process.has_exited(within=60):
             raise Failure(f"{name} still runs after SIGKILL")
 
 
@@ -120,13 +136,13 @@ def kill_nodes(cluster: Cluster, nodes: Sequence[str]) -> list[Undo]:
     return [partial(cluster.start, node) for node in nodes]
 
 
-def kill_sidecar(on: Targets) -> list[Undo]:
-    kill({on.sidecar.name: on.sidecar.process})
-    return [on.sidecar.start]
+def kill_sidecar(targets: Targets) -> list[Undo]:
+    kill({targets.sidecar.name: targets.sidecar.process})
+    return [targets.sidecar.start]
 
 
-def kill_holder(on: Targets) -> list[Undo]:
-    on.locker.kill()
+def kill_holder(targets: Targets) -> list[Undo]:
+    targets.locker.kill()
     return []
 
 
@@ -135,56 +151,57 @@ def demote(cluster: Cluster, node: str, role: str) -> list[Undo]:
     return [partial(cluster.promote, node)]
 
 
-def add_node(on: Targets) -> list[Undo]:
-    """The cluster always has its first size, or one node more."""
-    if len(on.members) > on.cluster.size:
-        on.cluster.remove(on.members[0])
-    on.cluster.add()
+def add_node(targets: Targets) -> list[Undo]:
+    """Adds a node. It may first remove one, so that the cluster has at most one extra node."""
+    if len(targets.members) > targets.cluster.initial_size:
+        targets.cluster.remove(targets.members[0])
+    targets.cluster.add()
     return []
 
 
-def remove(cluster: Cluster, choose: Callable[[], str]) -> list[Undo]:
-    if len(cluster.members) == cluster.size:
+def remove(cluster: Cluster, choose_node: Callable[[], str]) -> list[Undo]:
+    """Removes a node. It may first add one, so that the cluster keeps its initial size."""
+    if len(cluster.members) == cluster.initial_size:
         cluster.add()
-    cluster.remove(choose())
+    cluster.remove(choose_node())
     return []
 
 
 FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
-    "leader-alone": lambda on: cut([on.leader], on.followers),
+    "leader-alone": lambda targets: cut([targets.leader], targets.followers),
     "minority-with-holder": minority_with_holder,
     "takeover": takeover,
-    "leader-deaf": lambda on: [drop(on.leader, on.followers)],
-    "leader-mute": lambda on: [drop(node, [on.leader]) for node in on.followers],
-    "leader-takes-no-calls": leader_takes_no_calls,
-    "bridge": lambda on: cut([on.leader], on.followers[:len(on.members) // 2]),
-    "all-alone": lambda on: [drop(node, on.all_but([node])) for node in on.members],
-    "holder-cut": lambda on: cut([on.holder], on.members),
-    "holder-deaf": lambda on: [drop(on.holder, on.members)],
-    "clients-lose-a-node": lambda on: cut([on.node], CLIENT_HOSTS),
+    "leader-deaf": lambda targets: [drop(targets.leader, targets.followers)],
+    "leader-mute": lambda targets: [drop(node, [targets.leader]) for node in targets.followers],
+    "leader-takes-no-calls": block_leader_port,
+    "bridge": lambda targets: cut([targets.leader], targets.followers[:len(targets.members) // 2]),
+    "all-alone": lambda targets: [drop(node, targets.all_but([node])) for node in targets.members],
+    "holder-cut": lambda targets: cut([targets.holder], targets.members),
+    "holder-deaf": lambda targets: [drop(targets.holder, targets.members)],
+    "clients-lose-a-node": lambda targets: cut([targets.node], CLIENT_HOSTS),
     "loss": loss,
     "slow-disks": slow_disks,
     "slow-links": slow_links,
-    "pause-leader": lambda on: pause(on.cluster.processes[on.leader]),
-    "pause-node": lambda on: pause(on.cluster.processes[on.node]),
-    "pause-holder": lambda on: pause(on.locker),
-    "pause-sidecar": lambda on: pause(on.sidecar.process),
-    "kill-leader": lambda on: kill_nodes(on.cluster, [on.leader]),
-    "kill-all": lambda on: kill_nodes(on.cluster, on.members),
+    "pause-leader": lambda targets: pause(targets.cluster.processes[targets.leader]),
+    "pause-node": lambda targets: pause(targets.cluster.processes[targets.node]),
+    "pause-holder": lambda targets: pause(targets.locker),
+    "pause-sidecar": lambda targets: pause(targets.sidecar.process),
+    "kill-leader": lambda targets: kill_nodes(targets.cluster, [targets.leader]),
+    "kill-all": lambda targets: kill_nodes(targets.cluster, targets.members),
     "kill-holder": kill_holder,
     "kill-sidecar": kill_sidecar,
-    "demote-leader": lambda on: demote(on.cluster, on.leader, "learner"),
-    "drop-store": lambda on: demote(on.cluster, on.node, "client"),
+    "demote-leader": lambda targets: demote(targets.cluster, targets.leader, "learner"),
+    "drop-store": lambda targets: demote(targets.cluster, targets.node, "client"),
     "add-node": add_node,
-    "remove-oldest": lambda on: remove(on.cluster, lambda: on.members[0]),
-    "remove-leader": lambda on: remove(on.cluster, on.cluster.leader),
+    "remove-oldest": lambda targets: remove(targets.cluster, lambda: targets.members[0]),
+    "remove-leader": lambda targets: remove(targets.cluster, targets.cluster.leader),
 }
-# These last as long as paxos-ctl needs.
+# These faults have no duration of their own: they end when paxos-ctl has finished.
 MEMBER_CHANGES = {"add-node", "remove-oldest", "remove-leader"}
-# These need tc and strace, and are injected only if --faults names them. They last this many
-# seconds, because few writes complete meanwhile.
-ON_REQUEST = {"slow-disks": 60, "slow-links": 20}
-# During these, certainly no quorum exists.
+# These faults need tc and strace, and are injected only if --faults names them. The values are
+# their durations in seconds, which are long because few writes complete in the meantime.
+OPTIONAL_FAULTS = {"slow-disks": 60, "slow-links": 20}
+# No quorum can exist during these faults.
 BLACKOUTS = {"all-alone", "kill-all"}
-# The faults of --slice, with their seconds.
+# The faults of --slice, the short run for CI, with their durations in seconds.
 SLICE = {"remove-leader": 0, "takeover": 1, "kill-all": 3, "pause-leader": 2}

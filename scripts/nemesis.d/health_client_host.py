@@ -1,4 +1,9 @@
-"""Runs the real clients and their sidecar on one host, and records what each experiences."""
+"""Runs the real clients of a `scripts/nemesis --generated` run, and records their results.
+
+All clients (see health_clients.py) and their sidecar share one host, a network namespace. Each
+client reads and writes regularly, watches a key, and holds a lock. The simulator later checks the
+records. Times and intervals are in milliseconds, unless a name says otherwise.
+"""
 
 from __future__ import annotations
 
@@ -16,31 +21,32 @@ from fixtures.cluster import Failure, poll_until
 from health_clients import (CLIENT_ERRORS, ETCD_ADDRESS, HANG_SECONDS, WATCHED_KEY, Client, Command,
                             Etcd, Http, Python, Rust)
 from health_plan import CLIENT_HOST, Plan
-from health_recorder import (COORDINATION_VERSION, VERDICT_INTERVAL, Recorder, Timeline, call,
+from health_recorder import (COORDINATION_VERSION, CLAIM_INTERVAL, Recorder, Timeline, call,
                              call_socket)
-from health_systems import HTTP, enter
-from processes import in_thread
+from health_systems import HTTP
+from network import enter_host
+from processes import start_thread
 from records import Json
 from sidecar import Sidecar
 
 # Each client sends a read and a write this often. Some clients start a process for each request.
 REQUEST_INTERVAL = 2_000
 REOPEN_SECONDS = 0.5
-STARTED_WITHIN = 60
+START_SECONDS = 60
 # An idle watch is silent if it delivers neither its initial event nor an error in this time.
 SILENT_SECONDS = 15
 
 
 def on_client_host(work: Callable[[], object]) -> Callable[[], None]:
-    """Wraps the function of a thread. The threads and processes that it starts are there too."""
+    """Wraps a thread's function, so that the thread and its children use the clients' host."""
     def entered() -> None:
-        enter(CLIENT_HOST)
+        enter_host(CLIENT_HOST)
         work()
 
     return entered
 
 
-def prefer(node: str) -> None:
+def prefer_node(node: str) -> None:
     """Moves a node to the front of the clients' ssh_config."""
     head, *blocks = re.split(r"^(?=Host )", Path("ssh_config").read_text(), flags=re.M)
     blocks.sort(key=lambda block: block.split()[1] != node)
@@ -48,6 +54,8 @@ def prefer(node: str) -> None:
 
 
 class ClientRecorder:
+    """Drives one client. `route` tells the checker how the client reaches the nodes."""
+
     def __init__(self, name: str, route: str, client: Client, timeline: Timeline) -> None:
         self._client, self._timeline, self._key = client, timeline, re.sub(r"\W+", "-", name)
         self.history: Json = {"name": name, "route": route, "requests": [], "events": None,
@@ -55,32 +63,34 @@ class ClientRecorder:
         self.is_started = Event()
 
     def run(self, revision: int | None) -> None:
-        """Connects. Given a revision, it also watches from there, and holds a lock."""
-        if not poll_until(STARTED_WITHIN, lambda: not self._attempt(self._client.write)):
+        """Waits until a write succeeds. With a revision, it also watches and holds a lock."""
+        if not poll_until(START_SECONDS, lambda: not self._attempt(self._client.write)):
             raise Failure(f"{self.history['name']}: {self._attempt(self._client.write)}")
         if revision is None:
             self.is_started.set()
             return
         self.history["events"] = []
-        in_thread(partial(self._watch, revision))
-        why = "the client reports the loss"
+        start_thread(partial(self._watch, revision))
+        reason = "the client reports the loss"
         try:
             for _held in self._client.lock(f"lock-{self._key}"):
                 self.is_started.set()
         except CLIENT_ERRORS as error:
-            why = str(error)
+            reason = str(error)
         if not self.is_started.is_set():
-            raise Failure(f"{self.history['name']} does not get its lock: {why}")
-        self.history["lost_lock"] = self._timeline.now(), why
+            raise Failure(f"{self.history['name']} does not get its lock: {reason}")
+        self.history["lost_lock"] = self._timeline.now(), reason
 
     def request(self, operation: str) -> None:
         sent = self._timeline.now()
         error = self._attempt(self._client.read if operation == "read" else self._client.write)
+        # Node 0 stands for the clients' host.
         self.history["requests"].append({
             "node": 0, "operation": operation, "sent": sent, "ended": self._timeline.now(),
             "outcome": {"failed": error} if error else "succeeded"})
 
     def _attempt(self, request: Callable[[str], object]) -> str:
+        """Sends a request, and returns its error message, or "" on success."""
         try:
             request(self._key)
         except CLIENT_ERRORS as error:
@@ -88,17 +98,19 @@ class ClientRecorder:
         return ""
 
     def _watch(self, revision: int) -> None:
-        """A watch that ends has reported its problem. It is then resumed, as a user would do."""
+        """Records events and warnings. If the watch ends, this records a warning and resumes it."""
         while True:
-            why = "the watch has ended"
+            reason = "the watch has ended"
             try:
                 for item in self._client.watch(revision):
-                    kind = "warnings" if isinstance(item, str) else "events"
-                    self.history[kind].append((self._timeline.now(), item))
-                    revision = revision if isinstance(item, str) else item + 1
+                    if isinstance(item, str):
+                        self.history["warnings"].append((self._timeline.now(), item))
+                    else:
+                        self.history["events"].append((self._timeline.now(), item))
+                        revision = item + 1
             except CLIENT_ERRORS as error:
-                why = repr(error)
-            self.history["warnings"].append((self._timeline.now(), why))
+                reason = repr(error)
+            self.history["warnings"].append((self._timeline.now(), reason))
             time.sleep(REOPEN_SECONDS)
 
 
@@ -106,7 +118,7 @@ class ClientHost:
     def __init__(self, plan: Plan, timeline: Timeline) -> None:
         """Returns when every client has connected and holds its lock."""
         self._plan, self._timeline = plan, timeline
-        prefer(plan.first_node)
+        prefer_node(plan.first_node)
         self.sidecar = Sidecar("sidecar", CLIENT_HOST, "--etcd-listen", ETCD_ADDRESS,
                                "--etcd-auth", "none")
         clients: list[tuple[str, str, Client]] = [
@@ -124,13 +136,14 @@ class ClientHost:
             revision = call(plan.leader, f"put {WATCHED_KEY} x")["revision"]
         self.clients = [ClientRecorder(*client, timeline) for client in clients]
         for client in self.clients:
-            in_thread(on_client_host(partial(client.run, revision)))
+            start_thread(on_client_host(partial(client.run, revision)))
         for client in self.clients:
-            if not client.is_started.wait(2 * STARTED_WITHIN):
+            if not client.is_started.wait(2 * START_SECONDS):
                 raise Failure(f"{client.history['name']} does not start")
         self.silent_watches = self._open_idle_watches() if revision else 0
 
     def _open_idle_watches(self) -> int:
+        """Opens the planned watches on an unchanging key, and returns how many stay silent."""
         def follow(has_responded: Event) -> None:
             with contextlib.suppress(paxos.Error):
                 for _event in client.watch("idle", initial=True):
@@ -141,7 +154,7 @@ class ClientHost:
         client = paxos.Client(socket=self.sidecar.socket)
         responses = [Event() for _ in range(self._plan.idle_watches)]
         for response in responses:
-            in_thread(partial(follow, response))
+            start_thread(partial(follow, response))
         poll_until(SILENT_SECONDS, lambda: all(response.is_set() for response in responses))
         return sum(not response.is_set() for response in responses)
 
@@ -149,30 +162,31 @@ class ClientHost:
         timeline = self._timeline
         requests = [partial(client.request, operation)
                     for operation in ("read", "write") for client in self.clients]
-        for place, request in enumerate(requests):
+        for index, request in enumerate(requests):
             timeline.repeat(on_client_host(request), REQUEST_INTERVAL,
-                            REQUEST_INTERVAL * place / len(requests), may_overlap=True)
-        timeline.repeat(on_client_host(partial(self._poll_sidecar, recorder)), VERDICT_INTERVAL)
+                            first=REQUEST_INTERVAL * index / len(requests), may_overlap=True)
+        timeline.repeat(on_client_host(partial(self._poll_sidecar, recorder)), CLAIM_INTERVAL)
         if self._plan.sidecar_restart:
             timeline.spawn(partial(self._restart_sidecar, self._plan.sidecar_restart))
 
     def _restart_sidecar(self, time: int) -> None:
         self._timeline.wait_until(time)
         self.sidecar.process.send_signal(signal.SIGTERM)
-        if not self.sidecar.process.has_ended(within=HANG_SECONDS):
+        if not self.sidecar.process.has_exited(within=HANG_SECONDS):
             raise Failure("the sidecar does not exit after SIGTERM")
         self.sidecar.start()
 
     def _poll_sidecar(self, recorder: Recorder) -> None:
-        """An interface that does not respond makes no claim."""
-        for name, serves in [("/readyz", self._is_ready), ("socket", self._is_ready_at_socket),
-                             ("metric", self._has_metric), ("etcd port", self._is_ready_for_etcd)]:
+        """Records whether each of the sidecar's health checks reports a working cluster."""
+        checks = {"/readyz": self._is_ready, "socket": self._is_ready_at_socket,
+                  "metric": self._is_ready_by_metric, "etcd port": self._is_ready_for_etcd}
+        for name, check in checks.items():
             began = self._timeline.now()
             with contextlib.suppress(*CLIENT_ERRORS):
-                verdict = serves()
+                serves = check()
                 # The etcd port may be more pessimistic than the other interfaces.
-                if verdict or name != "etcd port":
-                    recorder.claim(f"the sidecar's {name}", "sidecar", began, serves=verdict)
+                if serves or name != "etcd port":
+                    recorder.claim(f"the sidecar's {name}", "sidecar", began, serves=serves)
 
     def _is_ready(self) -> bool:
         with self.sidecar.request("GET", "/readyz") as response:
@@ -183,7 +197,7 @@ class ClientHost:
             raise ConnectionError("no response")
         return bool(response["exit"] == 0)
 
-    def _has_metric(self) -> bool:
+    def _is_ready_by_metric(self) -> bool:
         with self.sidecar.request("GET", "/metrics") as response:
             return b"\npaxos_sidecar_cluster_serves 1" in response.read()
 

@@ -1,6 +1,7 @@
-"""The real clients of a generated run. Each can read, write, watch a key and hold a lock.
+"""Wraps each real client in one interface, `Client`, for `scripts/nemesis --generated`.
 
-Their methods must be called on threads that have entered the clients' host.
+The clients are the `paxos` command, stock ssh, the Python and Rust libraries, and a sidecar's HTTP
+and etcd APIs. A thread must enter the network namespace of the clients' host before it calls them.
 """
 
 from __future__ import annotations
@@ -15,19 +16,19 @@ from typing import Any, Iterator, Protocol
 
 import paxos
 from health_plan import CLIENT_HOST
-from health_systems import HTTP, TTL, encoded
-from network import inside
-from processes import in_thread, now
+from health_systems import HTTP, TTL, to_base64
+from network import on_host
+from processes import now, start_thread
 from records import Json
-from sidecar import Refused, Sidecar
+from sidecar import RequestFailed, Sidecar
 
 WATCHED_KEY = "small"
 ETCD_ADDRESS = "127.0.0.1:2379"
-# A client that needs this long has ignored its timeout of 5 s.
+# Clients have a timeout of 5 s, so a request that takes this long is hanging.
 HANG_SECONDS = 20
 RENEWAL_RETRY_SECONDS = 0.5
-# How a call may fail during a fault.
-CLIENT_ERRORS = (Refused, paxos.Error, OSError, http.client.HTTPException,
+# The exceptions that a request may raise during a fault.
+CLIENT_ERRORS = (RequestFailed, paxos.Error, OSError, http.client.HTTPException,
                  subprocess.TimeoutExpired)
 
 
@@ -51,18 +52,18 @@ class Command:
     def __init__(self, *prefix: str) -> None:
         self._prefix = prefix
 
-    def _run(self, *words: str) -> None:
-        ran = subprocess.run([*self._prefix, *words], stdin=subprocess.DEVNULL,
-                             capture_output=True, text=True, timeout=HANG_SECONDS)
-        if ran.returncode != 0:
-            raise Refused(f"exit {ran.returncode}: {ran.stderr.strip()}")
+    def _run(self, *args: str) -> None:
+        result = subprocess.run([*self._prefix, *args], stdin=subprocess.DEVNULL,
+                                capture_output=True, text=True, timeout=HANG_SECONDS)
+        if result.returncode != 0:
+            raise RequestFailed(f"exit {result.returncode}: {result.stderr.strip()}")
 
-    def _lines(self, *words: str) -> Iterator[str]:
-        """Yields the lines of the output and of standard error. The input stays open."""
-        with subprocess.Popen([*self._prefix, *words, "-o", "json"], stdin=subprocess.PIPE,
+    def _lines(self, *args: str) -> Iterator[str]:
+        """Yields the lines of stdout and stderr. stdin stays open, so a lock stays held."""
+        with subprocess.Popen([*self._prefix, *args, "-o", "json"], stdin=subprocess.PIPE,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as child:
             yield from map(str.strip, child.stdout or ())
-        raise Refused(f"exit {child.returncode}")
+        raise RequestFailed(f"exit {child.returncode}")
 
     def read(self, key: str) -> None:
         self._run("get", key)
@@ -75,7 +76,9 @@ class Command:
             yield json.loads(line).get("revision", line) if line.startswith("{") else line
 
     def lock(self, name: str) -> Iterator[None]:
-        return (None for line in self._lines("lock", name) if '"token"' in line)
+        for line in self._lines("lock", name):
+            if '"token"' in line:
+                yield
 
 
 class Python:
@@ -95,7 +98,7 @@ class Python:
     def lock(self, name: str) -> Iterator[None]:
         lock = self._client.lock(name)
         yield
-        lock.lost()
+        lock.lost()  # Blocks until the lock is lost.
 
 
 class Rust:
@@ -103,11 +106,11 @@ class Rust:
 
     def __init__(self) -> None:
         self._child = subprocess.Popen(
-            inside(CLIENT_HOST, "bin/paxos-sim", "--rust-client", "ssh_config"),
+            on_host(CLIENT_HOST, "bin/paxos-sim", "--rust-client", "ssh_config"),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         self._ids = itertools.count()
         self._replies: dict[str, queue.SimpleQueue[Json]] = {}
-        in_thread(self._receive)
+        start_thread(self._receive)
 
     def _receive(self) -> None:
         for reply in map(json.loads, self._child.stdout or ()):
@@ -115,17 +118,18 @@ class Rust:
         raise ChildProcessError("the Rust client has exited")
 
     def _call(self, command: str, timeout: float | None = None) -> Iterator[Json]:
-        name = str(next(self._ids))
-        replies = self._replies[name] = queue.SimpleQueue()
+        """Sends a command, and yields its replies. The last reply has "error", empty on success."""
+        request_id = str(next(self._ids))
+        replies = self._replies[request_id] = queue.SimpleQueue()
         assert self._child.stdin
-        self._child.stdin.write(f"{name} {command}\n".encode())
+        self._child.stdin.write(f"{request_id} {command}\n".encode())
         try:
             while "error" not in (reply := replies.get(timeout=timeout)):
                 yield reply
         except queue.Empty:
             raise TimeoutError(f"no response after {timeout} s") from None
         if reply["error"]:
-            raise Refused(reply["error"])
+            raise RequestFailed(reply["error"])
 
     def read(self, key: str) -> object:
         return list(self._call(f"get {key}", HANG_SECONDS))
@@ -146,7 +150,8 @@ class LeaseHolder:
     def renew(self, lease: str) -> None:
         raise NotImplementedError
 
-    def keep(self, lease: str) -> None:
+    def renew_until_lost(self, lease: str) -> None:
+        """Renews a lease every third of its TTL, until no renewal has succeeded for a whole TTL."""
         renewed = now()
         while now() < renewed + TTL:
             time.sleep(max(renewed + TTL / 3 - now(), RENEWAL_RETRY_SECONDS))
@@ -180,7 +185,7 @@ class Http(LeaseHolder):
         lease = self._sidecar.call("POST", f"/v1/lease?ttl={TTL}s")["lease"]
         self._sidecar.call("POST", f"/v1/lock/{name}?lease={lease}")
         yield
-        self.keep(lease)
+        self.renew_until_lost(lease)
 
 
 class Etcd(LeaseHolder):
@@ -191,33 +196,34 @@ class Etcd(LeaseHolder):
         with HTTP.open(url, body, timeout) as lines:
             for line in map(json.loads, lines):
                 if "error" in line:
-                    raise Refused(str(line["error"]))
+                    raise RequestFailed(str(line["error"]))
                 yield line
 
     def _call(self, path: str, **fields: object) -> Any:
         for line in self._lines(path, HANG_SECONDS, **fields):
             return line
-        raise Refused("the response is empty")
+        raise RequestFailed("the response is empty")
 
     def read(self, key: str) -> object:
-        return self._call("kv/range", key=encoded(key))
+        return self._call("kv/range", key=to_base64(key))
 
     def write(self, key: str) -> object:
-        return self._call("kv/put", key=encoded(key), value=encoded("x"))
+        return self._call("kv/put", key=to_base64(key), value=to_base64("x"))
 
     def watch(self, revision: int) -> Iterator[int | str]:
-        request = {"key": encoded(WATCHED_KEY), "start_revision": revision}
+        request = {"key": to_base64(WATCHED_KEY), "start_revision": revision}
         for line in self._lines("watch", None, create_request=request):
             if line["result"].get("canceled"):
                 return
-            yield from (int(it["kv"]["mod_revision"]) for it in line["result"].get("events", []))
+            for event in line["result"].get("events", []):
+                yield int(event["kv"]["mod_revision"])
 
     def renew(self, lease: str) -> None:
         if "TTL" not in self._call("lease/keepalive", ID=lease)["result"]:
-            raise Refused("the lease has expired")
+            raise RequestFailed("the lease has expired")
 
     def lock(self, name: str) -> Iterator[None]:
         lease = self._call("lease/grant", TTL=TTL)["ID"]
-        self._call("lock/lock", name=encoded(name), lease=lease)
+        self._call("lock/lock", name=to_base64(name), lease=lease)
         yield
-        self.keep(lease)
+        self.renew_until_lost(lease)

@@ -1,4 +1,9 @@
-"""A run of --generated: builds the cluster of a plan, and records it under the plan's faults."""
+"""Performs a run of `scripts/nemesis --generated`, and returns its history.
+
+The simulator has generated a *plan*: a cluster, faults and a load (see health_plan.py). This module
+deploys that cluster, and records requests and health reports while the faults occur. The simulator
+checks the recorded history afterwards.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,7 @@ from health_injector import Injector
 from health_plan import CLIENT_HOST, Plan
 from health_recorder import NO_RESPONSE, Recorder, Timeline, call
 from health_systems import Paxos
-from processes import crashes, note, now
+from processes import crashes, log_event, now
 from records import Json
 
 SETTLED_WITHIN = 90
@@ -22,39 +27,41 @@ BUSY_SHARE = 0.8
 
 class PlannedCluster(Paxos):
     def __init__(self, plan: Plan, injector: Injector) -> None:
-        super().__init__(has_sites=False)
+        super().__init__(has_witness=False)
         self.plan, self.injector = plan, injector
         self.members = plan.nodes
         self.variables = {"paxos_quorum_phase1": plan.phase1, "paxos_quorum_phase2": plan.phase2}
 
-    def having(self, role: str) -> list[str]:
-        return self.plan.having(role)
+    def with_role(self, role: str) -> list[str]:
+        return self.plan.with_role(role)
 
     def host_name(self, node: str) -> str:
         return network.address(node)
 
     def _raise_version(self) -> None:
-        """At a node's socket, which is much cheaper than `paxos-ctl upgrade --raise`."""
-        def step() -> bool:
-            version = call(store, "status").get("cluster_version")
+        """Uses a node's socket, which is much cheaper than `paxos-ctl upgrade --raise`."""
+        def raise_by_one() -> bool:
+            version = call(node, "status").get("cluster_version")
             if version and version < self.plan.version:
-                response = call(store, f"version raise {version + 1}")
+                response = call(node, f"version raise {version + 1}")
                 errors.append(response.get("error"))
             return version == self.plan.version
 
-        store = self.having("learner")[0]
+        node = self.with_role("learner")[0]
         errors: list[object] = [None]
-        if not poll_until(SETTLED_WITHIN, step):
+        if not poll_until(SETTLED_WITHIN, raise_by_one):
             raise Failure(f"the cluster version could not be raised: {errors[-1]}")
 
     def start(self, node: str) -> None:
-        if not self.processes:
+        is_first_node = not self.processes
+        if is_first_node:
             self.injector.start_router()
         self.injector.start_node(node, partial(super().start, node))
 
     def settle(self) -> None:
-        """Waits until the plan's leader leads, and all nodes serve and are healthy."""
+        """Waits until all nodes are healthy, the planned node leads, and a write succeeds."""
         def obstacle() -> object:
+            """Returns what is still wrong, or None. It also transfers leadership if needed."""
             leader = self.plan.leader
             for node in self.members:
                 status = call(node, "status")
@@ -65,14 +72,16 @@ class PlannedCluster(Paxos):
             written = call(leader, "put small x")
             return None if "revision" in written else f"put: {written}"
 
+        # The check must pass twice in a row.
         if not poll_until(SETTLED_WITHIN, lambda: not obstacle() and not obstacle()):
             raise Failure(f"the cluster did not become healthy before any fault: {obstacle()}")
 
 
 def cpu_ticks() -> tuple[int, int]:
-    """The idle and the total CPU time of the machine."""
-    ticks = [int(it) for it in Path("/proc/stat").read_text().split()[1:9]]
-    return ticks[3] + ticks[4], sum(ticks)
+    """Returns the idle and the total CPU time of the machine."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+    _user, _nice, _system, idle, iowait, *_others = ticks
+    return idle + iowait, sum(ticks)
 
 
 def record(plan: Plan) -> Json:
@@ -81,7 +90,7 @@ def record(plan: Plan) -> Json:
     network.add_host(CLIENT_HOST)
     injector = Injector(plan)
     cluster = PlannedCluster(plan, injector)
-    cluster.found()
+    cluster.deploy()
     nodes_started = now()
     cluster.settle()
     timeline = Timeline(injector.time)
@@ -92,23 +101,25 @@ def record(plan: Plan) -> Json:
         recorder.start()
         client_host.start(recorder)
 
-    note("the cluster is healthy, and the plan begins")
-    age, ticks_before = now() - nodes_started, cpu_ticks()
+    log_event("the cluster is healthy, and the plan begins")
+    nodes_uptime, ticks_before = now() - nodes_started, cpu_ticks()
     injector.run(cluster, start_clients)
     poll_until(plan.healthy_within / 1000, recorder.has_recovered)
     timeline.stop()
     idle, total = (after - before for after, before in zip(cpu_ticks(), ticks_before))
-    note(f"the machine was {1 - idle / total:.0%} busy")
+    busy_share = 1 - idle / total
+    log_event(f"the machine was {busy_share:.0%} busy")
     crashes.extend(f"{node} exited" for node in plan.intact_nodes()
-                   if cluster.processes[node].has_ended())
-    if client_host.sidecar.process.has_ended():
+                   if cluster.processes[node].has_exited())
+    if client_host.sidecar.process.has_exited():
         crashes.append("the sidecar exited")
     if not injector.router.is_alive():
         crashes.append("the router process exited")
     if crashes:
         raise Failure("; ".join(dict.fromkeys(crashes)))
-    return {"seed": plan.seed, "started": round(1000 * age), "samples": recorder.samples,
+    return {"seed": plan.seed, "started": round(1000 * nodes_uptime), "samples": recorder.samples,
             "requests": sorted(recorder.requests, key=lambda request: request["ended"]),
-            "claims": recorder.claims, "clients": [it.history for it in client_host.clients],
+            "claims": recorder.claims,
+            "clients": [client.history for client in client_host.clients],
             "silent_watches": client_host.silent_watches,
-            "is_machine_busy": 1 - idle / total >= BUSY_SHARE}
+            "is_machine_busy": busy_share >= BUSY_SHARE}

@@ -1,6 +1,12 @@
-"""Sends requests to each node's local socket, and records them together with the nodes' reports.
+"""Records the history of a `scripts/nemesis --generated` run, through each node's local socket.
 
-The record has the format of tests/sim/scenarios/health/generated/history.rs.
+The history has the format of tests/sim/scenarios/health/generated/history.rs. It consists of:
+
+- *requests*: the result of each read and write;
+- *samples*: the leader, and each node's latest status and readiness, at regular intervals;
+- *claims*: whether a tool such as `paxos health` reported that the cluster serves requests.
+
+Times and intervals are in milliseconds, unless a name says otherwise.
 """
 
 from __future__ import annotations
@@ -8,28 +14,28 @@ from __future__ import annotations
 import json
 import socket
 import subprocess
-import urllib.error
 from dataclasses import dataclass, field
 from functools import partial
 from threading import Event, Thread
 from typing import Callable
 
 import paxos
-from cluster import INVENTORY, PORT_BASE, directory
+from cluster import INVENTORY, http_address, socket_of
 from fixtures.cluster import Failure
-from health_plan import Plan, number_of
-from health_systems import HTTP, TTL, enter
-from processes import in_thread
+from health_plan import Plan
+from health_systems import TTL, http_error
+from network import enter_host, number_of
+from processes import start_thread
 from records import Json
 
-# How long a client waits for a node that does not even report its own timeout of 5 s.
+# A node reports a timeout after 5 s. If it stays silent, the client gives up after this time.
 RESPONSE_SECONDS = 5.5
 NO_RESPONSE = "no response"
 STATUS_INTERVAL = 300
 # A node counts as not responding if its last status is older than this.
 STATUS_AGE_MAX = 1_500
-VERDICT_INTERVAL = 1_000
-# paxos-ctl costs far more CPU time than a node's status.
+CLAIM_INTERVAL = 1_000
+# `paxos-ctl status` is polled rarely, because it uses much CPU.
 CONTROLLER_INTERVAL, CONTROLLER_SECONDS = 4_000, 60
 # The exit code of `paxos health` and `paxos-ctl status` if requests are not served.
 NO_QUORUM = 69
@@ -38,23 +44,27 @@ COORDINATION_VERSION = 4
 
 
 def call(node: str, command: str, stdin: bytes = b"") -> Json:
-    return call_socket(str(directory(node) / "paxos.sock"), command, stdin)
+    return call_socket(socket_of(node), command, stdin)
 
 
 def call_socket(path: str, command: str, stdin: bytes = b"") -> Json:
-    """Runs a command without retries, and adds its exit code. Returns {} without a response."""
-    header, step = paxos.CHUNK_HEADER, paxos.READ_BYTES
+    """Runs a `paxos` command once, by speaking the socket's protocol directly.
+
+    Returns the command's JSON output with its exit code in the field "exit", or {} if there is no
+    response.
+    """
+    header, chunk_bytes = paxos.CHUNK_HEADER, paxos.READ_BYTES
+    chunks = [stdin[start:start + chunk_bytes] for start in range(0, len(stdin), chunk_bytes)]
     frames = [(paxos.COMMAND, f"paxos {command} -o json".encode()),
-              *((paxos.STDIN, stdin[at:at + step]) for at in range(0, len(stdin), step)),
-              (paxos.STDIN_END, b"")]
+              *((paxos.STDIN, chunk) for chunk in chunks), (paxos.STDIN_END, b"")]
     output = b""
     try:
         with socket.socket(socket.AF_UNIX) as stream, stream.makefile("rb") as reader:
             stream.settimeout(RESPONSE_SECONDS)
             stream.connect(path)
             stream.sendall(b"".join(header.pack(kind, len(data)) + data for kind, data in frames))
-            while len(head := reader.read(header.size)) == header.size:
-                kind, length = header.unpack(head)
+            while len(header_bytes := reader.read(header.size)) == header.size:
+                kind, length = header.unpack(header_bytes)
                 data = reader.read(length)
                 if kind == paxos.STDOUT:
                     output += data
@@ -71,13 +81,16 @@ def error_code(response: Json) -> str:
 
 
 def outcome(code: str) -> object:
+    """Converts an error code into the history's form of a request's result."""
     if code in ("usage", "too_large", "not_found"):
-        raise Failure(f"the script has sent a wrong request: {code}")
-    return {"refused" if code == "busy" else "failed": code} if code else "succeeded"
+        raise Failure(f"the script has sent an invalid request: {code}")
+    if not code:
+        return "succeeded"
+    return {"refused": code} if code == "busy" else {"failed": code}
 
 
 class Timeline:
-    """Runs the threads of a recording. `clock` returns the time of the plan."""
+    """Schedules the threads of a recording. `clock` returns the time since the plan started."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -92,7 +105,7 @@ class Timeline:
         return not self.stopped.wait(max(time - self.now(), 0) / 1000)
 
     def spawn(self, work: Callable[[], object]) -> None:
-        self._threads.append(in_thread(work))
+        self._threads.append(start_thread(work))
 
     def repeat(self, work: Callable[[], object], interval: int, first: float = 0,
                may_overlap: bool = False) -> None:
@@ -119,10 +132,10 @@ class Latest:
     """The latest responses of one node."""
 
     status: Json = field(default_factory=dict)
-    received: int = 0
+    received: int = 0  # when the status arrived
     is_ready: bool = True
     lease: str | None = None
-    renewed: int = 0
+    renewed: int = 0  # when the last successful renewal was sent
     has_lost_lease: bool = False
 
 
@@ -133,40 +146,47 @@ class Recorder:
         self.requests: list[Json] = []
         self.claims: list[Json] = []
         self._latest = {node: Latest(call(node, "status")) for node in plan.nodes}
-        for node in plan.having("learner") if plan.version >= COORDINATION_VERSION else []:
-            self._latest[node].lease = call(node, f"lease grant {TTL}s")["lease"]
+        if plan.version >= COORDINATION_VERSION:
+            for node in plan.with_role("learner"):
+                self._latest[node].lease = call(node, f"lease grant {TTL}s")["lease"]
 
     def start(self) -> None:
+        """Starts all requests and polls. The nodes' requests are spread over each interval."""
         plan, repeat = self.plan, self.timeline.repeat
         repeat(self._take_samples, plan.intervals["sample"])
         repeat(self._poll_controller, CONTROLLER_INTERVAL)
-        for place, node in enumerate(plan.nodes):
+        for index, node in enumerate(plan.nodes):
             for operation, command in [("read", "get small"), ("write", "put small x")]:
                 interval = plan.intervals[operation]
                 repeat(partial(self._request, node, operation, command), interval,
-                       interval * place / len(plan.nodes), may_overlap=True)
+                       first=interval * index / len(plan.nodes), may_overlap=True)
             repeat(partial(self._poll_status, node), STATUS_INTERVAL)
             repeat(partial(self._poll_readiness, node), STATUS_INTERVAL)
-            repeat(partial(self._poll_health, node), VERDICT_INTERVAL)
+            repeat(partial(self._poll_health, node), CLAIM_INTERVAL)
             repeat(partial(self._renew_lease, node), plan.intervals["sample"])
-        for place, node in enumerate(plan.writers):
+        for index, node in enumerate(plan.writers):
             interval = plan.intervals["load"]
-            repeat(partial(self._write_load, node), interval, interval * place / len(plan.writers))
+            repeat(partial(self._write_load, node), interval,
+                   first=interval * index / len(plan.writers))
 
     def has_recovered(self) -> bool:
-        """Returns whether every node with a log serves again, and is as healthy as it can be."""
-        plan, last = self.plan, self.samples[-1]
-        served = {(it["node"], it["operation"]) for it in self.requests
-                  if it["sent"] >= plan.end and it["outcome"] == "succeeded"}
-        is_damaged = plan.intact_nodes() != plan.nodes
-        return all({(number, "read"), (number, "write")} <= served
-                   and (report := last["reports"][number - 1]) and report["is_ready"]
-                   and (is_damaged or report["health"] == "healthy")
-                   for number in map(number_of, plan.intact_nodes()))
+        """Returns whether every node that kept its log serves again, and is ready and healthy."""
+        def is_back(number: int) -> bool:
+            report = reports[number - 1]
+            serves = {(number, "read"), (number, "write")} <= served
+            return bool(serves and report and report["is_ready"]
+                        and (may_be_unhealthy or report["health"] == "healthy"))
+
+        plan, reports = self.plan, self.samples[-1]["reports"]
+        served = {(request["node"], request["operation"]) for request in self.requests
+                  if request["sent"] >= plan.end and request["outcome"] == "succeeded"}
+        # The cluster stays degraded if a node has lost its log.
+        may_be_unhealthy = plan.intact_nodes() != plan.nodes
+        return all(is_back(number_of(node)) for node in plan.intact_nodes())
 
     def _request(self, node: str, operation: str, command: str, stdin: bytes = b"") -> None:
         sent, response = self.timeline.now(), call(node, command, stdin)
-        is_watched = operation == "write"
+        is_watched = operation == "write"  # The clients watch the key of the small writes.
         self.requests.append({"node": number_of(node), "operation": operation, "sent": sent,
                               "ended": self.timeline.now(),
                               "outcome": outcome(error_code(response)),
@@ -178,13 +198,14 @@ class Recorder:
 
     def _renew_lease(self, node: str) -> None:
         latest, sent = self._latest[node], self.timeline.now()
-        if latest.lease and not latest.has_lost_lease and sent >= latest.renewed + TTL * 1000 / 3:
+        is_due = sent >= latest.renewed + TTL * 1000 / 3
+        if latest.lease and not latest.has_lost_lease and is_due:
             if not error_code(call(node, f"lease renew {latest.lease}")):
                 latest.renewed = sent
 
-    def claim(self, name: str, source: object, began: int, **verdict: bool) -> None:
+    def claim(self, name: str, source: object, began: int, **reported: bool) -> None:
         self.claims.append({"name": name, "source": source, "began": began,
-                            "ended": self.timeline.now(), **verdict})
+                            "ended": self.timeline.now(), **reported})
 
     def _poll_health(self, node: str) -> None:
         began = self.timeline.now()
@@ -205,27 +226,23 @@ class Recorder:
             latest.status, latest.received = status, self.timeline.now()
 
     def _poll_readiness(self, node: str) -> None:
-        enter(node)
-        url = f"http://127.0.0.1:{PORT_BASE + 1000 + number_of(node)}/readyz"
-        try:
-            HTTP.open(url, timeout=STATUS_AGE_MAX / 1000).close()
-            self._latest[node].is_ready = True
-        except urllib.error.HTTPError as error:
-            error.close()
-            self._latest[node].is_ready = False
-        except OSError:
-            self._latest[node].is_ready = False
+        enter_host(node)
+        error = http_error(f"http://{http_address(node)}/readyz", timeout=STATUS_AGE_MAX / 1000)
+        self._latest[node].is_ready = not error
 
     def _take_samples(self) -> None:
-        """A delayed call also takes the samples that it has missed."""
+        """Takes all samples that are due, including any that a delay has skipped."""
         while (at := len(self.samples) * self.plan.intervals["sample"]) <= self.timeline.now():
-            leaders = [(int(it.status["ballot"]["number"]), number_of(node))
-                       for node, it in self._latest.items() if it.status["state"] == "leader"]
+            # If two nodes claim to lead, the one with the higher ballot (term) is right.
+            leaders = [(int(latest.status["ballot"]["number"]), number_of(node))
+                       for node, latest in self._latest.items()
+                       if latest.status["state"] == "leader"]
             ballot, leader = max(leaders) if leaders else (0, None)
             self.samples.append({"at": at, "leader": leader, "ballot": ballot,
                                  "reports": [self._report(node, at) for node in self.plan.nodes]})
 
     def _report(self, node: str, at: int) -> Json | None:
+        """Returns a node's entry in a sample, or None if the node is down or not responding."""
         latest = self._latest[node]
         latest.has_lost_lease |= bool(latest.lease) and at > latest.renewed + TTL * 1000
         is_running = self.plan.schedule.at(at).nodes[node].is_running

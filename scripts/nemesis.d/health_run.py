@@ -1,4 +1,11 @@
-"""A run of --health: one fault after the other, while clients work at every node."""
+"""Performs a run of `scripts/nemesis --health`, which tests how a cluster handles gray failures.
+
+The run has two phases:
+
+- *Trials.* Each fault of health_faults.py is injected on the leader and then on a follower, while
+  clients use every node. health_checks.py checks the recorded `Trial`.
+- *Loads.* Each workload in LOADS stresses all nodes, and must not cause a failover.
+"""
 
 from __future__ import annotations
 
@@ -14,75 +21,85 @@ from typing import Callable, Iterator
 import network
 from cluster import INVENTORY
 from fixtures.cluster import Failure, poll_until
-from health_faults import FAULTS, delay_syncs, silence_names, thin_line
-from health_judge import HEALTHY_WITHIN, AtNode, Trial, wrong
-from health_systems import (CALL_ERRORS, NAME_SERVERS, Etcd, Paxos, System, enter, serve_names,
-                            stop_all)
+from health_checks import HEALTHY_WITHIN, NodeRecord, Trial, violations
+from health_faults import FAULTS, block_dns, delay_syncs, low_bandwidth
+from health_systems import CALL_ERRORS, Etcd, Paxos, System, stop_all
+from name_servers import NAME_SERVERS, start_name_servers
+from network import enter_host
 from options import Options
-from processes import in_thread, note, now
+from processes import log_event, now, start_thread
 
 FAULT_SECONDS = 17
-# A node that gave way is slower to do so again, for this long: docs/decisions/0026-receipts.md.
-RELUCTANT_SECONDS = 60
-# Twice a second: three times what a thin line carries.
+STATUS_POLL_SECONDS, LOCK_SETUP_SECONDS = 0.7, 1.5
+# A leader that has stepped down is slower to do so again for this long (docs/decisions/0026).
+COOLDOWN_SECONDS = 60
+# A client writes this twice a second, which is three times the bandwidth of the fault `thin-line`.
 LARGE_BYTES = 150_000
-LARGEST_BYTES = 3 << 19
+LARGEST_BYTES = 3 << 19  # 1.5 MiB
+# The workload burst-on-thin-line: its size, and how much data the follower may receive per byte.
+BURST_WRITES, BURST_VALUE_BYTES, BURST_LINK_BYTES_PER_SECOND = 30, 400_000, 1_000_000
+WRITES_MIN, WRITES_MAX = 45, 120
+TRAFFIC_RATIO_MAX = 1.2
+# The trials of --slice, the short run for CI.
 SLICE = [("lane-cut", "leader"), ("slow-disk", "follower")]
 
 
 def statuses(system: System) -> dict[str, tuple[bool, str]]:
-    def ask(node: str) -> tuple[bool, str]:
-        enter(node)
+    """Returns for each node whether it is the leader, and its problems ("" if it is healthy)."""
+    def status_of(node: str) -> tuple[bool, str]:
+        enter_host(node)
         return system.status(node)
 
     with ThreadPoolExecutor(len(system.members)) as threads:
-        return dict(zip(system.members, threads.map(ask, system.members)))
+        return dict(zip(system.members, threads.map(status_of, system.members)))
 
 
-def is_well(system: System) -> bool:
+def all_nodes_healthy(system: System) -> bool:
     def is_ready(node: str) -> bool:
-        enter(node)
+        enter_host(node)
         return system.is_ready(node)
 
     with ThreadPoolExecutor(1) as thread:
         return (all(thread.map(is_ready, system.members))
-                and not any(why for _, why in statuses(system).values()))
+                and not any(problems for _, problems in statuses(system).values()))
 
 
-def leader(system: System) -> str:
-    if not poll_until(2 * HEALTHY_WITHIN, partial(is_well, system)):
-        raise Failure(f"not all are healthy without a fault: {statuses(system)}")
-    return max(statuses(system).items(), key=lambda it: it[1][0])[0]
+def wait_for_leader(system: System) -> str:
+    """Waits until all nodes are healthy, and returns the leader."""
+    if not poll_until(2 * HEALTHY_WITHIN, partial(all_nodes_healthy, system)):
+        raise Failure(f"not all nodes are healthy, although there is no fault: {statuses(system)}")
+    leaders = [node for node, (is_leader, _problems) in statuses(system).items() if is_leader]
+    return leaders[0] if leaders else system.members[0]
 
 
 @contextlib.contextmanager
-def clients(system: System, trial: Trial, has_large_writes: bool = True) -> Iterator[None]:
-    def repeat(node: str, pause: float, times: list[float], call: Callable[[], object]) -> None:
-        enter(node)
+def clients(system: System, trial: Trial) -> Iterator[None]:
+    """Runs clients at every node during a `with` block, and records their successes in `trial`."""
+    def repeat(node: str, pause: float, successes: list[float], call: Callable[[], object]) -> None:
+        enter_host(node)
         while not stop.wait(pause):
             with contextlib.suppress(*CALL_ERRORS):
                 if call() is not False:
-                    times.append(now())
+                    successes.append(now())
 
-    def hold(node: str) -> None:
-        enter(node)
+    def hold_lock(node: str) -> None:
+        enter_host(node)
         trial.nodes[node].has_kept_lock = system.hold_lock(node, stop)
 
-    stop, work = Event(), []
-    for node, seen in trial.nodes.items():
-        write = partial(system.write, node, "small", 1, 1)
-        work += [partial(repeat, node, 0.1, seen.reads, partial(system.read, node, 5)),
-                 partial(repeat, node, 0.1, seen.writes, write),
-                 partial(repeat, node, 0.5, seen.ready, partial(system.is_ready, node)),
-                 partial(hold, node)]
-    if has_large_writes:
-        at = next(iter(trial.sound()))
-        write = partial(system.write, at, "large", LARGE_BYTES, 2)
-        work.append(partial(repeat, at, 0.5, trial.large_writes, write))
-    threads = [in_thread(each) for each in work]
+    stop, tasks = Event(), []
+    for node, record in trial.nodes.items():
+        read = partial(system.read, node, timeout=5)
+        write = partial(system.write, node, "small", size=1, timeout=1)
+        tasks += [partial(repeat, node, 0.1, record.reads, read),
+                  partial(repeat, node, 0.1, record.writes, write),
+                  partial(repeat, node, 0.5, record.ready, partial(system.is_ready, node)),
+                  partial(hold_lock, node)]
+    writer = next(iter(trial.other_nodes()))
+    write = partial(system.write, writer, "large", size=LARGE_BYTES, timeout=2)
+    tasks.append(partial(repeat, writer, 0.5, trial.large_writes, write))
+    threads = [start_thread(task) for task in tasks]
     try:
-        # Until the locks are held.
-        time.sleep(1.5)
+        time.sleep(LOCK_SETUP_SECONDS)
         yield
     finally:
         stop.set()
@@ -91,56 +108,72 @@ def clients(system: System, trial: Trial, has_large_writes: bool = True) -> Iter
 
 
 def new_trial(system: System, victim: str) -> Trial:
-    return Trial(victim, {node: AtNode() for node in system.stores()})
+    return Trial(victim, {node: NodeRecord() for node in system.data_nodes()})
 
 
-def try_fault(system: System, name: str, place: str) -> Trial:
+def followers(system: System, leader: str) -> list[str]:
+    return [node for node in system.data_nodes() if node != leader]
+
+
+def try_fault(system: System, name: str, role: str) -> Trial:
+    """Injects a fault on the "leader" or on a "follower", and records what happens."""
     if isinstance(system, Paxos) and system.dials_out:
-        leader(system)
-        system.lead_at(system.dials_out if place == "leader" else system.members[0])
-    leads = leader(system)
-    victim = leads if place == "leader" else [it for it in system.stores() if it != leads][-1]
+        # Move the leadership so that the victim is the node behind the firewall.
+        wait_for_leader(system)
+        system.make_leader(system.dials_out if role == "leader" else system.members[0])
+    leader = wait_for_leader(system)
+    victim = leader if role == "leader" else followers(system, leader)[-1]
     trial = new_trial(system, victim)
     with clients(system, trial):
         trial.began = now()
         undo = FAULTS[name].begin(system, victim)
-        trial.in_force = now()
-        while now() < trial.in_force + FAULT_SECONDS:
-            time.sleep(0.7)
-            trial.leader_said += [(now(), why) for leads, why in statuses(system).values() if leads]
+        trial.injected = now()
+        while now() < trial.injected + FAULT_SECONDS:
+            time.sleep(STATUS_POLL_SECONDS)
+            for is_leader, problems in statuses(system).values():
+                if is_leader:
+                    trial.leader_reports.append((now(), problems))
             if isinstance(system, Paxos):
-                why = system.overview()
-                trial.controller_said.append((now(), why))
+                problems = system.ctl_problems()
+                trial.ctl_reports.append((now(), problems))
         trial.ended = now()
         for step in undo:
             step()
-        if poll_until(HEALTHY_WITHIN, partial(is_well, system)):
+        if poll_until(HEALTHY_WITHIN, partial(all_nodes_healthy, system)):
             trial.healthy_again = now()
         else:
-            note(f"  after the fault: {statuses(system)}")
+            log_event(f"  after the fault: {statuses(system)}")
     return trial
 
 
-def row(trial: Trial, cause: str | None) -> str:
-    """Seconds without service, and what the leader said."""
-    named = trial.naming(trial.leader_said, cause) if cause else None
-    last = (trial.leader_said or [(0, "no leader")])[-1][1] or "healthy"
-    said = f"after {named[0]:.0f} s: {named[1]}" if named else last
-    lost = sum(not seen.has_kept_lock for seen in trial.sound().values())
-    return (f"{trial.longest_gap()[0]:.1f} s without service, {lost} locks lost, "
-            f"{len(trial.ready_in_vain())} ready in vain; {said}")
+def summary(trial: Trial, cause: str | None) -> str:
+    """Describes a trial in one line, which scripts/evidence parses."""
+    diagnosis = trial.first_diagnosis(trial.leader_reports, cause) if cause else None
+    if diagnosis:
+        delay, problem = diagnosis
+        report = f"after {delay:.0f} s: {problem}"
+    elif trial.leader_reports:
+        report = trial.leader_reports[-1][1] or "healthy"
+    else:
+        report = "no leader"
+    outage, _description = trial.longest_gap()
+    lost = sum(not record.has_kept_lock for record in trial.other_nodes().values())
+    return (f"{outage:.1f} s without service, {lost} locks lost, "
+            f"{len(trial.wrongly_ready())} wrongly ready; {report}")
 
 
 def largest_values(system: Paxos, _: Options) -> list[str]:
-    """At the leader and at a follower. The leader's line needs 16 s for each of its peers."""
-    leads, timeout = leader(system), 60 if len(system.members) == 3 else 120
-    undo = [step for node in system.members for step in thin_line(system, node)]
-    for node in [leads, next(it for it in system.stores() if it != leads)]:
+    """Writes the largest value at the leader and at a follower, while all links are slow."""
+    leader = wait_for_leader(system)
+    # The leader needs 16 s to send the value to each of its peers.
+    timeout = 60 if len(system.members) == 3 else 120
+    undo = [step for node in system.members for step in low_bandwidth(system, node)]
+    for node in [leader, followers(system, leader)[0]]:
         began = now()
         system.write(node, "large", LARGEST_BYTES, timeout)
-        for store in system.stores():
-            system.read(store, timeout)
-        note(f"  1.5 MiB at {node}: {now() - began:.0f} s")
+        for reader in system.data_nodes():
+            system.read(reader, timeout)
+        log_event(f"  1.5 MiB at {node}: {now() - began:.0f} s")
     for step in undo:
         step()
     return []
@@ -149,108 +182,127 @@ def largest_values(system: Paxos, _: Options) -> list[str]:
 def slow_disks(system: Paxos, _: Options) -> list[str]:
     trial = new_trial(system, victim="")
     with clients(system, trial):
-        undo = [step for node in system.members for step in delay_syncs(system, node, 500)]
+        undo = [step for node in system.members for step in delay_syncs(system, node, millis=500)]
         time.sleep(30)
         for step in undo:
             step()
-    return [f"the lock at {node} was lost" for node, seen in trial.nodes.items()
-            if not seen.has_kept_lock]
+    return [f"the lock at {node} was lost" for node, record in trial.nodes.items()
+            if not record.has_kept_lock]
 
 
 def full_load(system: Paxos, options: Options) -> list[str]:
+    """Runs the benchmark. Nodes may report that they are lagging, but no other problem."""
     bench = subprocess.Popen(["bin/paxos-ctl", "bench", str(INVENTORY), "--clients", "64", "--puts",
                               "80", "--duration", f"{options.seconds}s", "--yes"],
                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    looks, alarms = 0, []
+    polls, alarms = 0, []
     while True:
         try:
             print(bench.communicate(timeout=5)[0], flush=True)
             break
         except subprocess.TimeoutExpired:
-            looks += 1
-            alarms += [why for _, why in statuses(system).values() if why][:1]
-    note(f"  not all were healthy at {len(alarms)} of {looks} looks {alarms[:1] or ''}")
-    failed = [f"paxos-ctl bench ended with {bench.returncode}"] if bench.returncode else []
-    clauses = [clause for why in alarms for clause in why.split("; ")]
-    return failed + [clause for clause in clauses if "is lagging" not in clause][:3]
+            polls += 1
+            alarms += [problems for _, problems in statuses(system).values() if problems][:1]
+    log_event(f"  a node was unhealthy in {len(alarms)} of {polls} polls {alarms[:1] or ''}")
+    failed = [f"paxos-ctl bench exited with {bench.returncode}"] if bench.returncode else []
+    problems = [problem for alarm in alarms for problem in alarm.split("; ")]
+    return failed + [problem for problem in problems if "is lagging" not in problem][:3]
 
 
-def burst_on_thin_line(system: Paxos, _: Options) -> list[str]:
-    """A burst, and then writes of two fifths of the line, until the follower is level."""
-    def received() -> int:
-        lines = Path(f"/proc/{system.processes[behind].pid}/net/dev").read_text().splitlines()
+def burst_on_slow_link(system: Paxos, _: Options) -> list[str]:
+    """Checks that a follower on a slow link catches up without receiving much data twice.
+
+    After a burst of writes, one write per second continues to use 40 % of the link.
+    """
+    def received_bytes() -> int:
+        lines = Path(f"/proc/{system.processes[follower].pid}/net/dev").read_text().splitlines()
         return next(int(line.split()[1]) for line in lines if "eth0:" in line)
 
-    leads, size, writes = leader(system), 400_000, 0
-    behind = next(it for it in system.stores() if it != leads)
-    undo, before, began = thin_line(system, behind, 1_000_000), received(), now()
-    while writes < 30 or (system.status(behind)[1] or writes < 45) and writes < 120:
-        system.write(leads, "large", size, 5)
+    def is_follower_healthy() -> bool:
+        _is_leader, problems = system.status(follower)
+        return not problems
+    leader, writes = wait_for_leader(system), 0
+    follower = followers(system, leader)[0]
+    undo = low_bandwidth(system, follower, BURST_LINK_BYTES_PER_SECOND)
+    bytes_before, began = received_bytes(), now()
+    while writes < WRITES_MAX:
+        has_caught_up = writes >= BURST_WRITES and is_follower_healthy()
+        if has_caught_up and writes >= WRITES_MIN:
+            break
+        system.write(leader, "large", BURST_VALUE_BYTES, timeout=5)
         writes += 1
-        time.sleep(0 if writes < 30 else 1)
-    system.read(behind, 30)
-    ratio = (received() - before) / (writes * size)
+        time.sleep(0 if writes < BURST_WRITES else 1)
+    system.read(follower, timeout=30)
+    written_bytes = writes * BURST_VALUE_BYTES
+    ratio = (received_bytes() - bytes_before) / written_bytes
     for step in undo:
         step()
-    note(f"  {behind} received {ratio:.2f} times the {writes * size // 10**6} MB written, "
-         f"and was level after {now() - began:.0f} s")
-    return [] if ratio <= 1.2 else ["that is more than 1.2 times"]
+    log_event(f"  {follower} received {ratio:.2f} times the {written_bytes // 10**6} MB written, "
+              f"and caught up after {now() - began:.0f} s")
+    if ratio > TRAFFIC_RATIO_MAX:
+        return [f"the follower received more than {TRAFFIC_RATIO_MAX} times the data"]
+    return []
 
 
-def restart_without_names(system: Paxos, _: Options) -> list[str]:
-    undo = silence_names(system.members, NAME_SERVERS)
+def restart_without_dns(system: Paxos, _: Options) -> list[str]:
+    """Restarts all nodes while DNS is down. They must still find each other."""
+    undo = block_dns(system.members, NAME_SERVERS)
     stop_all(system)
     began = now()
     for node in system.members:
         system.start(node)
-    for node in system.stores():
-        system.write(node, "small", 1, 30)
-    note(f"  all serve after {now() - began:.1f} s")
+    for node in system.data_nodes():
+        system.write(node, "small", size=1, timeout=30)
+    log_event(f"  all nodes serve after {now() - began:.1f} s")
     undo()
     return []
 
 
-# None but the last may change the leader.
+# Each function returns its violations. Only the last one may cause an election.
 LOADS: dict[str, Callable[[Paxos, Options], list[str]]] = {
     "largest-values": largest_values, "slow-disks": slow_disks, "full-load": full_load,
-    "burst-on-thin-line": burst_on_thin_line, "restart-without-names": restart_without_names}
+    "burst-on-thin-line": burst_on_slow_link, "restart-without-names": restart_without_dns}
 NAMES = [*FAULTS, *LOADS]
 
 
 def try_load(system: Paxos, name: str, options: Options) -> list[str]:
-    note(name)
-    before = system.report(leader(system))["ballot"]
-    reasons = LOADS[name](system, options)
-    after = system.report(leader(system))["ballot"]
-    if after != before and LOADS[name] is not restart_without_names:
-        reasons.append(f"the ballot went from {before} to {after}")
-    return reasons
+    """Runs a workload, and checks that the ballot (Raft's term) stays the same."""
+    log_event(name)
+    before = system.report(wait_for_leader(system))["ballot"]
+    found = LOADS[name](system, options)
+    after = system.report(wait_for_leader(system))["ballot"]
+    if after != before and LOADS[name] is not restart_without_dns:
+        found.append(f"the ballot went from {before} to {after}")
+    return found
 
 
-def perform(options: Options, reasons: list[str]) -> None:
-    """Adds to `reasons` what is wrong. etcd is only observed."""
+def perform(options: Options, found: list[str]) -> None:
+    """Appends each violation to `found`. etcd's results are printed, but not checked."""
     names = options.faults or NAMES
-    trials = [(it, place) for it in names if it in FAULTS for place in ("leader", "follower")]
+    trials = [(name, role) for name in names if name in FAULTS for role in ("leader", "follower")]
     if options.is_slice:
         names, trials = ["restart-without-names"], SLICE
     network.make_hub()
-    serve_names()
-    system = Paxos(has_sites=options.nodes == 5, has_nat=options.nat)
-    system.found()
-    rested = now()
-    for name, place in trials:
-        # With --nat the same node leads each time, and each fault is to be judged alone.
-        if options.nat and place == "leader":
-            time.sleep(max(0, rested - now()))
-            rested = now() + FAULT_SECONDS + RELUCTANT_SECONDS
-        trial, cause = try_fault(system, name, place), FAULTS[name].cause
-        note(f"{name} at the {place} {trial.victim}: {row(trial, cause)}")
-        reasons += [f"{name} at the {place}: {why}" for why in wrong(trial, cause)]
-    for name in (it for it in names if it in LOADS):
-        reasons += [f"{name}: {why}" for why in try_load(system, name, options)]
+    start_name_servers()
+    system = Paxos(has_witness=options.nodes == 5, has_nat=options.nat)
+    system.deploy()
+    cooldown_end = now()
+    for name, role in trials:
+        # With --nat, the same node is the leader each time, so wait out its cooldown.
+        if options.nat and role == "leader":
+            time.sleep(max(0, cooldown_end - now()))
+            cooldown_end = now() + FAULT_SECONDS + COOLDOWN_SECONDS
+        trial, cause = try_fault(system, name, role), FAULTS[name].cause
+        log_event(f"{name} at the {role} {trial.victim}: {summary(trial, cause)}")
+        found += [f"{name} at the {role}: {message}" for message in violations(trial, cause)]
+    for name in names:
+        if name in LOADS:
+            found += [f"{name}: {message}" for message in try_load(system, name, options)]
     stop_all(system)
     if options.with_etcd:
         etcd = Etcd()
-        etcd.found()
-        for name, place in (it for it in trials if FAULTS[it[0]].applies_to_etcd):
-            note(f"etcd: {name} at the {place}: {row(try_fault(etcd, name, place), None)}")
+        etcd.deploy()
+        for name, role in trials:
+            if FAULTS[name].applies_to_etcd:
+                trial = try_fault(etcd, name, role)
+                log_event(f"etcd: {name} at the {role}: {summary(trial, cause=None)}")

@@ -1,8 +1,8 @@
-"""Starts a run in namespaces of its own, and removes its folder afterwards.
+"""The main program of scripts/nemesis: starts run.py in new namespaces, and cleans up afterwards.
 
-The run has its own process ids, mounts and network. So its names and addresses are invisible to
-other runs, and when its first process ends, the kernel ends all others and drops the namespaces.
-That also holds if this program gets SIGKILL, which leaves only the folder.
+A run has its own process ids, mounts and network, so several runs can share a machine. When the
+run's first process exits, the kernel kills all its other processes and removes the namespaces. This
+also happens if this program gets SIGKILL, which leaves only the run's folder behind.
 """
 
 from __future__ import annotations
@@ -24,22 +24,23 @@ from typing import Iterator
 
 from fixtures.namespaces import BASE_PACKAGES, copy_code, isolated, missing
 from fixtures.programs import ROOT
-from options import CANNOT_RUN, RIGHT, WRONG, Options, parse
+from options import CANNOT_RUN, FAILED, PASSED, Options, parse
 from records import Json
 
-PARTS = Path(__file__).resolve().parent
+MODULES = Path(__file__).resolve().parent
 PACKAGES = {**BASE_PACKAGES, "nft": "nftables"}
 HEALTH_PACKAGES = {"tc": "iproute2", "ss": "iproute2", "strace": "strace"}
 SELF_TESTS = ["self_test", "self_test_generated", "self_test_health", "self_test_run"]
-ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-TRIAL = ("ip netns add trial && ip link add br0 type bridge"
-         " && ip link add trial type veth peer name eth0 netns trial"
-         " && ip netns exec trial nft 'add table ip t; add chain ip t c;"
-         " add rule ip t c numgen random mod 2 < 1 drop'")
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+# A shell script that fails if the kernel lacks a feature that a run needs.
+KERNEL_TEST = ("ip netns add trial && ip link add br0 type bridge"
+               " && ip link add trial type veth peer name eth0 netns trial"
+               " && ip netns exec trial nft 'add table ip t; add chain ip t c;"
+               " add rule ip t c numgen random mod 2 < 1 drop'")
 
 
-def blocker(options: Options) -> str | None:
-    """Why this machine cannot run the test, if it cannot."""
+def why_cannot_run(options: Options) -> str | None:
+    """Returns the reason why this machine cannot run the test, if there is one."""
     if os.geteuid() != 0:
         return "namespaces need root"
     try:
@@ -53,32 +54,28 @@ def blocker(options: Options) -> str | None:
         return reason
     if options.generated and not os.path.exists("/dev/net/tun"):
         return "/dev/net/tun is missing"
-    trial = subprocess.run(isolated(TRIAL), capture_output=True, text=True)
+    trial = subprocess.run(isolated(KERNEL_TEST), capture_output=True, text=True)
     if trial.returncode != 0:
         return f"namespaces or packet filters do not work here: {trial.stderr.strip()}"
     return None
 
 
-def fill(folder: Path, options: Options) -> None:
-    copy_code(folder, options.programs, PARTS)
-    (folder / "options.pickle").write_bytes(pickle.dumps(options))
-
-
 def run_isolated(folder: Path) -> int:
+    """Runs FOLDER/lib/run.py in new namespaces, and returns PASSED or FAILED."""
     environment = {name: value for name, value in os.environ.items()
                    if not name.startswith(("PAXOS", "XDG_", "SSH_"))}
     environment.update(HOME=str(folder), TMPDIR=str(folder), XDG_STATE_HOME=f"{folder}/state")
     run = subprocess.Popen(isolated('"$@"', sys.executable, "lib/run.py"), cwd=folder,
                            env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
-        return RIGHT if run.wait() == RIGHT else WRONG
+        return PASSED if run.wait() == PASSED else FAILED
     finally:
-        ignore_endings()
+        ignore_stop_signals()
         stop(run)
 
 
 def stop(run: subprocess.Popen[bytes]) -> None:
-    """SIGTERM ends run.py, and `unshare` then returns when all other processes are gone."""
+    """Sends SIGTERM to run.py, and waits for `unshare`, which exits after all other processes."""
     if run.poll() is None:
         os.killpg(run.pid, signal.SIGTERM)
         with contextlib.suppress(subprocess.TimeoutExpired):
@@ -87,24 +84,24 @@ def stop(run: subprocess.Popen[bytes]) -> None:
         run.wait()
 
 
-def handle_endings() -> None:
-    for ending in ENDINGS:
-        signal.signal(ending, end)
+def handle_stop_signals() -> None:
+    for number in STOP_SIGNALS:
+        signal.signal(number, exit_on_signal)
 
 
-def ignore_endings() -> None:
-    """A second Ctrl-C must not interrupt the cleanup."""
-    for ending in ENDINGS:
-        signal.signal(ending, signal.SIG_IGN)
+def ignore_stop_signals() -> None:
+    """Keeps a second Ctrl-C from interrupting the cleanup."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
 
 
-def end(number: int, _frame: object) -> None:
-    ignore_endings()
+def exit_on_signal(number: int, _frame: object) -> None:
+    ignore_stop_signals()
     sys.exit(128 + number)
 
 
 def remove(folder: Path) -> None:
-    """After an interruption, processes may still write for a moment."""
+    """Deletes a folder. It retries, because killed processes may still write for a moment."""
     for _ in range(50):
         shutil.rmtree(folder, ignore_errors=True)
         if not folder.exists():
@@ -114,12 +111,14 @@ def remove(folder: Path) -> None:
 
 @contextlib.contextmanager
 def run_folder(options: Options) -> Iterator[Path]:
-    # Not TMPDIR: the paths of sockets must be short.
+    """Provides a temporary folder with the code and the options for one run."""
+    # TMPDIR is ignored, because the paths of Unix sockets must be short.
     folder = Path(tempfile.mkdtemp(prefix="nemesis.", dir="/tmp"))
     try:
         if options.keep:
             print(f"logs and observations will stay in {folder}", flush=True)
-        fill(folder, options)
+        copy_code(folder, options.programs, MODULES)
+        (folder / "options.pickle").write_bytes(pickle.dumps(options))
         yield folder
     finally:
         if not options.keep:
@@ -127,12 +126,13 @@ def run_folder(options: Options) -> Iterator[Path]:
 
 
 def simulator() -> str:
-    """Returns the path of the program that draws the plans and checks the histories."""
+    """Returns the path of the simulator, which generates and checks the runs of --generated."""
     build = [str(ROOT / "scripts/sim"), "--release", "--build"]
     return os.environ.get("PAXOS_SIM") or subprocess.check_output(build, text=True).strip()
 
 
 def plans(sim: str, options: Options) -> list[Json]:
+    """Returns the plan of each seed, which describes a cluster, its faults and its load."""
     seeds = f"{options.seed}..{options.seed + options.runs}"
     lines = subprocess.check_output([sim, "--plans", "--seeds", seeds], text=True).splitlines()
     return [json.loads(line) for line in lines]
@@ -145,7 +145,7 @@ def record_and_check(sim: str, options: Options, plan: Json, histories: Path) ->
     with run_folder(options) as folder:
         shutil.copy(sim, folder / "bin/paxos-sim")
         (folder / "plan.json").write_text(json.dumps(plan))
-        if run_isolated(folder) != RIGHT:
+        if run_isolated(folder) != PASSED:
             print("  the run is incomplete")
             return False
         history = shutil.copy(folder / "history.json", histories / f"{seed}.json")
@@ -159,7 +159,7 @@ def run_generated(options: Options) -> int:
     sim, failed = simulator(), 0
     with tempfile.TemporaryDirectory(prefix="nemesis.", dir="/tmp") as histories:
         for plan in plans(sim, options):
-            handle_endings()
+            handle_stop_signals()
             if not record_and_check(sim, options, plan, Path(histories)):
                 failed += 1
                 print(f"seed {plan['seed']} failed; replay it with: scripts/nemesis --generated "
@@ -169,30 +169,31 @@ def run_generated(options: Options) -> int:
             print("totals of the complete runs:", flush=True)
             subprocess.run([sim, "--check", *recorded])
     print(f"{options.runs - failed} passed, {failed} failed")
-    return WRONG if failed else RIGHT
+    return FAILED if failed else PASSED
 
 
-def names(of_health: bool) -> list[str]:
-    """Their modules load the Python client, of which only a run has a copy beside it."""
+def fault_names(is_health: bool) -> list[str]:
+    """Returns the names that --faults accepts with --health, or else with --nat."""
+    # These modules import the Python client, which is in examples/.
     sys.path.insert(1, str(ROOT / "examples"))
     from health_run import NAMES
     from nat_run import STAGES
-    return NAMES if of_health else list(STAGES)
+    return NAMES if is_health else list(STAGES)
 
 
 def main() -> int:
-    options = parse(names)
+    options = parse(fault_names)
     if options.self_test:
         tests = unittest.main(None, argv=["nemesis", *SELF_TESTS], exit=False)
-        return RIGHT if tests.result.wasSuccessful() else WRONG
+        return PASSED if tests.result.wasSuccessful() else FAILED
     if options.only_plans:
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         for plan in plans(simulator(), options):
             print(f"seed {plan['seed']}: {plan['description']}")
-        return RIGHT
+        return PASSED
     os.environ["PATH"] += ":/usr/sbin:/sbin"
-    handle_endings()
-    reason = blocker(options)
+    handle_stop_signals()
+    reason = why_cannot_run(options)
     if reason:
         print(f"nemesis: cannot run here: {reason}", file=sys.stderr)
         return CANNOT_RUN

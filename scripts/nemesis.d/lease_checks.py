@@ -1,4 +1,11 @@
-"""Checks of leases: none ends early or late, none is reset, and an outage takes little."""
+"""The checks that scripts/nemesis applies to leases. Each yields one message for each violation.
+
+A lease must not expire early or late, and its remaining time must not grow without a renewal. The
+cluster measures that time by the timestamps that the leader puts on log entries, so a lease's clock
+almost stops during an outage. A *blackout* is a fault during which no quorum can exist.
+
+All times are in seconds.
+"""
 
 from __future__ import annotations
 
@@ -7,35 +14,39 @@ from typing import Iterator, Mapping, Sequence
 
 from records import RenewedLease, Span, UnrenewedLease
 
-# Two writes show that the cluster served between them only if both fit into this time. Every
-# longer gap counts as an outage, whatever its cause. So a busy machine causes no false alarm.
+# The cluster counts as available between two successful writes only if both fit into this time.
+# Any longer gap counts as an outage, so that a busy machine causes no false alarm.
 SERVED_GAP_MAX = 0.5
-# A change of the leader may lose the time between two stamps. If it is quick, it hides in such a
-# gap. This allows for two of them in the life of one lease.
-HIDDEN_LOSS_MAX = 2 * SERVED_GAP_MAX
-# The product's promise: a gap between two stamps takes two seconds from a lease at most.
+# A failover may stop a lease's clock, but be too quick to count as an outage. This tolerance allows
+# for two such failovers per lease.
+SURPLUS_MAX = 2 * SERVED_GAP_MAX
+# The documented guarantee: an outage uses up at most this much of a lease's TTL.
 OUTAGE_COST_MAX = 2
-# The old leader still stamps until it notices that it has no quorum.
+# A leader keeps issuing timestamps for this long, until it notices that it has lost its quorum.
 NOTICE_SECONDS = 2
-# For renewed leases, whose end is known from the watchers only.
-RECOVERY_SECONDS, LATE_MAX = 2, 5
+# A renewed lease may expire this late, because its expiry is seen only through a watch. Faults,
+# and RECOVERY_SECONDS after each fault, are not counted.
+LATE_MAX = 5
+RECOVERY_SECONDS = 2
 
 
 class Uptime:
-    """The times at which the cluster certainly served, by the writes that succeeded."""
+    """The periods in which the cluster was certainly available, derived from successful writes."""
 
     def __init__(self, writes: Sequence[Span]) -> None:
-        runs: list[list[Span]] = []
+        groups: list[list[Span]] = []
         for write in writes:
-            if runs and write.end - runs[-1][-1].start <= SERVED_GAP_MAX:
-                runs[-1].append(write)
+            if groups and write.end - groups[-1][-1].start <= SERVED_GAP_MAX:
+                groups[-1].append(write)
             else:
-                runs.append([write])
-        # A write was stamped at some moment of its call, so only the inner part is certain.
-        self._spans = [Span(run[0].end, run[-1].start) for run in runs if len(run) > 1]
+                groups.append([write])
+        # A write commits at an unknown moment of its request, so only the time from the end of a
+        # group's first request to the start of its last request is certain.
+        self._spans = [Span(group[0].end, group[-1].start) for group in groups if len(group) > 1]
         self._ends = [span.end for span in self._spans]
 
     def within(self, span: Span) -> float:
+        """Returns for how many seconds of `span` the cluster was available."""
         first, last = (bisect_left(self._ends, time) for time in span)
         return sum(served.overlap(span) for served in self._spans[first:last + 1])
 
@@ -45,7 +56,7 @@ class Uptime:
 
 
 def never_grows(lease: UnrenewedLease) -> Iterator[str]:
-    """Exact: the readings are linearizable, and each was sent after the answer before it."""
+    """Needs no tolerance, because the readings are linearizable and do not overlap."""
     before = lease.ttl
     for call, remaining in lease.readings:
         if remaining is not None and remaining > before:
@@ -56,15 +67,15 @@ def never_grows(lease: UnrenewedLease) -> Iterator[str]:
 
 
 def surplus(lease: UnrenewedLease, uptime: Uptime) -> float:
-    """By how much the time served since the grant, plus the time left, ever exceeded the TTL."""
+    """Returns the most by which the uptime since the grant plus the time left exceeded the TTL."""
     return max((uptime.within(Span(lease.grant.end, call.start)) + remaining - lease.ttl
                 for call, remaining in lease.readings if remaining is not None), default=0)
 
 
 def runs_out(lease: UnrenewedLease, uptime: Uptime) -> Iterator[str]:
-    """Notices a lease that stands still, or is still there when its time is over."""
+    """Checks that a lease counts down, and then expires, while the cluster is available."""
     extra = surplus(lease, uptime)
-    if extra > HIDDEN_LOSS_MAX:
+    if extra > SURPLUS_MAX:
         yield (f"lease {lease.id} got {extra:.1f} s more than its TTL of {lease.ttl} s "
                "plus the measured outages")
 
@@ -73,26 +84,33 @@ def not_early(lease: UnrenewedLease) -> Iterator[str]:
     for call, remaining in lease.readings:
         age = call.end - lease.grant.start
         if remaining is None and age < lease.ttl:
-            yield f"lease {lease.id} of {lease.ttl} s had ended after {age:.2f} s"
+            yield f"lease {lease.id} of {lease.ttl} s had expired after {age:.2f} s"
 
 
 def outage_cost(lease: UnrenewedLease, blackout: Span) -> float | None:
-    """The least that a blackout took from a lease; None without a reading on each side."""
-    before = [it for it in lease.readings if it.call.end <= blackout.start]
-    after = [it for it in lease.readings if it.call.start >= blackout.end]
-    if not before or not after:
+    """Returns a lower bound for how much of a lease's TTL was used up during a blackout.
+
+    Returns None unless the lease was read both before and after the blackout.
+    """
+    earlier = [reading for reading in lease.readings if reading.call.end <= blackout.start]
+    later = [reading for reading in lease.readings if reading.call.start >= blackout.end]
+    if not earlier or not later:
         return None
-    outside = (blackout.start - before[-1].call.start) + (after[0].call.end - blackout.end)
-    # The later reading is rounded down by less than a second.
-    left = 0 if after[0].remaining is None else after[0].remaining + 1
-    return (before[-1].remaining or 0) - left - outside
+    before, after = earlier[-1], later[0]
+    time_outside = (blackout.start - before.call.start) + (after.call.end - blackout.end)
+    # Add a second, because readings are rounded down.
+    left_after = 0 if after.remaining is None else after.remaining + 1
+    return (before.remaining or 0) - left_after - time_outside
 
 
 def outage_costs(leases: Sequence[UnrenewedLease], blackouts: Sequence[Span]) -> list[float]:
-    """One figure for each blackout that was measured."""
-    costs = ([outage_cost(lease, blackout) for lease in leases] for blackout in blackouts)
-    known = ([cost for cost in each if cost is not None] for each in costs)
-    return [max(each) for each in known if each]
+    """Returns the highest cost to any lease, for each blackout that could be measured."""
+    highest = []
+    for blackout in blackouts:
+        costs = [cost for lease in leases if (cost := outage_cost(lease, blackout)) is not None]
+        if costs:
+            highest.append(max(costs))
+    return highest
 
 
 def outages_take_little(costs: Sequence[float]) -> Iterator[str]:
@@ -101,21 +119,22 @@ def outages_take_little(costs: Sequence[float]) -> Iterator[str]:
             yield f"an outage took at least {cost:.1f} s from a lease"
 
 
-def lateness(lease: RenewedLease, ended: float, faults: Sequence[Span]) -> float:
-    """How long a lease outlived its TTL, without the faults and the moments after them."""
-    disturbed, counted_until = 0.0, lease.last_call
+def lateness(lease: RenewedLease, expired_at: float, faults: Sequence[Span]) -> float:
+    """Returns how long a lease outlived its TTL, not counting faults and recovery from them."""
+    excused, counted_until = 0.0, lease.last_call
     for start, end in sorted(faults):
-        disturbed += Span(counted_until, ended).overlap(Span(start, end + RECOVERY_SECONDS))
+        excused += Span(counted_until, expired_at).overlap(Span(start, end + RECOVERY_SECONDS))
         counted_until = max(counted_until, end + RECOVERY_SECONDS)
-    return ended - lease.last_call - disturbed - lease.ttl
+    return expired_at - lease.last_call - excused - lease.ttl
 
 
 def ends_in_time(lease: RenewedLease, deletions: Mapping[str, float],
                  faults: Sequence[Span]) -> Iterator[str]:
-    ended = deletions.get(lease.key)
-    if ended is None:
-        yield f"{lease.key} never ended"
-    elif ended < lease.safe_until:
-        yield f"{lease.key} ended {lease.safe_until - ended:.2f} s early"
-    elif lateness(lease, ended, faults) > LATE_MAX:
-        yield f"{lease.key} ended {lateness(lease, ended, faults):.1f} s late, without the faults"
+    """`deletions` has the time at which a watcher first saw the deletion of each key."""
+    expired_at = deletions.get(lease.key)
+    if expired_at is None:
+        yield f"{lease.key} never expired"
+    elif expired_at < lease.safe_until:
+        yield f"{lease.key} expired {lease.safe_until - expired_at:.2f} s early"
+    elif (late := lateness(lease, expired_at, faults)) > LATE_MAX:
+        yield f"{lease.key} expired {late:.1f} s late, not counting the faults"

@@ -1,4 +1,9 @@
-"""A run of --nat: the life of two nodes behind NAT and one outside, with a writer at each."""
+"""Performs a run of `scripts/nemesis --nat`, which tests a cluster that is partly behind NAT.
+
+Two nodes are in an *office* behind a NAT router, and one is outside; see nat_sites.py. A client
+writes at each node throughout. After each of the STAGES, all nodes must serve again, and must have
+every acknowledged write.
+"""
 
 from __future__ import annotations
 
@@ -13,54 +18,61 @@ from threading import Event
 from typing import Callable, Iterator
 
 import paxos
-from cluster import INVENTORY, ctl, directory
+from cluster import INVENTORY, ctl, directory, socket_of
 from fixtures.cluster import Failure, poll_until
 from health_systems import CALL_ERRORS
 from nat_sites import NODE_PORT, OFFICE, Sites
 from network import drop_matching
 from options import Options
-from processes import in_thread, note, now
+from processes import log_event, now, start_thread
 from records import Json
 
-# Keepalives find a dead link in 8 s, and a dial that was under way ends within 5 s more.
+# Keepalives detect a dead link in 8 s, and a pending connection attempt may take 5 s more.
 LINKS_WITHIN = 20
 SETTLED_WITHIN = 60
-# Logs are cut after some snapshots, of which there is one for each 64 MiB.
+# A node takes a snapshot every 64 MiB, and truncates its log after a few snapshots.
 FILLER_MEGABYTES_MAX = 1000
+# A node has two connections to each peer: one for small messages, and one for large ones.
+LANES = ("Consensus", "Bulk")
+# The stages of --slice, the short run for CI.
 SLICE = ["lead", "new-address"]
 
 
-def ask(node: str, *words: str) -> str:
-    command = ["bin/paxos", "--socket", str(directory(node) / "paxos.sock"), *words]
+def paxos_output(node: str, *args: str) -> str:
+    command = ["bin/paxos", "--socket", socket_of(node), *args]
     return subprocess.run(command, capture_output=True, text=True, timeout=70).stdout
 
 
-def report(node: str, *words: str) -> Json:
-    return dict(json.loads(ask(node, *words, "-o", "json") or "{}"))
+def paxos_json(node: str, *args: str) -> Json:
+    return dict(json.loads(paxos_output(node, *args, "-o", "json") or "{}"))
 
 
 def metric(node: str, name: str) -> float:
-    found = re.search(rf"^paxos_{name}(?:{{.*}})? (\S+)", ask(node, "metrics"), re.MULTILINE)
+    found = re.search(rf"^paxos_{name}(?:{{.*}})? (\S+)", paxos_output(node, "metrics"), re.M)
     return float(found[1]) if found else 0
 
 
-def require(what: str, condition: Callable[[], object], seconds: float = SETTLED_WITHIN) -> None:
+def wait_for(what: str, condition: Callable[[], object], seconds: float = SETTLED_WITHIN) -> None:
     if not poll_until(seconds, condition):
-        raise Failure(f"not within {seconds} s: {what}")
+        raise Failure(f"timed out after {seconds} s while waiting for this: {what}")
 
 
-def look(verb: str) -> subprocess.CompletedProcess[str]:
+def ctl_json(verb: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["bin/paxos-ctl", verb, str(INVENTORY), "-o", "json"],
                           capture_output=True, text=True, timeout=180)
 
 
 def failed_links() -> list[str]:
-    """The other rows of `check` judge this machine."""
-    rows = [it for it in json.loads(look("check").stdout)["rows"] if it["check"] == "link"]
-    return [it["detail"] for it in rows if it["verdict"] != "pass"] if rows else ["none was tried"]
+    """Returns the failed link tests of `paxos-ctl check`. Its other tests concern this machine."""
+    links = [row for row in json.loads(ctl_json("check").stdout)["rows"] if row["check"] == "link"]
+    if not links:
+        return ["no link was tested"]
+    return [row["detail"] for row in links if row["verdict"] != "pass"]
 
 
-class Life:
+class NatCluster:
+    """The nodes, and the clients that keep writing to them."""
+
     def __init__(self) -> None:
         self.sites = Sites()
         self._names = (f"n{number}" for number in itertools.count(1))
@@ -69,8 +81,9 @@ class Life:
         self._stops: dict[str, Event] = {}
 
     def add(self, is_in_office: bool) -> str:
+        """Creates a host with a writer, and returns its name. A deployment starts the node."""
         def write() -> None:
-            client = paxos.Client(socket=directory(node) / "paxos.sock", timeout=2)
+            client = paxos.Client(socket=socket_of(node), timeout=2)
             for key in (f"w/{node}/{count}" for count in itertools.count()):
                 if self._stops[node].wait(0.05):
                     return
@@ -81,7 +94,7 @@ class Life:
         node = next(self._names)
         self.sites.add(node, is_in_office)
         self._stops[node] = Event()
-        in_thread(write)
+        start_thread(write)
         return node
 
     def remove(self, node: str) -> None:
@@ -90,93 +103,105 @@ class Life:
         self._stops[node].set()
 
     def settle(self) -> None:
-        """All nodes serve again, and each has every write that was acknowledged."""
+        """Waits until all nodes serve again, and checks that each has every acknowledged write."""
         count, members = len(self.written), self.sites.members()
-        require("a write at each node",
-                lambda: {node for node, _, _ in self.written[count:]}.issuperset(members))
-        require("paxos-ctl status is healthy", lambda: look("status").returncode == 0)
+        wait_for("a write at each node",
+                 lambda: {node for node, _, _ in self.written[count:]}.issuperset(members))
+        wait_for("paxos-ctl status is healthy", lambda: ctl_json("status").returncode == 0)
         keys = {key.encode() for _, key, _ in self.written[:]}
         for node in members:
-            with paxos.Client(socket=directory(node) / "paxos.sock", timeout=30) as client:
+            with paxos.Client(socket=socket_of(node), timeout=30) as client:
                 if lost := keys - {entry.key for entry in client.list("w/")}:
                     raise Failure(f"{node} lacks {len(lost)} acknowledged writes: {min(lost)!r}")
 
-    def lead_at(self, node: str) -> None:
-        require(f"{node} leads", lambda: report(node, "leader", "transfer", node).get("ok")
-                and report(node, "status").get("leader") == node)
+    def make_leader(self, node: str) -> None:
+        def transfer() -> bool:
+            is_accepted = paxos_json(node, "leader", "transfer", node).get("ok")
+            return bool(is_accepted) and paxos_json(node, "status").get("leader") == node
 
-    def sides(self) -> list[str]:
+        wait_for(f"{node} leads", transfer)
+
+    def one_node_per_side(self) -> list[str]:
         return [self.sites.office[0], self.sites.outside[0]]
 
     @contextlib.contextmanager
-    def office_apart(self) -> Iterator[None]:
-        """As if each of its nodes had a NAT of its own."""
+    def split_office(self) -> Iterator[None]:
+        """Cuts the office's nodes off from each other, as if each were behind its own NAT."""
         undo = [drop_matching(node, f"ip saddr {OFFICE}.0/24") for node in self.sites.office]
         yield
         for step in undo:
             step()
 
 
-def lead(life: Life) -> None:
-    for node in life.sides():
-        life.lead_at(node)
-        life.settle()
+def lead_on_each_side(cluster: NatCluster) -> None:
+    for node in cluster.one_node_per_side():
+        cluster.make_leader(node)
+        cluster.settle()
 
 
-def break_links(fault: Callable[[Sites], None], life: Life) -> None:
-    """With the leader on each side. Both lanes must come up again, in both directions."""
-    def log(node: str) -> list[str]:
+def break_links(fault: Callable[[Sites], None], cluster: NatCluster) -> None:
+    """Breaks all connections through the router, once with the leader on each side of it."""
+    def log_lines(node: str) -> list[str]:
         return (directory(node) / "paxos.log").read_text().splitlines()
 
-    def are_back() -> bool:
-        ups = {node: [it for it in log(node)[start:] if "link up" in it]
-               for node, start in starts.items()}
-        return all(any(re.search(rf"peer\W+{peer}\b.*{lane}", line) for line in ups[node])
-                   for pair in itertools.product(life.sites.office, life.sites.outside)
-                   for node, peer in (pair, pair[::-1]) for lane in ("Consensus", "Bulk"))
+    def has_reconnected(node: str, peer: str) -> bool:
+        connects = [line for line in log_lines(node)[old_lines[node]:] if "link up" in line]
+        return all(any(re.search(rf"peer\W+{peer}\b.*{lane}", line) for line in connects)
+                   for lane in LANES)
 
-    for leader in life.sides():
-        life.lead_at(leader)
-        starts, began = {node: len(log(node)) for node in life.sites.members()}, now()
-        fault(life.sites)
-        require("all links are back", are_back, LINKS_WITHIN)
+    def all_have_reconnected() -> bool:
+        return all(has_reconnected(inner, outer) and has_reconnected(outer, inner)
+                   for inner in cluster.sites.office for outer in cluster.sites.outside)
+
+    for leader in cluster.one_node_per_side():
+        cluster.make_leader(leader)
+        old_lines = {node: len(log_lines(node)) for node in cluster.sites.members()}
+        began = now()
+        fault(cluster.sites)
+        wait_for("all links are back", all_have_reconnected, LINKS_WITHIN)
         took = now() - began
-        life.settle()
-        times = [began, *(when for _, _, when in life.written[:] if when > began)]
+        cluster.settle()
+        times = [began, *(when for _, _, when in cluster.written[:] if when > began)]
         pause = max(end - start for start, end in zip(times, times[1:]))
-        note(f"  {leader} led: all links were back after {took:.1f} s, "
-             f"and writes paused for {pause:.1f} s")
+        log_event(f"  {leader} led: all links were back after {took:.1f} s, "
+                  f"and writes paused for {pause:.1f} s")
 
 
-def snapshots(life: Life) -> None:
-    for behind, leader in itertools.permutations(life.sides()):
-        life.lead_at(leader)
-        ctl("stop", behind)
-        others = [node for node in life.sites.members() if node != behind]
-        missed = report(leader, "status")["chosen_slot"] + 1
-        with paxos.Client(socket=directory(leader) / "paxos.sock", timeout=30) as client:
+def snapshots(cluster: NatCluster) -> None:
+    """Stops a node until it needs a snapshot, which it must then fetch through the router."""
+    for lagging, leader in itertools.permutations(cluster.one_node_per_side()):
+        cluster.make_leader(leader)
+        ctl("stop", lagging)
+        others = [node for node in cluster.sites.members() if node != lagging]
+        missed = paxos_json(leader, "status")["chosen_slot"] + 1
+        with paxos.Client(socket=socket_of(leader), timeout=30) as client:
             for count in range(FILLER_MEGABYTES_MAX):
                 client.put(f"filler/{count % 8}", "x" * 10**6)
-                if count % 16 == 0 and all(metric(it, "log_first_slot") > missed for it in others):
+                # Stop once no other log has the first entry that the stopped node missed.
+                if count % 16 == 0 and all(metric(node, "log_first_slot") > missed
+                                           for node in others):
                     break
-        # So that the snapshot must pass the router.
-        with life.office_apart() if behind in life.sites.office else contextlib.nullcontext():
-            ctl("start", behind)
-            require(f"{behind} has a snapshot",
-                    partial(metric, behind, "snapshots_installed_total"))
-        note(f"  {behind} fetched {metric(behind, 'snapshot_received_bytes_total') / 1e6:.0f} MB")
-        life.settle()
+        # Keep a node in the office from fetching the snapshot from its neighbour.
+        is_in_office = lagging in cluster.sites.office
+        with cluster.split_office() if is_in_office else contextlib.nullcontext():
+            ctl("start", lagging)
+            wait_for(f"{lagging} has a snapshot",
+                     partial(metric, lagging, "snapshots_installed_total"))
+        megabytes = metric(lagging, "snapshot_received_bytes_total") / 1e6
+        log_event(f"  {lagging} fetched {megabytes:.0f} MB")
+        cluster.settle()
 
 
-def upgrade(life: Life) -> None:
-    """To the same program with another version in it, and back."""
+def upgrade(cluster: NatCluster) -> None:
+    """Upgrades to a copy of the binary whose version string is patched, and rolls back."""
     def require_version(version: str) -> None:
-        require(f"all run {version}", lambda: all(
-            report(node, "status").get("version") == version for node in life.sites.members()))
+        members = cluster.sites.members()
+        wait_for(f"all nodes run {version}", lambda: all(
+            paxos_json(node, "status").get("version") == version for node in members))
 
-    first = report(life.sides()[0], "status")["version"]
+    first = paxos_json(cluster.one_node_per_side()[0], "status")["version"]
     second, program = re.sub(r"\d", "9", first), Path("bin/second")
-    old, new = (f"version={it} cluster-versions".encode() for it in (first, second))
+    old, new = (f"version={version} cluster-versions".encode() for version in (first, second))
     program.write_bytes(Path("bin/paxos-ctl").read_bytes().replace(old, new))
     program.chmod(0o755)
     ctl("upgrade", "--binary", str(program))
@@ -185,60 +210,68 @@ def upgrade(life: Life) -> None:
     require_version(first)
 
 
-def rotate(life: Life) -> None:
+def rotate(cluster: NatCluster) -> None:
     for role in ("host", "peer", "operator"):
         ctl("keys", "rotate", "--authority", role)
-    for node in life.sides():
+    for node in cluster.one_node_per_side():
         ctl("keys", "rotate", "--node", node)
 
 
-def no_direction(life: Life) -> None:
-    """`check` names a pair without a link, and the node that reaches both must stay."""
-    (one, other), outside = life.sites.office, life.sites.outside[0]
+def unconnectable_pair(cluster: NatCluster) -> None:
+    """Checks what happens if neither of the office's nodes can connect to the other.
+
+    `paxos-ctl check` must report the pair, and the cluster must refuse to remove the outside node,
+    which is the only one that reaches both.
+    """
+    (one, other), outside = cluster.sites.office, cluster.sites.outside[0]
     if failed := failed_links():
-        raise Failure(f"check fails although each pair has a direction: {failed}")
-    life.lead_at(outside)
-    with life.office_apart():
+        raise Failure(f"check fails although every pair of nodes can connect: {failed}")
+    cluster.make_leader(outside)
+    with cluster.split_office():
         if not any(f"neither {one} nor {other}" in detail for detail in failed_links()):
             raise Failure(f"check does not name {one} and {other}")
-        require("the office has lost its links", lambda: all(
-            any(member["state"] == "down" for member in report(node, "status")["members"])
+        wait_for("the office has lost its links", lambda: all(
+            any(member["state"] == "down" for member in paxos_json(node, "status")["members"])
             for node in (one, other)))
-        answer = report(outside, "members", "remove", outside)
-        if "has no link with" not in answer.get("error", {}).get("message", ""):
-            raise Failure(f"the removal of {outside} was not refused for the link: {answer}")
+        response = paxos_json(outside, "members", "remove", outside)
+        if "has no link with" not in response.get("error", {}).get("message", ""):
+            raise Failure(f"the removal of {outside} was not refused for the link: {response}")
 
 
-def replace(life: Life) -> None:
-    """Each member while it leads. Then a node joins that knows only those, and none can dial."""
-    for old in life.sites.members():
-        life.lead_at(old)
-        note(f"  {old} by {life.add(old in life.sites.office)}")
-        life.remove(old)
-        life.settle()
-    last = life.add(is_in_office=True)
-    note(f"  {last} joins")
+def replace(cluster: NatCluster) -> None:
+    """Replaces each original member while it is the leader.
+
+    Then one more node joins, which accepts no connection from any peer.
+    """
+    for old in cluster.sites.members():
+        cluster.make_leader(old)
+        log_event(f"  {old} is replaced by {cluster.add(old in cluster.sites.office)}")
+        cluster.remove(old)
+        cluster.settle()
+    last = cluster.add(is_in_office=True)
+    log_event(f"  {last} joins")
     drop_matching(last, f"iifname eth0 tcp dport {NODE_PORT}")
     ctl("deploy")
-    life.settle()
-    life.remove(last)
+    cluster.settle()
+    cluster.remove(last)
 
 
-STAGES: dict[str, Callable[[Life], None]] = {
-    "lead": lead, "forget": partial(break_links, Sites.forget_connections),
+STAGES: dict[str, Callable[[NatCluster], None]] = {
+    "lead": lead_on_each_side, "forget": partial(break_links, Sites.forget_connections),
     "new-address": partial(break_links, Sites.change_public_address), "snapshots": snapshots,
-    "upgrade": upgrade, "rotate": rotate, "no-direction": no_direction, "replace": replace}
+    "upgrade": upgrade, "rotate": rotate, "no-direction": unconnectable_pair, "replace": replace}
 
 
 def perform(options: Options) -> None:
-    life = Life()
+    cluster = NatCluster()
     for is_in_office in (True, True, False):
-        life.add(is_in_office)
-    note("form")
+        cluster.add(is_in_office)
+    log_event("deploy")
     ctl("deploy")
-    life.settle()
-    for name in SLICE if options.is_slice else options.faults or STAGES:
-        note(name)
-        STAGES[name](life)
-        life.settle()
-    note(f"each node has all {len(life.written)} acknowledged writes")
+    cluster.settle()
+    names = SLICE if options.is_slice else options.faults or list(STAGES)
+    for name in names:
+        log_event(name)
+        STAGES[name](cluster)
+        cluster.settle()
+    log_event(f"each node has all {len(cluster.written)} acknowledged writes")

@@ -1,7 +1,8 @@
-"""An office behind a router that translates addresses, and hosts outside. Each host has an sshd.
+"""Builds the network of `scripts/nemesis --nat`: an office behind a NAT router, and hosts outside.
 
-The hub is the public network, and paxos-ctl runs there. The router forwards one port to each sshd
-of the office, and drops all else that the office has not begun.
+Each host is a network namespace with an sshd. paxos-ctl runs in the script's own namespace, which
+plays the public network. The router forwards one port to each sshd in the office, and drops all
+other connections from outside.
 """
 
 from __future__ import annotations
@@ -17,14 +18,13 @@ from shutil import which
 import network
 from cluster import INVENTORY, directory
 from fixtures.cluster import Failure, poll_until
-from health_systems import enter
-from network import address, inside, ip, nft
+from network import address, enter_host, ip, nft, number_of, on_host
 from processes import spawn
 
 ROUTER = network.CLIENT_HOSTS[0]
-OFFICE = "192.168.7"
-# The router's second address, which changes, is this and a number.
-PUBLIC = "10.81.9"
+# The address prefixes of the office, and of the router's changing public address.
+OFFICE, PUBLIC = "192.168.7", "10.81.9"
+# The router forwards the port FORWARDED_BASE + N to the sshd of node nN.
 FORWARDED_BASE = 2200
 NODE_PORT = 7022
 ROUTER_RULES = """table ip router {
@@ -40,7 +40,9 @@ ROUTER_RULES = """table ip router {
     }
 }"""
 NETLINK_NETFILTER = 12
-# IPCTNL_MSG_CT_DELETE without a connection, with NLM_F_REQUEST and NLM_F_ACK: `conntrack -F`.
+NETLINK_HEADER_BYTES = 16
+# The netlink message of `conntrack -F`, which empties the table of tracked connections. It is
+# IPCTNL_MSG_CT_DELETE without a connection, with the flags NLM_F_REQUEST and NLM_F_ACK.
 FLUSH = struct.pack("=IHHIIBBH", 20, 0x102, 5, 1, 0, socket.AF_INET, 0, 0)
 
 
@@ -52,17 +54,17 @@ class Sites:
     def __init__(self) -> None:
         self.office: list[str] = []
         self.outside: list[str] = []
-        self._public = 0
+        self._public = 0  # the last byte of the public address, once there is one
         network.make_hub()
         network.add_host(ROUTER)
         ip(f"-n {ROUTER} link add office address 02:00:00:00:00:02 up type bridge")
         ip(f"-n {ROUTER} address add {OFFICE}.254/24 dev office")
         ip(f"route add {OFFICE}.0/24 via {address(ROUTER)}")
         nft(ROUTER, ROUTER_RULES)
-        # By default Linux adopts a connection that it has forgotten, and the nodes notice nothing.
+        # Without tcp_loose=0, Linux would pick up a forgotten connection again, unnoticed.
         settings = ("cd /proc/sys/net && echo 1 >ipv4/ip_forward"
                     " && echo 0 >netfilter/nf_conntrack_tcp_loose")
-        subprocess.run(inside(ROUTER, "sh", "-c", settings), check=True)
+        subprocess.run(on_host(ROUTER, "sh", "-c", settings), check=True)
         self.change_public_address()
         prepare_logins()
 
@@ -70,11 +72,12 @@ class Sites:
         return self.office + self.outside
 
     def forget_connections(self) -> None:
+        """Makes the router forget all connections, which silently breaks them."""
         def flush() -> None:
-            enter(ROUTER)
+            enter_host(ROUTER)
             with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as kernel:
                 kernel.send(FLUSH)
-                if error := struct.unpack_from("=i", kernel.recv(4096), 16)[0]:
+                if error := struct.unpack_from("=i", kernel.recv(4096), NETLINK_HEADER_BYTES)[0]:
                     raise Failure(f"the router keeps its connections: error {-error}")
 
         with ThreadPoolExecutor(1) as thread:
@@ -86,20 +89,20 @@ class Sites:
         self._public += 1
         ip(f"-n {ROUTER} address add {PUBLIC}.{self._public}/32 dev eth0")
         nft(ROUTER, "flush chain ip router outbound; add rule ip router outbound oifname eth0"
-                    f" snat to {PUBLIC}.{self._public} random")
+            f" snat to {PUBLIC}.{self._public} random")
         self.forget_connections()
 
     def add(self, node: str, is_in_office: bool) -> None:
-        """Makes the host, and puts it into the inventory."""
+        """Creates a node's host, starts its sshd, and adds it to the inventory."""
         if is_in_office:
             ip(f"netns add {node}")
             ip(f"-n {ROUTER} link add to-{node} type veth peer name eth0 netns {node}")
             ip(f"-n {ROUTER} link set to-{node} master office up")
-            for words in (f"address add {private_address(node)}/24 dev eth0", "link set eth0 up",
-                          "link set lo up", f"route add default via {OFFICE}.254"):
-                ip(f"-n {node} {words}")
+            for command in (f"address add {private_address(node)}/24 dev eth0", "link set eth0 up",
+                            "link set lo up", f"route add default via {OFFICE}.254"):
+                ip(f"-n {node} {command}")
             nft(ROUTER, f"add rule ip router inbound ip daddr {address(ROUTER)} tcp dport"
-                        f" {FORWARDED_BASE + int(node[1:])} dnat to {private_address(node)}:22")
+                f" {FORWARDED_BASE + number_of(node)} dnat to {private_address(node)}:22")
         else:
             network.add_host(node)
             ip(f"-n {node} route add {OFFICE}.0/24 via {address(ROUTER)}")
@@ -111,17 +114,17 @@ class Sites:
         self._write_inventory()
 
     def remove(self, node: str) -> None:
-        """From the inventory."""
+        """Removes a node from the inventory. Its host remains."""
         (self.office if node in self.office else self.outside).remove(node)
         self._write_inventory()
 
     def _write_inventory(self) -> None:
-        hosts = {node: {"paxos_id": int(node[1:]), "ansible_host": address(node),
+        hosts = {node: {"paxos_id": number_of(node), "ansible_host": address(node),
                         "paxos_data_dir": str(directory(node))} for node in self.members()}
         for node in self.office:
             hosts[node].update(ansible_host=address(ROUTER), paxos_address=private_address(node),
-                               ansible_port=FORWARDED_BASE + int(node[1:]), paxos_dials_out=True)
-        # The history would put every large value into the snapshots.
+                               ansible_port=FORWARDED_BASE + number_of(node), paxos_dials_out=True)
+        # Limit the history of changes, or else the snapshots would contain every large write.
         shared = {"paxos_cluster": "nemesis", "paxos_settings": {"history_bytes_max": "16MiB"},
                   "ansible_ssh_common_args": f"-F {Path('login_config').absolute()}"}
         INVENTORY.parent.mkdir(exist_ok=True)
@@ -129,7 +132,7 @@ class Sites:
 
 
 def prepare_logins() -> None:
-    """With keys and a home of the run's own."""
+    """Creates the keys and the configuration for ssh and sshd, in the run's folder."""
     here = Path.cwd()
     Path("/run/sshd").mkdir(mode=0o755)
     for key in ("host_key", "login_key"):

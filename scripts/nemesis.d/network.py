@@ -1,39 +1,50 @@
-"""Hosts as network namespaces on one bridge, and packet filters between them.
+"""Builds the virtual network of scripts/nemesis and scripts/sites, and drops packets in it.
 
-The bridge is in the run's own namespace, the hub. No fault cuts the hub off, and no route leads
-out of it.
+Each *host* is a network namespace, named cN for a client and nN for a node. The hosts are connected
+by a bridge in the script's own namespace, which is called the *hub*. No fault cuts the hub off, and
+no route leads from it to the real network.
 """
 
 from __future__ import annotations
 
-import fcntl
+import ctypes
 import ipaddress
-import os
-import struct
 import subprocess
 from typing import Callable, Sequence
+
+from fixtures.cluster import Failure
 
 HUB = "hub"
 CLIENT_HOSTS = ["c1", "c2", "c3"]
 NETWORK = ipaddress.ip_network("10.81.0.0/16")
 
-# From linux/if_tun.h.
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
-DESTINATION = slice(16, 20)
-PACKET_BYTES_MAX = 1 << 16
+CLONE_NEWNET = 0x40000000  # from linux/sched.h
 
+# A function that repairs a fault.
 Undo = Callable[[], object]
 
 
+def number_of(host: str) -> int:
+    return int(host[1:])
+
+
 def address(host: str) -> str:
-    """Client cN is 10.81.0.N, and nodes begin at 10.81.1.1."""
+    """Returns a host's IP address: 10.81.0.N for client cN, and 10.81.1.N for node nN."""
     if host == HUB:
         return str(NETWORK[254])
-    return str(NETWORK[int(host[1:]) + (0 if host in CLIENT_HOSTS else 256)])
+    return str(NETWORK[number_of(host) + (0 if host in CLIENT_HOSTS else 256)])
 
 
-def inside(host: str, *words: str) -> list[str]:
-    return list(words) if host == HUB else ["ip", "netns", "exec", host, *words]
+def on_host(host: str, *command: str) -> list[str]:
+    """Returns a command line that runs `command` on a host."""
+    return list(command) if host == HUB else ["ip", "netns", "exec", host, *command]
+
+
+def enter_host(host: str) -> None:
+    """Moves the calling thread into a host's network namespace."""
+    with open(f"/run/netns/{host}") as namespace:
+        if ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) != 0:
+            raise Failure(f"cannot enter the network of {host}")
 
 
 def ip(command: str) -> None:
@@ -42,7 +53,7 @@ def ip(command: str) -> None:
 
 def make_hub() -> None:
     ip("link set lo up")
-    # Without an address of its own, a bridge changes it whenever a port with a lower one joins.
+    # Fix the bridge's MAC address. Otherwise it changes whenever a port with a lower address joins.
     ip("link add br0 address 02:00:00:00:00:01 type bridge")
     ip(f"address add {address(HUB)}/{NETWORK.prefixlen} dev br0")
     ip("link set br0 up")
@@ -57,34 +68,22 @@ def add_host(host: str) -> None:
     ip(f"-n {host} link set lo up")
 
 
-def add_tunnel(host: str) -> int:
-    """Gives a host the tun device `far`, and returns the file that carries its IP packets."""
-    device = os.open("/dev/net/tun", os.O_RDWR)
-    fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", IFF_TUN | IFF_NO_PI))
-    ip(f"link set far netns {host}")
-    ip(f"-n {host} link set far up")
-    return device
-
-
-def route_through_tunnel(host: str, other: str) -> None:
-    ip(f"-n {host} route add {address(other)} dev far src {address(host)}")
-
-
 def nft(host: str, rules: str) -> None:
-    subprocess.run(inside(host, "nft", "-f", "-"), input=rules + "\n", text=True, check=True)
+    subprocess.run(on_host(host, "nft", "-f", "-"), input=rules + "\n", text=True, check=True)
 
 
 def drop(host: str, senders: Sequence[str], match: str = "") -> Undo:
-    """Makes a host drop the packets of these senders: all, or those that match."""
+    """Makes a host drop the packets from `senders`, or only those that `match` (nft syntax)."""
     return drop_matching(host, f"ip saddr {{ {', '.join(map(address, senders))} }} {match}")
 
 
 def drop_matching(host: str, match: str, table: str = "faults") -> Undo:
-    """The undo ends all rules of that table."""
+    """Makes a host drop the matching packets. The undo removes all rules of the table."""
     chain = f"chain input {{ type filter hook input priority 0; {match} drop; }}"
     nft(host, f"table ip {table} {{ {chain}; }}")
     return lambda: nft(host, f"flush table ip {table}")
 
 
 def cut(these: Sequence[str], those: Sequence[str]) -> list[Undo]:
+    """Drops all packets between two groups of hosts, in both directions."""
     return [drop(host, those) for host in these] + [drop(host, these) for host in those]

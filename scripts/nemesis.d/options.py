@@ -1,4 +1,4 @@
-"""The command line."""
+"""Parses the command line of scripts/nemesis, and holds its help text."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Callable, NoReturn
 from faults import FAULTS
 from fixtures.programs import Programs, add_programs_option, find_programs
 
-RIGHT, WRONG, USAGE, CANNOT_RUN = 0, 1, 64, 69
+PASSED, FAILED, USAGE, CANNOT_RUN = 0, 1, 64, 69
 
 DETAILS = """\
 It needs root, Linux 5.3, Python 3.9, ip, nft, ssh, unshare and setpriv. With --health it also
@@ -23,59 +23,59 @@ accounts, and is retried with the same request id.
 
 Injected faults:
 
-A fault lasts 1, 3, 6 or 9 seconds. A change of the members lasts as long as paxos-ctl deploy
-needs.
+A fault lasts 1, 3, 6 or 9 seconds. A membership change lasts until paxos-ctl deploy has finished.
 
-- leader-alone, bridge, all-alone: the leader is cut off from all other nodes, or from half of
-  them; all nodes are cut off from each other.
-- leader-deaf, leader-mute, leader-takes-no-calls: packets to the leader are dropped; packets
-  from it; only connections to its port.
-- minority-with-holder, takeover: the leader and the lock's holder are in a minority; in
-  takeover until another client has the lock, while the holder tries to continue.
-- holder-cut, holder-deaf, clients-lose-a-node: the holder reaches no node, or receives nothing;
-  no client reaches one node.
+- leader-alone, bridge: the leader is cut off from all other nodes, or from half of them.
+- all-alone: all nodes are cut off from each other.
+- leader-deaf, leader-mute: the other nodes' packets to the leader, or from it, are dropped.
+- leader-takes-no-calls: the other nodes cannot connect to the leader's port.
+- minority-with-holder: the leader and the lock's holder are partitioned into a minority.
+- takeover: the same partition lasts until another client has the lock, while the old holder
+  tries to continue.
+- holder-cut, holder-deaf: the holder is cut off from all nodes, or receives nothing from them.
+- clients-lose-a-node: one node is cut off from all clients.
 - loss: each node drops 15% of the packets that it receives.
 - slow-disks, slow-links: each sync of every node takes 1.5 s; every node's link carries 8 KB/s.
-  The clients then hedge their writes. late_transfers counts the writes that took over 2 s.
-  These two need tc and strace, and are injected only if --faults names them, for 60 s and
-  20 s.
+  The clients then hedge: they also send each write to a second node. The figure late_transfers
+  counts the writes that took over 2 s. These two faults need tc and strace, last 60 s and 20 s,
+  and are injected only if --faults names them.
 - pause-leader, pause-node, pause-holder, pause-sidecar: SIGSTOP, then SIGCONT.
-- kill-leader, kill-all, kill-holder, kill-sidecar: SIGKILL, then a new start.
-- demote-leader, drop-store: the leader becomes a learner, or a node a client; then it gets its
-  roles back.
+- kill-leader, kill-all, kill-holder, kill-sidecar: SIGKILL, then a restart.
+- demote-leader, drop-store: the leader is demoted to a learner, or a node is demoted to a client,
+  which stores no data. Afterwards, the node gets its roles back.
 - add-node, remove-oldest, remove-leader: a new host joins, or a member is removed. A long run
-  replaces all the first nodes.
+  replaces all the original nodes.
 
 Checks of a history:
 
 - Lock. No holder writes after the next one has begun. The tokens of fenced writes never
   decrease.
 - Transfers. The total is the same at every revision and in every read. No transfer is applied
-  twice, and each answer agrees with the history.
+  twice, and each response agrees with the history.
 - Watches. All watchers receive the same events, once and in order. The history that each node
   keeps agrees with them.
-- Renewed leases. None ends early. Each ends within 5 s after its TTL, not counting the faults
-  and the 2 s after each.
-- Leases that are never renewed. Their remaining time is read up to ten times a second, and
-  never grows: this finds a short reset. None ends early, or gains more than 1 s while the
-  cluster serves. kill-all and all-alone take at most 4 s from them.
-- Progress. Watches and transfers continue within 30 s after a change of the members, and the
-  lock passes on within 30 s after the last fault. Every client succeeds after the last change
-  of the members. No node, sidecar or watcher ends by itself.
+- Renewed leases. No lease expires early. Each expires within 5 s after its TTL, not counting the
+  faults and the 2 s after each fault.
+- Leases that are never renewed. Their remaining time is read up to ten times a second, and must
+  never grow. No lease expires early, or gains more than 1 s while the cluster is available.
+  kill-all and all-alone use up at most 4 s of a lease's TTL.
+- Progress. Watches and transfers continue within 30 s after a membership change, and a new
+  client gets the lock within 30 s after the last fault. Every client succeeds after the last
+  membership change. No node, sidecar or watcher exits unexpectedly.
 
---self-test gives each check right and wrong observations. Two mistakes can also be planted in a
-real run, which must then fail. The first resets one lease by about two seconds, and the second
-leaves a watcher at a removed node.
+--self-test gives each check valid and invalid observations. --plant adds a deliberate mistake to a
+real run, which must then fail. The first command below extends one lease by about two seconds,
+and the second leaves a watcher connected to a removed node.
 
 - scripts/nemesis --slice --plant renewal
 - scripts/nemesis --faults remove-oldest --seconds 0 --plant pinned-client
 
 The slice:
 
---slice injects remove-leader, takeover, kill-all and pause-leader, with fixed lengths and short
-turns at the lock. The list is the same on a slow machine, where the run takes longer: it waits
-for conditions, up to limits of 30 s or more. Unlike a long run, it does not count time in which
-writes stalled, or the 2 s after it, towards the lateness of a renewed lease.
+--slice injects remove-leader, takeover, kill-all and pause-leader, with fixed durations, and
+clients hold the lock only briefly. On a slow machine, the run injects the same faults but takes
+longer, because it waits for conditions, with timeouts of 30 s or more. Unlike a long run, it lets
+a renewed lease expire late by the time in which writes stalled, plus 2 s for each stall.
 
 Cleanup:
 
@@ -89,16 +89,16 @@ Limits:
 
 - The seed fixes the order and lengths of the faults, and not the timing of the processes. A
   failure may need several runs to recur, so use --keep.
-- Faults overlap only with --generated. Clocks have none, disks only with --health or
-  --generated, and a killed node keeps what it had not synced.
+- Faults overlap only with --generated. There are no clock faults. Disk faults, other than
+  slow-disks, need --health or --generated. A killed node keeps the writes that it had not synced.
 - The remaining time of a lease is read in whole seconds, so a reset by less than a second can
   be missed.
-- The Python client does not learn new members. The script opens a new one with the current
-  ssh_config when only one of its nodes is left.
+- The Python client does not discover new members. The script opens a new client with the current
+  ssh_config when only one of the nodes that the client knows is left.
 - pause-holder and kill-holder act on paxos lock only. The Python client is not run through a
   socket or with asyncio, and etcd's API is not used.
 
-Exit status: 0 right, 1 wrong, 64 wrong usage, 69 cannot run here.
+Exit status: 0 passed, 1 failed, 64 invalid arguments, 69 cannot run here.
 """
 
 
@@ -127,7 +127,8 @@ class Parser(argparse.ArgumentParser):
         self.exit(USAGE, f"nemesis: {message}\n")
 
 
-def parse(names: Callable[[bool], list[str]]) -> Options:
+def parse(fault_names: Callable[[bool], list[str]]) -> Options:
+    """`fault_names(is_health)` returns the names for --faults with --health or --nat."""
     parser = Parser(
         prog="scripts/nemesis",
         description="Runs locks, transfers, watches and leases under faults. Needs root.",
@@ -135,64 +136,64 @@ def parse(names: Callable[[bool], list[str]]) -> Options:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--seconds", type=int, metavar="N", help="begin new faults for this long (default: 60)")
+    add("--seconds", type=int, metavar="N", help="inject faults for this long (default: 60)")
     add("--slice", action="store_true", help="the short run for CI, with a fixed list of faults")
     add("--seed", type=int, default=1, metavar="N",
         help="chooses the faults and their lengths (default: 1)")
     add("--nodes", type=int, choices=[3, 5], help="default: 3 for an odd seed, else 5")
     add("--faults", type=lambda text: text.split(","), default=[], metavar="A,B",
-        help="only these, in this order, and each at least once")
+        help="inject only these faults, in this order, and each at least once")
     add_programs_option(parser)
     add("--keep", action="store_true", help="keep the folder with the logs and the data")
     add("--plant", choices=["renewal", "pinned-client"],
         help="make a mistake on purpose, which a check must report")
     add("--health", action="store_true",
-        help="judge faults that leave a node half alive; see docs/internals/testing.md. Five "
-             "nodes are two sites and a witness, and --seconds is the length of the full load")
+        help="test gray failures, such as a slow disk; see docs/internals/testing.md. With five "
+        "nodes, one is a witness. --seconds is the duration of the workload full-load")
     add("--nat", action="store_true",
-        help="the life of two nodes behind NAT and one outside; --faults names its stages. With "
-             "--health: the faults hit a node that no peer can dial")
+        help="test a cluster with two nodes behind NAT and one outside; --faults selects stages. "
+        "With --health: inject the faults on a node that no peer can connect to")
     add("--generated", action="store_true",
         help="draw a cluster, faults and a load from the seed, and check the health reports; see "
-             "docs/internals/testing.md")
+        "docs/internals/testing.md")
     add("--runs", type=int, default=1, metavar="N",
         help="with --generated: run this many seeds, one after another, from --seed on")
     add("--plans", action="store_true",
         help="with --generated: only print the plans; needs no root")
-    add("--etcd", action="store_true", help="with --health: then the same faults at etcd")
+    add("--etcd", action="store_true", help="with --health: also inject the faults into etcd")
     add("--self-test", action="store_true", help="only test the checks; needs no root")
-    given = parser.parse_args()
-    if given.slice and (given.faults or given.seconds is not None):
+    args = parser.parse_args()
+    if args.slice and (args.faults or args.seconds is not None):
         parser.error("--slice has its own faults; leave out --faults and --seconds")
-    if given.generated and (given.slice or given.faults or given.seconds is not None
-                            or given.nodes or given.plant or given.health or given.nat):
+    if args.generated and (args.slice or args.faults or args.seconds is not None
+                           or args.nodes or args.plant or args.health or args.nat):
         parser.error("--generated takes only --seed, --runs, --plans, --programs and --keep")
-    if not given.generated and (given.runs != 1 or given.plans):
+    if not args.generated and (args.runs != 1 or args.plans):
         parser.error("--runs and --plans need --generated")
-    if given.runs < 1:
+    if args.runs < 1:
         parser.error("--runs must be at least 1")
-    if given.etcd and not given.health:
+    if args.etcd and not args.health:
         parser.error("--etcd needs --health")
-    if given.nat and not given.health and given.nodes == 5:
+    if args.nat and not args.health and args.nodes == 5:
         parser.error("--nat has three nodes, except with --health")
-    known = names(given.health) if given.health or given.nat else list(FAULTS)
-    for name in given.faults:
+    known = fault_names(args.health) if args.health or args.nat else list(FAULTS)
+    for name in args.faults:
         if name not in known:
             parser.error(f"no fault is named {name!r}; there are: {', '.join(known)}")
     return Options(
-        seconds=60 if given.seconds is None else given.seconds,
-        seed=given.seed,
-        nodes=given.nodes or (3 if given.seed % 2 or given.nat else 5),
-        faults=given.faults,
-        is_slice=given.slice,
-        programs=find_programs(given.programs),
-        keep=given.keep,
-        plant=given.plant,
-        self_test=given.self_test,
-        health=given.health,
-        with_etcd=given.etcd,
-        nat=given.nat,
-        generated=given.generated,
-        runs=given.runs,
-        only_plans=given.plans,
+        seconds=60 if args.seconds is None else args.seconds,
+        seed=args.seed,
+        nodes=args.nodes or (3 if args.seed % 2 or args.nat else 5),
+        faults=args.faults,
+        is_slice=args.slice,
+        programs=find_programs(args.programs),
+        keep=args.keep,
+        plant=args.plant,
+        self_test=args.self_test,
+        health=args.health,
+        with_etcd=args.etcd,
+        nat=args.nat,
+        generated=args.generated,
+        runs=args.runs,
+        only_plans=args.plans,
     )

@@ -1,4 +1,7 @@
-"""The clients that observe leases over HTTP."""
+"""The clients of scripts/nemesis that create and observe leases, through a sidecar's HTTP API.
+
+They only record what happens. lease_checks.py checks the records.
+"""
 
 from __future__ import annotations
 
@@ -7,30 +10,31 @@ import itertools
 import random
 from threading import Event
 
-from processes import note, now
+from processes import log_event, now
 from records import Observations, Reading, RenewedLease, Span, UnrenewedLease
-from sidecar import CALL_ERRORS, Refused, Sidecar
+from sidecar import CALL_ERRORS, RequestFailed, Sidecar
 
-# Not whole seconds: leases then round their remaining time down at different moments, and one of
-# them shows a small step back.
+# The remaining time is reported in whole seconds. With this odd interval, the leases pass a whole
+# second at different moments, so that even a small jump in time is visible in one of them.
 GRANT_EVERY = 0.73
-# The short leases show when a lease ends, and the long ones outlast a fault.
+# The short leases show when a lease expires, and the long ones outlast a fault.
 UNRENEWED_TTLS = (4, 20, 20)
 
 
-def renew_and_abandon(sidecar: Sidecar, chance: random.Random, stop: Event,
+def renew_and_abandon(sidecar: Sidecar, rng: random.Random, stop: Event,
                       leases: list[RenewedLease]) -> None:
-    """Renews one lease after the other a few times, and lets each end."""
+    """Repeatedly creates a lease with a key, renews it a few times, and lets it expire."""
     while not stop.wait(1):
-        ttl, sent = chance.choice([3, 5, 8]), now()
+        ttl, sent = rng.choice([3, 5, 8]), now()
         try:
             lease_id = sidecar.call("POST", f"/v1/lease?ttl={ttl}s")["lease"]
-            lease = RenewedLease(f"w/lease/{lease_id}", ttl, sent + ttl, now())
+            lease = RenewedLease(f"w/lease/{lease_id}", ttl, safe_until=sent + ttl, last_call=now())
             sidecar.call("PUT", f"/v1/kv/{lease.key}?lease={lease_id}", "x")
         except CALL_ERRORS:
             continue
         leases.append(lease)
-        for _ in range(chance.choice([0, 2, 6])):
+        renewals = rng.choice([0, 2, 6])
+        for _ in range(renewals):
             if stop.wait(1):
                 break
             sent = now()
@@ -38,20 +42,20 @@ def renew_and_abandon(sidecar: Sidecar, chance: random.Random, stop: Event,
                 sidecar.call("PUT", f"/v1/lease/{lease_id}")
                 lease.safe_until = sent + ttl
             except CALL_ERRORS as error:
-                if isinstance(error, Refused) and error.code == "not_found":
+                if isinstance(error, RequestFailed) and error.code == "not_found":
                     break
             lease.last_call = now()
 
 
-class LeaseClock:
+class LeaseMonitor:
     """Reads the remaining time of leases that are never renewed, ten times a second.
 
-    A write before each reading shows when the cluster served. Its sidecar is on the hub and is
-    spared by the faults.
+    It writes a key before each reading, to record when the cluster was available. Its sidecar is
+    not affected by any fault.
     """
 
-    def __init__(self, sidecar: Sidecar, seen: Observations, plant_renewal: bool) -> None:
-        self._sidecar, self._seen, self._plant_renewal = sidecar, seen, plant_renewal
+    def __init__(self, sidecar: Sidecar, observed: Observations, plant_renewal: bool) -> None:
+        self._sidecar, self._observed, self._plant_renewal = sidecar, observed, plant_renewal
         self._live: list[UnrenewedLease] = []
         self._ttls = itertools.cycle(UNRENEWED_TTLS)
         self._next_grant = now()
@@ -59,19 +63,19 @@ class LeaseClock:
     def run(self, stop: Event) -> None:
         while not stop.wait(0.1):
             with contextlib.suppress(*CALL_ERRORS):
-                self._write()
-                self._read()
+                self._write_heartbeat()
+                self._read_remaining_times()
                 if now() >= self._next_grant:
                     self._grant()
                 if self._plant_renewal:
                     self._renew_once()
 
-    def _write(self) -> None:
+    def _write_heartbeat(self) -> None:
         sent = now()
         self._sidecar.call("PUT", "/v1/kv/heartbeat", "x")
-        self._seen.heartbeats.append(Span(sent, now()))
+        self._observed.heartbeats.append(Span(sent, now()))
 
-    def _read(self) -> None:
+    def _read_remaining_times(self) -> None:
         sent = now()
         listed = self._sidecar.call("GET", "/v1/lease")["leases"]
         call = Span(sent, now())
@@ -85,14 +89,14 @@ class LeaseClock:
         lease_id = self._sidecar.call("POST", f"/v1/lease?ttl={ttl}s")["lease"]
         lease = UnrenewedLease(lease_id, ttl, Span(sent, now()))
         self._live.append(lease)
-        self._seen.unrenewed.append(lease)
+        self._observed.unrenewed.append(lease)
         self._next_grant = sent + GRANT_EVERY
 
     def _renew_once(self) -> None:
-        """The planted mistake: a reset by about two seconds, of which the checks know nothing."""
+        """For `--plant renewal`: secretly renews one lease, which the checks must then report."""
         for lease in self._live:
             if now() - lease.grant.end > 2:
                 self._sidecar.call("PUT", f"/v1/lease/{lease.id}")
-                note(f"planted: renewed lease {lease.id}")
+                log_event(f"planted: renewed lease {lease.id}")
                 self._plant_renewal = False
                 return

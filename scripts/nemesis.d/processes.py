@@ -1,4 +1,7 @@
-"""Processes, threads and the log of a run. The current directory is the run's folder."""
+"""Starts the threads and processes of a scripts/nemesis run, and prints its progress.
+
+The current directory is the run's temporary folder.
+"""
 
 from __future__ import annotations
 
@@ -11,24 +14,25 @@ import threading
 import time
 from typing import Callable
 
-from network import inside
+from network import on_host
 
 
 def now() -> float:
-    """The clock of the nodes, which time daemons do not adjust. All processes share it."""
+    """Returns seconds on the clock that the nodes use for leases. All processes share it."""
     return time.clock_gettime(time.CLOCK_MONOTONIC_RAW)
 
 
 STARTED = now()
-# The exceptions that ended threads.
+# A message for each thread or process that has died unexpectedly. Any entry fails the run.
 crashes: list[str] = []
 
 
-def note(text: str) -> None:
+def log_event(text: str) -> None:
     print(f"{now() - STARTED:6.1f} {text}", flush=True)
 
 
-def in_thread(work: Callable[[], object]) -> threading.Thread:
+def start_thread(work: Callable[[], object]) -> threading.Thread:
+    """Runs `work` in a background thread, and records in `crashes` if it raises an exception."""
     def guarded() -> None:
         try:
             work()
@@ -41,31 +45,31 @@ def in_thread(work: Callable[[], object]) -> threading.Thread:
     return thread
 
 
-def spawn(name: str, host: str, *words: str, piped: bool = False) -> subprocess.Popen[str]:
-    """Starts a program on a host. Its output goes to NAME.log, unless it is piped."""
+def spawn(name: str, host: str, *command: str, piped: bool = False) -> subprocess.Popen[str]:
+    """Starts a program on a host. Its output goes to NAME.log; `piped` captures stdout instead."""
     with open(f"{name}.log", "a") as log:
-        return subprocess.Popen(inside(host, *words), stdin=subprocess.DEVNULL,
+        return subprocess.Popen(on_host(host, *command), stdin=subprocess.DEVNULL,
                                 stdout=subprocess.PIPE if piped else log, stderr=log,
                                 text=True, start_new_session=True)
 
 
 class Daemon:
-    """A node or a sidecar. It need not be our child, because paxos-ctl starts new nodes."""
+    """A running node or sidecar. It uses a pidfd, because paxos-ctl starts some of the nodes."""
 
     def __init__(self, pid: int, child: subprocess.Popen[str] | None = None) -> None:
         self.pid, self._pidfd, self._child = pid, os.pidfd_open(pid), child
 
     @classmethod
-    def start(cls, name: str, host: str, *words: str) -> Daemon:
-        child = spawn(name, host, *words)
+    def start(cls, name: str, host: str, *command: str) -> Daemon:
+        child = spawn(name, host, *command)
         return cls(child.pid, child)
 
     def send_signal(self, number: int) -> None:
         with contextlib.suppress(ProcessLookupError):
             signal.pidfd_send_signal(self._pidfd, number)
 
-    def has_ended(self, within: float = 0) -> bool:
-        ended = bool(select.select([self._pidfd], [], [], within)[0])
-        if ended and self._child:
+    def has_exited(self, within: float = 0) -> bool:
+        exited = bool(select.select([self._pidfd], [], [], within)[0])
+        if exited and self._child:
             self._child.wait()
-        return ended
+        return exited

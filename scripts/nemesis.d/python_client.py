@@ -1,6 +1,9 @@
-"""One client that uses examples/paxos.py: python_client.py watch|bank|lock|lease SEED STEPS_MAX
+"""Runs one workload of scripts/nemesis with the Python client (examples/paxos.py).
 
-It prints its observations as lines of JSON, and works until the file `stop` exists.
+Usage: python_client.py watch|bank|lock|lease SEED STEPS_MAX
+
+The program prints its observations as JSON lines. A watch runs forever, and the other workloads run
+until the file `stop` exists. STEPS_MAX limits how long the lock is held, in steps of 0.1 s.
 """
 
 from __future__ import annotations
@@ -18,8 +21,10 @@ from typing import Any, Callable
 import paxos
 from bank import transfer
 from processes import now
+from records import Json
 
 LOCK_TTL = 4
+STEP_SECONDS, PAUSE_SECONDS = 0.1, 0.6
 
 
 def report(observation: object) -> None:
@@ -31,21 +36,24 @@ def nodes_in(ssh_config: str) -> set[str]:
 
 
 class Connection:
-    """A client that keeps its first ssh_config for as long as it can, removed nodes included."""
+    """A client that keeps an outdated list of nodes for as long as possible.
+
+    The Python client does not discover new members, so it must cope with removed nodes in its list.
+    """
 
     def __init__(self) -> None:
         self._open()
 
     def _open(self) -> None:
         text = Path("ssh_config").read_text()
-        own = Path(f"ssh_config.{os.getpid()}.{time.monotonic_ns()}").absolute()
-        own.write_text(text)
-        self._known = nodes_in(text)
-        self.client = paxos.Client(str(own))
+        private_copy = Path(f"ssh_config.{os.getpid()}.{time.monotonic_ns()}").absolute()
+        private_copy.write_text(text)
+        self._known_nodes = nodes_in(text)
+        self.client = paxos.Client(str(private_copy))
 
     def refresh(self) -> bool:
-        """The client learns no members, so take the new file before its last node is removed."""
-        if len(self._known & nodes_in(Path("ssh_config").read_text())) > 1:
+        """Reconnects and returns True if at most one of the known nodes is still a member."""
+        if len(self._known_nodes & nodes_in(Path("ssh_config").read_text())) > 1:
             return False
         self.client.close()
         self._open()
@@ -53,12 +61,13 @@ class Connection:
 
 
 def watch(connection: Connection) -> None:
+    """Reports each event once, also when it has to resume the watch on a new connection."""
     revision, reported = 1, 0  # the last revision, and how many of its events were reported
     while True:
-        repeated = reported
+        to_skip = reported
         for event in connection.client.watch("w/", prefix=True, from_revision=revision):
-            if repeated:
-                repeated -= 1
+            if to_skip:
+                to_skip -= 1
                 continue
             reported = reported + 1 if event.revision == revision else 1
             revision = event.revision
@@ -70,56 +79,59 @@ def watch(connection: Connection) -> None:
             sys.exit("the watch ended")
 
 
-def move_money(client: Any, chance: random.Random) -> None:
-    report(transfer(lambda compares, then, name: client.txn(compares, then, request_id=name),
-                    (paxos.Error,), chance, "python"))
+def move_money(client: Any, rng: random.Random) -> None:
+    def txn(compares: list[Json], then: list[Json], request_id: str | None) -> Any:
+        return client.txn(compares, then, request_id=request_id)
+
+    report(transfer(txn, (paxos.Error,), rng, "python"))
 
 
 def must_stay() -> bool:
+    """Returns whether the fault `takeover` asks the holder to keep the lock, and confirms it."""
     if not os.path.exists("stay"):
         return False
     Path("staying").touch()
     return True
 
 
-def hold_lock(steps_max: int, client: Any, chance: random.Random) -> None:
-    """The same as holder.sh, without the fenced write."""
-    steps = min(chance.choice([5, 30]), steps_max)
+def hold_lock(steps_max: int, client: Any, rng: random.Random) -> None:
+    """Holds the lock, and meanwhile appends its fencing token to the file `ledger`."""
+    steps = min(rng.choice([5, 30]), steps_max)
     with client.lock("lock", ttl=LOCK_TTL, wait=20) as lock, open("ledger", "a", 1) as ledger:
         while (steps > 0 or must_stay()) and not lock.is_lost():
             steps -= 1
             ledger.write(f"{lock.token} python\n")
-            time.sleep(0.1)
+            time.sleep(STEP_SECONDS)
 
 
-def hold_lease(client: Any, chance: random.Random) -> None:
-    """The key must exist for as long as the client reports that the lease is not lost."""
-    ttl, safe_until = chance.choice([3, 5]), 0.0
+def hold_lease(client: Any, rng: random.Random) -> None:
+    """Holds a lease with a key, and reports the last time at which the client trusted it."""
+    ttl, safe_until = rng.choice([3, 5]), 0.0
     with client.lease(ttl) as lease:
         key = f"w/lease/{lease.id}"
         client.put_with(key, "x", lease=lease.id)
-        for _ in range(chance.choice([10, 60])):
-            asked = now()
+        for _ in range(rng.choice([10, 60])):
+            checked_at = now()
             if lease.is_lost() or os.path.exists("stop"):
                 break
-            safe_until = asked
-            time.sleep(0.1)
+            safe_until = checked_at
+            time.sleep(STEP_SECONDS)
     report({"key": key, "ttl": ttl, "safe_until": safe_until, "last_call": now()})
 
 
-def main(role: str, seed: str, steps_max: str) -> None:
-    connection, chance = Connection(), random.Random(seed + role)
-    if role == "watch":
+def main(workload: str, seed: str, steps_max: str) -> None:
+    connection, rng = Connection(), random.Random(seed + workload)
+    if workload == "watch":
         watch(connection)
-    roles: dict[str, Callable[[Any, random.Random], None]] = {
+    workloads: dict[str, Callable[[Any, random.Random], None]] = {
         "bank": move_money, "lock": partial(hold_lock, int(steps_max)), "lease": hold_lease}
     while not os.path.exists("stop"):
         connection.refresh()
         try:
-            roles[role](connection.client, chance)
+            workloads[workload](connection.client, rng)
         except paxos.Error as error:
             print(repr(error), file=sys.stderr)
-        time.sleep(0.6)
+        time.sleep(PAUSE_SECONDS)
 
 
 if __name__ == "__main__":

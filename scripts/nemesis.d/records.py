@@ -1,4 +1,7 @@
-"""What the clients observe, as plain data for the checks. Times are those of `now`."""
+"""The data that the clients of scripts/nemesis record during a run, for the checks at its end.
+
+All times are in seconds, from `processes.now`.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ Json = Dict[str, Any]
 
 
 class Span(NamedTuple):
-    """An interval. For a call: from before it was sent until its answer had arrived."""
+    """A time interval. For a request, it lasts from before the sending until the response."""
 
     start: float
     end: float
@@ -19,35 +22,41 @@ class Span(NamedTuple):
 
 
 class Event(NamedTuple):
+    """A watch event. `kind` is "put" or "delete"."""
+
     revision: int
     key: str
     kind: str
     value: str | None
 
     @classmethod
-    def of(cls, line: Json) -> Event:
-        value = line.get("value") if line["type"] == "put" else None
-        return cls(line["revision"], line["key"], line["type"], value)
+    def from_json(cls, fields: Json) -> Event:
+        value = fields.get("value") if fields["type"] == "put" else None
+        return cls(fields["revision"], fields["key"], fields["type"], value)
 
 
 class Arrival(NamedTuple):
+    """An event, and the time at which a watcher received it."""
+
     event: Event
     time: float
 
 
 class Transfer(NamedTuple):
+    """The result of a bank transfer, as its client saw it; see bank.py."""
+
     name: str
-    outcome: str  # "yes", "no" or "unknown"
+    outcome: str  # whether it was applied: "yes", "no" or "unknown"
     revision: int
-    total_read: int
+    total_read: int  # the sum of all accounts, which the client read first
     is_late: bool = False
 
 
 class LedgerLine(NamedTuple):
-    """A step of a lock's holder."""
+    """A line of the file `ledger`, to which each lock holder keeps appending its fencing token."""
 
     token: int
-    holder: str
+    holder: str  # a client host, or "python" for the Python client, which runs on c2
 
     @property
     def host(self) -> str:
@@ -56,16 +65,16 @@ class LedgerLine(NamedTuple):
 
 @dataclass
 class RenewedLease:
-    """A lease with one key, which its client renews a few times."""
+    """A lease with one key. Its client renews it a few times, and then stops."""
 
     key: str
     ttl: int
-    safe_until: float  # the client may rely on the lease until then
-    last_call: float  # when its last call for this lease returned
+    safe_until: float  # the lease must not expire before this time
+    last_call: float  # when the client's last request for this lease returned
 
 
 class Reading(NamedTuple):
-    """The whole seconds that a lease had left; None if it had ended."""
+    """One query of a lease's remaining time, in whole seconds. It is None after the expiry."""
 
     call: Span
     remaining: int | None
@@ -73,12 +82,14 @@ class Reading(NamedTuple):
 
 @dataclass
 class UnrenewedLease:
+    """A lease that is never renewed, and whose remaining time is read repeatedly."""
+
     id: str
     ttl: int
     grant: Span
     readings: list[Reading] = field(default_factory=list)
 
-    def has_ended(self) -> bool:
+    def has_expired(self) -> bool:
         return bool(self.readings) and self.readings[-1].remaining is None
 
 
@@ -88,8 +99,8 @@ class Observations:
     transfers: dict[str, list[Transfer]] = field(default_factory=dict)  # by client
     renewed: dict[str, list[RenewedLease]] = field(default_factory=dict)  # by client
     unrenewed: list[UnrenewedLease] = field(default_factory=list)
-    heartbeats: list[Span] = field(default_factory=list)  # writes that succeeded, in order
+    heartbeats: list[Span] = field(default_factory=list)  # regular writes that succeeded, in order
     faults: list[Span] = field(default_factory=list)
-    blackouts: list[Span] = field(default_factory=list)  # certainly without a quorum
-    lock_exits: list[int] = field(default_factory=list)
-    wrong: list[str] = field(default_factory=list)  # what was found during the run
+    blackouts: list[Span] = field(default_factory=list)  # faults during which no quorum exists
+    lock_exits: list[int] = field(default_factory=list)  # the exit statuses of `paxos lock`
+    wrong: list[str] = field(default_factory=list)  # a message for each violation found

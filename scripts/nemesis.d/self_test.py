@@ -1,4 +1,4 @@
-"""Shows that each check accepts right observations and reports wrong ones."""
+"""Tests that checks.py and lease_checks.py accept valid observations and report invalid ones."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ OUTAGE = Span(5, 14)
 
 
 def failed_checks(used: Callable[[float], float], outage: Span = Span(0, 0)) -> set[str]:
-    """Observes a lease that has used `used(t)` of its TTL at time t, as the probe would."""
+    """Simulates a lease for 40 s, and returns the labels of the checks that fail.
+
+    `used(t)` is how much of its TTL the lease has used up at time t. Except during `outage`, a
+    write succeeds and the lease is read every 0.1 s.
+    """
     lease, writes = UnrenewedLease("1", TTL, Span(-0.01, 0)), []
     for time in (tenth / 10 for tenth in range(1, 400)):
         if not outage.start - 0.1 < time < outage.end:
@@ -24,38 +28,44 @@ def failed_checks(used: Callable[[float], float], outage: Span = Span(0, 0)) -> 
             lease.readings.append(
                 Reading(Span(time, time + 0.01), math.floor(left) if left > 0 else None))
     costs = lease_checks.outage_costs([lease], [outage])
-    found = {"grows": lease_checks.never_grows(lease),
-             "outlives": lease_checks.runs_out(lease, lease_checks.Uptime(writes)),
-             "early": lease_checks.not_early(lease),
-             "costly": lease_checks.outages_take_little(costs)}
-    return {name for name, reasons in found.items() if list(reasons)}
+    results = {"grows": lease_checks.never_grows(lease),
+               "outlives": lease_checks.runs_out(lease, lease_checks.Uptime(writes)),
+               "early": lease_checks.not_early(lease),
+               "costly": lease_checks.outages_take_little(costs)}
+    return {label for label, violations in results.items() if list(violations)}
+
+
+def paused(at: float, seconds: float) -> Callable[[float], float]:
+    """Returns the `used` function of a lease whose clock stops for some seconds."""
+    return lambda time: min(time, max(at, time - seconds))
 
 
 def after_outage(used_by_then: float) -> set[str]:
+    """Returns the failed checks for a lease that has used up this much when OUTAGE ends."""
     return failed_checks(
         lambda time: time if time < OUTAGE.end else used_by_then + time - OUTAGE.end, OUTAGE)
 
 
 class UnrenewedLeases(unittest.TestCase):
-    def test_a_lease_that_runs_with_real_time_is_right(self) -> None:
+    def test_a_lease_that_follows_real_time_passes(self) -> None:
         self.assertEqual(failed_checks(lambda time: time), set())
 
-    def test_an_outage_may_take_nothing_or_two_seconds(self) -> None:
+    def test_an_outage_may_use_up_zero_or_two_seconds(self) -> None:
         self.assertEqual(after_outage(OUTAGE.start), set())
         self.assertEqual(after_outage(OUTAGE.start + 2), set())
 
-    def test_a_reset_by_an_election(self) -> None:
+    def test_a_lease_that_an_election_resets(self) -> None:
         self.assertEqual(after_outage(0), {"grows", "outlives"})
 
-    def test_a_step_back_by_a_third_of_a_second(self) -> None:
-        self.assertEqual(failed_checks(lambda time: time - 0.33 * (time > 3.15)), {"grows"})
+    def test_a_lease_that_gains_a_third_of_a_second(self) -> None:
+        self.assertEqual(failed_checks(lambda time: time - 0.33 if time > 3.15 else time),
+                         {"grows"})
 
-    def test_a_lease_that_stands_still_while_the_cluster_serves(self) -> None:
-        self.assertEqual(failed_checks(lambda time: min(time, max(3, time - 1.5))), {"outlives"})
+    def test_a_lease_that_pauses_while_the_cluster_is_available(self) -> None:
+        self.assertEqual(failed_checks(paused(at=3, seconds=1.5)), {"outlives"})
 
-    def test_a_lease_that_stays_when_its_time_is_over(self) -> None:
-        self.assertEqual(failed_checks(lambda time: min(time, max(TTL - 0.01, time - 1.5))),
-                         {"outlives"})
+    def test_a_lease_that_does_not_expire_when_its_time_is_up(self) -> None:
+        self.assertEqual(failed_checks(paused(at=TTL - 0.01, seconds=1.5)), {"outlives"})
 
     def test_a_lease_that_runs_too_fast(self) -> None:
         self.assertEqual(failed_checks(lambda time: time * 1.01), {"early"})
@@ -65,16 +75,17 @@ class UnrenewedLeases(unittest.TestCase):
 
 
 class RenewedLeases(unittest.TestCase):
-    def test_early_late_and_never(self) -> None:
+    def test_a_lease_must_expire_neither_early_nor_late(self) -> None:
         lease = RenewedLease("k", ttl=3, safe_until=13, last_call=10.1)
-        for deletions, faults, is_wrong in (
+        for deletions, faults, is_violation in (
                 ({"k": 13.2}, [], False), ({"k": 22.0}, [Span(11, 17)], False),
                 ({"k": 12.9}, [], True), ({"k": 22.0}, [], True), ({}, [], True)):
-            reasons = list(lease_checks.ends_in_time(lease, deletions, faults))
-            self.assertEqual(bool(reasons), is_wrong, (deletions, faults))
+            violations = list(lease_checks.ends_in_time(lease, deletions, faults))
+            self.assertEqual(bool(violations), is_violation, (deletions, faults))
 
     def test_faults_that_overlap_count_once(self) -> None:
         lease = RenewedLease("k", ttl=3, safe_until=13, last_call=10)
+        # Of the 20 s since the last request, 3 s are the TTL, and 8 s are faults and recovery.
         self.assertEqual(lease_checks.lateness(lease, 30, [Span(12, 15), Span(11, 17)]), 9)
 
 
@@ -82,17 +93,18 @@ def put(revision: int, key: str, value: object) -> Event:
     return Event(revision, f"w/{key}", "put", str(value))
 
 
+# A valid history: two accounts, a transfer named "a" at revision 3, and two fenced writes.
 HISTORY = [put(1, "bank/0", 250), put(1, "bank/1", 250), put(2, "fence", 7),
            put(3, "bank/0", 245), put(3, "bank/1", 255), put(3, "last", "a"), put(4, "fence", 9)]
 
 
 class OtherChecks(unittest.TestCase):
-    def test_the_history(self) -> None:
-        for check, wrong in ((checks.order, put(2, "x", 0)), (checks.order, HISTORY[-1]),
-                             (checks.totals, put(5, "bank/0", 0)),
-                             (checks.fencing, put(5, "fence", 7))):
+    def test_an_invalid_event_in_the_history(self) -> None:
+        for check, invalid in ((checks.order, put(2, "x", 0)), (checks.order, HISTORY[-1]),
+                               (checks.totals, put(5, "bank/0", 0)),
+                               (checks.fencing, put(5, "fence", 7))):
             self.assertFalse(list(check(HISTORY)))
-            self.assertTrue(list(check([*HISTORY, wrong])), wrong)
+            self.assertTrue(list(check([*HISTORY, invalid])), invalid)
 
     def test_a_watcher_that_misses_an_event(self) -> None:
         self.assertFalse(list(checks.same_events("a", HISTORY, HISTORY)))
@@ -100,13 +112,13 @@ class OtherChecks(unittest.TestCase):
         self.assertTrue(list(checks.same_events("a", HISTORY[:-1], HISTORY)))
 
     def test_transfers(self) -> None:
-        right = [Transfer("a", "yes", 3, 500), Transfer("b", "no", 3, 500),
+        valid = [Transfer("a", "yes", 3, 500), Transfer("b", "no", 3, 500),
                  Transfer("a", "unknown", 0, 500)]
-        self.assertFalse(list(checks.transfers(right, HISTORY)))
+        self.assertFalse(list(checks.transfers(valid, HISTORY)))
         self.assertTrue(list(checks.transfers([], [*HISTORY, put(5, "last", "a")])))
-        for wrong in (Transfer("a", "no", 3, 500), Transfer("b", "yes", 3, 500),
-                      Transfer("a", "yes", 4, 500), Transfer("a", "yes", 3, 495)):
-            self.assertTrue(list(checks.transfers([wrong], HISTORY)), wrong)
+        for invalid in (Transfer("a", "no", 3, 500), Transfer("b", "yes", 3, 500),
+                        Transfer("a", "yes", 4, 500), Transfer("a", "yes", 3, 495)):
+            self.assertTrue(list(checks.transfers([invalid], HISTORY)), invalid)
 
     def test_holders_that_overlap(self) -> None:
         first, second = LedgerLine(1, "c1"), LedgerLine(2, "c2")
@@ -114,5 +126,5 @@ class OtherChecks(unittest.TestCase):
         self.assertTrue(list(checks.exclusion([first, second, first])))
         self.assertTrue(list(checks.exclusion([first, LedgerLine(1, "c2")])))
 
-    def test_a_client_that_stops_after_a_change_of_the_members(self) -> None:
+    def test_a_client_that_makes_no_progress(self) -> None:
         self.assertEqual(checks.stalled({"a": 3, "b": 5}, {"a": 4, "b": 5}), ["b"])

@@ -1,4 +1,4 @@
-"""A sidecar, and a client of its HTTP API."""
+"""Starts a sidecar (`paxos sidecar`, a local proxy for the cluster), and calls its HTTP API."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from processes import Daemon
 from records import Json
 
 
-class Refused(Exception):
-    """The sidecar answered with an error."""
+class RequestFailed(Exception):
+    """A request has failed with an error response."""
 
     def __init__(self, code: str) -> None:
         super().__init__(code)
         self.code = code
 
 
-# How a call may fail during a fault.
-CALL_ERRORS = (Refused, OSError, http.client.HTTPException)
+# The exceptions that a request may raise during a fault.
+CALL_ERRORS = (RequestFailed, OSError, http.client.HTTPException)
 
 
 class Sidecar:
@@ -40,6 +40,7 @@ class Sidecar:
     def request(self, method: str, path: str, body: str | None = None,
                 request_id: str | None = None,
                 timeout: float | None = 8) -> http.client.HTTPResponse:
+        """Sends a request over a new connection to the API's Unix socket."""
         headers = {"Connection": "close"}
         if request_id:
             headers["Idempotency-Key"] = request_id
@@ -56,14 +57,15 @@ class Sidecar:
 
     def call(self, method: str, path: str, body: str | None = None,
              request_id: str | None = None) -> Any:
+        """Sends a request, and returns the decoded JSON. An error raises `RequestFailed`."""
         with self.request(method, path, body, request_id) as response:
             text = response.read()
         if not text:
-            raise ConnectionError("the sidecar ended before the body of its answer")
-        answer = json.loads(text)
-        if "error" in answer:
-            raise Refused(answer["error"]["code"])
-        return answer
+            raise ConnectionError("the sidecar closed the connection before the response body")
+        response = json.loads(text)
+        if "error" in response:
+            raise RequestFailed(response["error"]["code"])
+        return response
 
     def txn(self, compares: list[Json], then: list[Json], request_id: str | None) -> Any:
         return self.call("POST", "/v1/txn", json.dumps({"if": compares, "then": then}), request_id)

@@ -1,29 +1,26 @@
-"""Delays each IP packet between hosts, those of TCP's handshake too. The hub has no delay.
+"""Delays every IP packet between hosts, so that scripts/sites can simulate distant sites.
 
-Not every kernel has netem. So the hosts route to each other through tun devices, and one process
-passes the packets on when their time has come.
+The hosts are network namespaces, and a router process delays their packets; see router.py in
+scripts/nemesis.d. Traffic between a host and the script itself is not delayed.
 """
 
 from __future__ import annotations
 
 import contextlib
-import heapq
 import itertools
 import multiprocessing
 import os
-import select
-import socket
 from typing import Callable, Sequence
 
-from network import DESTINATION, PACKET_BYTES_MAX, add_tunnel, address, route_through_tunnel
 from processes import now
+from router import Link, add_tunnel, forward_packets, route_through_tunnel
 
-# The seconds of a round trip between two hosts. It is asked for each packet.
+# Returns the round-trip time between two hosts, in seconds. It is called for each packet.
 RoundTrip = Callable[[str, str], float]
 
 
 def begin(hosts: Sequence[str], round_trip: RoundTrip) -> None:
-    """Connections that exist go on, with the delay."""
+    """Starts to delay the packets between these hosts, including those of open connections."""
     devices = {host: add_tunnel(host) for host in hosts}
     forking = multiprocessing.get_context("fork")
     forking.Process(target=forward, args=(devices, round_trip), daemon=True).start()
@@ -32,22 +29,13 @@ def begin(hosts: Sequence[str], round_trip: RoundTrip) -> None:
 
 
 def forward(devices: dict[str, int], round_trip: RoundTrip) -> None:
+    def arrival_time(link: Link, _size: int) -> float:
+        # A packet never overtakes an earlier one, even if the delay varies.
+        last_arrival[link] = max(last_arrival.get(link, 0), now() + round_trip(*link) / 2)
+        return last_arrival[link]
+
+    last_arrival: dict[Link, float] = {}
+    # A high priority keeps the delays accurate on a busy machine.
     with contextlib.suppress(PermissionError):
         os.nice(-15)
-    senders = {device: host for host, device in devices.items()}
-    receivers = {socket.inet_aton(address(host)): host for host in devices}
-    under_way: list[tuple[float, int, str, bytes]] = []
-    last: dict[tuple[str, str], float] = {}
-    numbers = itertools.count()
-    while True:
-        wait = max(under_way[0][0] - now(), 0) if under_way else None
-        for device in select.select(list(senders), [], [], wait)[0]:
-            packet = os.read(device, PACKET_BYTES_MAX)
-            if packet[0] >> 4 == 4 and (receiver := receivers.get(packet[DESTINATION])):
-                line = senders[device], receiver
-                # With jitter too, no packet overtakes another.
-                last[line] = max(last.get(line, 0), now() + round_trip(*line) / 2)
-                heapq.heappush(under_way, (last[line], next(numbers), receiver, packet))
-        while under_way and under_way[0][0] <= now():
-            _, _, receiver, packet = heapq.heappop(under_way)
-            os.write(devices[receiver], packet)
+    forward_packets(devices, arrival_time)

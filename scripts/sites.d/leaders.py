@@ -1,4 +1,8 @@
-"""Whether the leader moves when that pays, and stays when it does not."""
+"""The stages `move` and `stay` of scripts/sites, which test automatic leader placement.
+
+Leadership must move away from a distant site if that makes writes faster, and must otherwise stay
+where it is. Each function uses a cluster of three nodes, with simulated delays between them.
+"""
 
 from __future__ import annotations
 
@@ -9,29 +13,36 @@ import subprocess
 import threading
 import time
 from functools import partial
-from typing import Sequence
+from typing import NamedTuple, Sequence
 
 import delay
+from cluster import socket_of
 from fixtures.cluster import Failure
-from processes import crashes, in_thread, now
-from systems import Paxos, socket_of
+from processes import crashes, now, start_thread
+from systems import Paxos
 
 MOVE_SECONDS_MAX = 120
 AFTER_MOVE_SECONDS = 10
-WRITE_EVERY, LOOK_EVERY = 0.2, 1
+WRITE_EVERY, POLL_EVERY = 0.2, 1
 
-# The least and the most seconds of a round trip; none for no delay.
-LINES = {"jitter": (0.02, 0.1), "equal sites": (0.1, 0.1), "one site": None}
+# For each network of `stay`, the range of round-trip times in seconds, or None for no delay.
+ROUND_TRIP_RANGES = {"jitter": (0.02, 0.1), "equal sites": (0.1, 0.1), "one site": None}
+
+
+class Put(NamedTuple):
+    node: str
+    started: float
+    seconds: float
 
 
 class Writers:
-    """One beside each of these nodes. A batch repeats nothing, so it hides no failure."""
+    """Writes at each of the nodes with `paxos batch`, which does not hide failures by retrying."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
-        self._answers: list[tuple[str, float, float]] = []  # node, start, seconds
+        self._puts: list[Put] = []
         self._failures: list[str] = []
         self._nodes, self._stop = nodes, threading.Event()
-        self._threads = [in_thread(partial(self._write, node)) for node in nodes]
+        self._threads = [start_thread(partial(self._write, node)) for node in nodes]
 
     def _write(self, node: str) -> None:
         with subprocess.Popen(["bin/paxos", "--socket", socket_of(node), "batch"], text=True,
@@ -41,53 +52,57 @@ class Writers:
             while not self._stop.wait(max(started + WRITE_EVERY - now(), 0)):
                 started = now()
                 print(f"put {node} v", file=batch.stdin, flush=True)
-                answer = json.loads(batch.stdout.readline())
-                self._answers.append((node, started, now() - started))
-                if not answer["ok"]:
-                    self._failures.append(f"{node}: {answer['error']['message']}")
+                response = json.loads(batch.stdout.readline())
+                self._puts.append(Put(node, started, now() - started))
+                if not response["ok"]:
+                    self._failures.append(f"{node}: {response['error']['message']}")
 
     def latency(self, since: float) -> str:
-        def at(node: str) -> str:
-            times = [it[2] for it in self._answers if it[0] == node and it[1] >= since]
-            return f"{statistics.median(times) * 1000:.0f} ms" if times else "no answer"
+        """Describes each node's median latency, over the puts that started at or after `since`."""
+        def median_at(node: str) -> str:
+            times = [put.seconds for put in self._puts if put.node == node and put.started >= since]
+            return f"{statistics.median(times) * 1000:.0f} ms" if times else "no response"
 
-        return ", ".join(f"{at(node)} at {node}" for node in self._nodes)
+        return ", ".join(f"{median_at(node)} at {node}" for node in self._nodes)
 
     def finish(self, name: str) -> list[str]:
-        """Stops and reports. Returns the failed requests."""
+        """Stops the writers, prints a summary, and returns the errors of the failed puts."""
         self._stop.set()
         for thread in self._threads:
             thread.join(30)
-        if crashes or not self._answers or any(it.is_alive() for it in self._threads):
-            raise Failure(f"a writer hangs or has ended: {crashes}")
-        print(f"{name}: {len(self._failures)} of {len(self._answers)} puts failed; the slowest "
-              f"took {max(it[2] for it in self._answers) * 1000:.0f} ms", flush=True)
+        if crashes or not self._puts or any(thread.is_alive() for thread in self._threads):
+            raise Failure(f"a writer hangs or has crashed: {crashes}")
+        print(f"{name}: {len(self._failures)} of {len(self._puts)} puts failed; the slowest "
+              f"took {max(put.seconds for put in self._puts) * 1000:.0f} ms", flush=True)
         return self._failures
 
 
-def successor(ours: Paxos, leader: str, deadline: float) -> str | None:
+def wait_for_new_leader(cluster: Paxos, leader: str, deadline: float) -> str | None:
+    """Waits for a node other than `leader` to lead. Returns None if the deadline comes first."""
     while now() < deadline:
-        if (found := ours.status().get("leader")) not in (None, leader):
+        if (found := cluster.status().get("leader")) not in (None, leader):
             return str(found)
-        time.sleep(LOOK_EVERY)
+        time.sleep(POLL_EVERY)
     return None
 
 
 def move() -> None:
-    ours = Paxos(3)
-    # The lines follow the election, for a leader that came by a transfer would stay.
-    far = ours.status()["leader"]
-    one, other = near = [node for node in ours.members if node != far]
-    lines = {(one, other): 0.02, (one, far): 0.15, (other, far): 0.16}
-    delay.begin(ours.members, lambda a, b: lines.get((a, b)) or lines[b, a])
-    print(f"move: {far} leads;",
-          ", ".join(f"{a} to {b} {it * 1000:.0f} ms" for (a, b), it in lines.items()), flush=True)
+    """Makes the leader's site distant. A nearer node must take over, and no write may fail."""
+    cluster = Paxos(3)
+    # Choose the delays after the election. Transferring leadership to a distant node would not
+    # work, because automatic placement respects a manual transfer.
+    far = cluster.status()["leader"]
+    one, other = near = [node for node in cluster.members if node != far]
+    round_trips = {(one, other): 0.02, (one, far): 0.15, (other, far): 0.16}
+    delay.begin(cluster.members, lambda a, b: round_trips.get((a, b)) or round_trips[b, a])
+    links = (f"{a} to {b} {seconds * 1000:.0f} ms" for (a, b), seconds in round_trips.items())
+    print(f"move: {far} leads;", ", ".join(links), flush=True)
     started, writers = now(), Writers(near)
-    leader = successor(ours, far, started + MOVE_SECONDS_MAX)
+    leader = wait_for_new_leader(cluster, far, started + MOVE_SECONDS_MAX)
     moved = now()
     print(f"move: a put took {writers.latency(started)}", flush=True)
     if leader:
-        if again := successor(ours, leader, moved + AFTER_MOVE_SECONDS):
+        if again := wait_for_new_leader(cluster, leader, moved + AFTER_MOVE_SECONDS):
             raise Failure(f"the leader moved to {leader}, and on to {again}")
         print(f"move: {leader} leads after {moved - started:.0f} s; "
               f"a put takes {writers.latency(moved)}")
@@ -98,15 +113,18 @@ def move() -> None:
 
 
 def stay(name: str, minutes: float) -> None:
-    ours = Paxos(3)
-    leader = ours.status()["leader"]
-    if line := LINES[name]:
-        least, most = line
-        delay.begin(ours.members, lambda _from, _to: random.uniform(least, most))
-    # Within one site, even a leader without any clients must stay.
-    nodes = ours.members if line else [node for node in ours.members if node != leader][:1]
+    """Checks that the leader does not change on a network where no node is better placed."""
+    cluster = Paxos(3)
+    leader = cluster.status()["leader"]
+    if round_trip_range := ROUND_TRIP_RANGES[name]:
+        least, most = round_trip_range
+        delay.begin(cluster.members, lambda _from, _to: random.uniform(least, most))
+        nodes = cluster.members
+    else:
+        # Within one site, the leader must stay even if only one follower has a client.
+        nodes = [node for node in cluster.members if node != leader][:1]
     started, writers = now(), Writers(nodes)
-    other = successor(ours, leader, started + 60 * minutes)
+    other = wait_for_new_leader(cluster, leader, started + 60 * minutes)
     writers.finish(name)
     if other:
         raise Failure(f"{other} took over from {leader} after {now() - started:.0f} s")

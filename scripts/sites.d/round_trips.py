@@ -1,4 +1,8 @@
-"""The table: the median time of each kind of work, in round trips."""
+"""The stage `table` of scripts/sites: measures our latency and etcd's between distant sites.
+
+All hosts are 100 ms apart. The stage prints a Markdown table with the median time of each
+operation, in round trips. A cell such as "1.0; 2.1" gives the time at the leader and at a follower.
+"""
 
 from __future__ import annotations
 
@@ -13,49 +17,56 @@ import delay
 import network
 import paxos
 from fixtures.cluster import Failure
-from health_systems import enter
+from network import enter_host
 from processes import now
 from systems import Etcd, Paxos, execute
 
 SIZES = {"three": 3, "five": 5}
-ROUND_TRIP = 0.1
-CLIENT = "c1"
-SAMPLES, SAMPLES_FROM_AFAR, SAMPLES_TOGETHER = 7, 3, 25
-# For the nodes to measure their lines.
+ROUND_TRIP_SECONDS = 0.1
+# A host without a node, which is as far from the nodes as they are from each other.
+REMOTE_CLIENT = "c1"
+SAMPLES, REMOTE_SAMPLES, CONCURRENT_SAMPLES = 7, 3, 25
+# The nodes need this long to measure the latency of their links.
 SETTLING_SECONDS = 8
 
+# Performs an operation at the given node.
 Work = Callable[[str], object]
 
 
 def median(host: str, work: Callable[[], object], samples: int) -> float:
+    """Performs `work` repeatedly on a host, and returns its median time in round trips."""
     def timed() -> float:
-        # Out of step with heartbeats and with other writers.
-        time.sleep(random.uniform(0, ROUND_TRIP / 2))
+        # A random pause avoids synchronising with heartbeats and with other writers.
+        time.sleep(random.uniform(0, ROUND_TRIP_SECONDS / 2))
         started = now()
         work()
-        return (now() - started) / ROUND_TRIP
+        return (now() - started) / ROUND_TRIP_SECONDS
 
-    with ThreadPoolExecutor(1, initializer=enter, initargs=(host,)) as thread:
+    with ThreadPoolExecutor(1, initializer=enter_host, initargs=(host,)) as thread:
         return statistics.median(thread.submit(timed).result() for _ in range(samples))
 
 
-def beside(nodes: Sequence[str], work: Work) -> str:
+def at_nodes(nodes: Sequence[str], work: Work) -> str:
+    """Times `work` on the leader's host and then on a follower's. The leader is `nodes[0]`."""
     return "; ".join(f"{median(node, partial(work, node), SAMPLES):.1f}" for node in nodes[:2])
 
 
-def together(nodes: Sequence[str], work: Work) -> str:
-    """At the leader, and at the slowest follower."""
+def concurrently(nodes: Sequence[str], work: Work) -> str:
+    """Times `work` at all nodes at once. Returns the leader's and the slowest follower's time."""
+    def median_at(node: str) -> float:
+        return median(node, partial(work, node), CONCURRENT_SAMPLES)
+
     with ThreadPoolExecutor(len(nodes)) as pool:
-        first, *others = pool.map(lambda it: median(it, partial(work, it), SAMPLES_TOGETHER), nodes)
-    return f"{first:.1f}; {max(others):.1f}"
+        leader, *followers = pool.map(median_at, nodes)
+    return f"{leader:.1f}; {max(followers):.1f}"
 
 
-def from_afar(work: Callable[[], object]) -> float:
-    return median(CLIENT, work, SAMPLES_FROM_AFAR)
+def from_remote(work: Callable[[], object]) -> float:
+    return median(REMOTE_CLIENT, work, REMOTE_SAMPLES)
 
 
-def row(work: str, ours: str, theirs: str = "") -> None:
-    print(f"| {work} | {ours} | {theirs} |", flush=True)
+def row(operation: str, paxos_cell: str, etcd_cell: str = "") -> None:
+    print(f"| {operation} | {paxos_cell} | {etcd_cell} |", flush=True)
 
 
 def python_get() -> None:
@@ -63,51 +74,57 @@ def python_get() -> None:
         client.get("n1")
 
 
-def first_answers(etcd: Etcd, their_nodes: Sequence[str]) -> None:
-    def theirs(*flags: str) -> str:
-        gets = [partial(etcd.command, node, "get", "n1", *flags) for node in their_nodes[:2]]
-        return "; ".join(f"{from_afar(get):.1f}" for get in gets)
+def measure_new_clients(etcd: Etcd, etcd_nodes: Sequence[str]) -> None:
+    """Times the first get of a new remote client, which includes connecting and logging in."""
+    def time_etcd(*flags: str) -> str:
+        gets = [partial(etcd.command, node, "get", "n1", *flags) for node in etcd_nodes[:2]]
+        return "; ".join(f"{from_remote(get):.1f}" for get in gets)
 
     def ssh(name: str) -> None:
         execute("ssh", "-F", "ssh_config", name, "paxos get n1")
 
     get = partial(execute, "bin/paxos", "-F", "ssh_config", "get", "n1")
-    local = from_afar(partial(get, "--consistency", "local"))
-    row("first local get from afar, by `paxos -F`", f"{local:.1f}", theirs("--consistency=s"))
+    local = from_remote(partial(get, "--consistency", "local"))
+    row("first local get from afar, by `paxos -F`", f"{local:.1f}", time_etcd("--consistency=s"))
     clients: dict[str, Callable[[], object]] = {
         "`paxos -F`": get, "Python": python_get, "`ssh any`": partial(ssh, "any")}
     for name, work in clients.items():
-        row(f"first get from afar, by {name}", f"{from_afar(work):.1f}",
-            theirs() if work is get else "")
-    row("first get from afar, by `ssh NODE`", f"{from_afar(partial(ssh, 'n1')):.1f}")
-    network.drop("n1", [CLIENT])
+        row(f"first get from afar, by {name}", f"{from_remote(work):.1f}",
+            time_etcd() if work is get else "")
+    row("first get from afar, by `ssh NODE`", f"{from_remote(partial(ssh, 'n1')):.1f}")
+    network.drop("n1", [REMOTE_CLIENT])
     for name, work in clients.items():
-        row(f"first get by {name}, past a node that drops packets", f"{from_afar(work):.1f}")
+        row(f"first get by {name}, past a node that drops packets", f"{from_remote(work):.1f}")
 
 
 def measure(size: int) -> None:
     ours = Paxos(size)
     nodes, etcd = ours.members, Etcd(ours.members)
-    # By way of another node, so that it is a transfer, after which the leader stays.
+    # Automatic placement respects a manual transfer, so this keeps nodes[0] as the leader. The
+    # detour ensures that a transfer happens even if that node already leads.
     for node in nodes[1], nodes[0]:
         ours.command(node, "leader", "transfer", node, "--timeout", "30s")
-    network.add_host(CLIENT)
-    delay.begin([*nodes, CLIENT], lambda _from, _to: ROUND_TRIP)
+    network.add_host(REMOTE_CLIENT)
+    delay.begin([*nodes, REMOTE_CLIENT], lambda _from, _to: ROUND_TRIP_SECONDS)
     time.sleep(SETTLING_SECONDS)
-    their_leader = etcd.leader()
-    their_nodes = sorted(nodes, key=lambda node: node != their_leader)
-    print(f"\n{size} nodes, {ROUND_TRIP * 1000:.0f} ms apart: round trips at the leader; "
+    etcd_leader = etcd.leader()
+    etcd_nodes = sorted(nodes, key=lambda node: node != etcd_leader)  # the leader first
+    print(f"\n{size} nodes, {ROUND_TRIP_SECONDS * 1000:.0f} ms apart: round trips at the leader; "
           "at a follower\n\n| work | paxos | etcd |\n|---|---|---|")
-    row("put", beside(nodes, ours.put), beside(their_nodes, etcd.put))
-    row("put, with writers at all nodes", together(nodes, ours.put),
-        together(their_nodes, etcd.put))
-    row("linearizable get", beside(nodes, ours.get), beside(their_nodes, etcd.get))
-    row("`lock -- true` beside the node", beside(nodes, ours.lock), beside(their_nodes, etcd.lock))
+    row("put", at_nodes(nodes, ours.put), at_nodes(etcd_nodes, etcd.put))
+    row("put, with writers at all nodes", concurrently(nodes, ours.put),
+        concurrently(etcd_nodes, etcd.put))
+    row("linearizable get", at_nodes(nodes, ours.get), at_nodes(etcd_nodes, etcd.get))
+    row("`lock -- true` beside the node", at_nodes(nodes, ours.lock),
+        at_nodes(etcd_nodes, etcd.lock))
     held: list[Any] = []
-    row("`lock()` in Python, with its lease",
-        beside(nodes, lambda node: held.append(ours.clients[node].lock(f"l{len(held)}", 600))))
-    row("its `release()`", beside(nodes, lambda _node: held.pop(0).release()))
+
+    def acquire(node: str) -> None:
+        held.append(ours.clients[node].lock(f"l{len(held)}", ttl=600))
+
+    row("`lock()` in Python, with its lease", at_nodes(nodes, acquire))
+    row("its `release()`", at_nodes(nodes, lambda _node: held.pop(0).release()))
     if size == SIZES["three"]:
-        first_answers(etcd, their_nodes)
-    if (ours.status().get("leader"), etcd.leader()) != (nodes[0], their_leader):
+        measure_new_clients(etcd, etcd_nodes)
+    if (ours.status().get("leader"), etcd.leader()) != (nodes[0], etcd_leader):
         raise Failure("a leader has changed, so the columns are wrong")

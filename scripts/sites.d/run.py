@@ -1,4 +1,7 @@
-"""One run, inside its namespaces. The current directory is its folder."""
+"""Performs one run of scripts/sites, inside the namespaces and the folder made by stages.py.
+
+run.json names the run: a cluster size for the stage `table`, "move", or a network for `stay`.
+"""
 
 from __future__ import annotations
 

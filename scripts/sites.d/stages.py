@@ -1,13 +1,15 @@
-"""Measures clusters whose nodes are network namespaces, with real delay between them.
+"""Tests clusters whose nodes are at distant sites, simulated with network namespaces and delays.
 
 stages:
-  table  round trips of each kind of work beside etcd, with three nodes and with five
-  move   the leader was elected at the worst of three sites: it must move within two minutes,
-         and no request may fail
-  stay   three clusters side by side (jitter, equal sites, one site): no leader may move
+    table  Measures the latency of each operation in round trips, and compares it with etcd's,
+           with three nodes and with five.
+    move   The leader is at the worst-placed of three sites. Leadership must move within two
+           minutes, and no request may fail.
+    stay   Three clusters run at once: with jitter, with equally distant sites, and at one site.
+           No leader may change.
 
-It needs root. The table needs etcd and etcdctl in PATH; see scripts/fetch-etcd.
-Exit status: 0, 1 if a stage fails, 69 if it cannot run here.
+The script needs root. The stage `table` needs etcd and etcdctl in PATH; see scripts/fetch-etcd. The
+exit status is 0 on success, 1 if a stage fails, and 69 if the script cannot run here.
 """
 
 from __future__ import annotations
@@ -16,17 +18,17 @@ import argparse
 import json
 import multiprocessing
 import os
-import signal
 import sys
 import tempfile
 from pathlib import Path
 
-import launch
+import launch  # This module and `options` are in scripts/nemesis.d.
 from fixtures.namespaces import copy_code, missing
 from fixtures.programs import add_programs_option, find_programs
-from options import CANNOT_RUN, RIGHT, WRONG
+from options import CANNOT_RUN, FAILED, PASSED
 
-# The runs of each stage, one cluster in each. Those of an inner list go side by side.
+# The names of each stage's runs. Each run has its own cluster. The runs of an inner list execute
+# concurrently.
 STAGES = {"table": [["three"], ["five"]], "move": [["move"]],
           "stay": [["jitter", "equal sites", "one site"]]}
 
@@ -37,54 +39,54 @@ def parse() -> argparse.Namespace:
     parser.add_argument("stage", nargs="?", choices=STAGES, default="table")
     add_programs_option(parser)
     parser.add_argument("--minutes", type=float, default=30, metavar="N",
-                        help="the length of stay (default: 30)")
+                        help="the duration of the stage `stay` (default: 30)")
     parser.add_argument("--keep", action="store_true", help="keep the logs")
-    given = parser.parse_args()
-    given.programs = find_programs(given.programs)
-    if not given.minutes > 0:
+    args = parser.parse_args()
+    args.programs = find_programs(args.programs)
+    if not args.minutes > 0:
         parser.error("--minutes must be above 0")
-    return given
+    return args
 
 
-def blocker(given: argparse.Namespace) -> str | None:
+def why_cannot_run(args: argparse.Namespace) -> str | None:
+    """Returns the reason why this machine cannot run the stage, if there is one."""
     if os.geteuid() != 0:
         return "namespaces need root"
     if not os.path.exists("/dev/net/tun"):
         return "the delay needs /dev/net/tun"
-    etcd = ["etcd", "etcdctl"] if given.stage == "table" else []
+    etcd = ["etcd", "etcdctl"] if args.stage == "table" else []
     packages = {**launch.PACKAGES, **dict.fromkeys(etcd, "etcd, or see scripts/fetch-etcd")}
-    return missing(packages, given.programs)
+    return missing(packages, args.programs)
 
 
-def run_one(name: str, given: argparse.Namespace) -> None:
-    """In namespaces of its own, as a run of scripts/nemesis, whose run.py ours replaces."""
+def run_one(name: str, args: argparse.Namespace) -> None:
+    """Starts a run with the launcher of scripts/nemesis, but with this folder's run.py."""
     folder = Path(tempfile.mkdtemp(prefix="sites.", dir="/tmp"))
     try:
-        copy_code(folder, given.programs, launch.PARTS, Path(__file__).parent)
-        (folder / "run.json").write_text(json.dumps([name, given.minutes]))
+        copy_code(folder, args.programs, launch.MODULES, Path(__file__).parent)
+        (folder / "run.json").write_text(json.dumps([name, args.minutes]))
         sys.exit(launch.run_isolated(folder))
     finally:
-        if given.keep:
+        if args.keep:
             print(f"{name}: the logs are in {folder}", flush=True)
         else:
             launch.remove(folder)
 
 
 def main() -> int:
-    given = parse()
+    args = parse()
     os.environ["PATH"] += ":/usr/sbin:/sbin"
-    if reason := blocker(given):
+    if reason := why_cannot_run(args):
         print(f"sites: cannot run here: {reason}", file=sys.stderr)
         return CANNOT_RUN
-    for ending in launch.ENDINGS:
-        signal.signal(ending, launch.end)
+    launch.handle_stop_signals()
     forking = multiprocessing.get_context("fork")
-    for names in STAGES[given.stage]:
-        runs = [forking.Process(target=run_one, args=(name, given), daemon=True) for name in names]
+    for names in STAGES[args.stage]:
+        runs = [forking.Process(target=run_one, args=(name, args), daemon=True) for name in names]
         for run in runs:
             run.start()
         for run in runs:
             run.join()
-        if any(run.exitcode != RIGHT for run in runs):
-            return WRONG
-    return RIGHT
+        if any(run.exitcode != PASSED for run in runs):
+            return FAILED
+    return PASSED

@@ -1,7 +1,8 @@
-"""Writes the inventories and the users' files of one sequence, and runs paxos-ctl.
+"""Sets up the cluster for one sequence of scripts/operations, and runs paxos-ctl on it.
 
-All paths are relative to the sequence's folder. Ports are fixed, because each sequence has its own
-network namespace.
+This module writes the inventories and the simulated users' SSH files, starts an sshd for the nodes'
+hosts, and simulates outages. All paths are relative to the sequence's folder. Ports are fixed,
+because each sequence has its own network namespace.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import subprocess
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable, Iterable
+from typing import Any, Callable, Iterable, NamedTuple
 
 from connections import PASSWORD
 from defects import command_line
@@ -36,8 +37,8 @@ SETTINGS = {"election_timeout": {"min": "1s"}, "log_segment": "8MiB",
             "ssh": {"refusal_delay": "0s"}}
 
 
-def run(*words: str) -> str:
-    return subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True,
+def run(*args: str) -> str:
+    return subprocess.run(args, check=True, stdout=subprocess.PIPE, text=True,
                           timeout=COMMAND_SECONDS_MAX).stdout
 
 
@@ -65,32 +66,38 @@ def public_key(name: str) -> str:
     return Path(f"{key_file(name)}.pub").read_text().strip()
 
 
-def print_of(public_line: str) -> str:
-    """Returns a key's fingerprint, as trust bundles write it."""
+def fingerprint_of(public_line: str) -> str:
+    """Returns the SHA-256 fingerprint of a public key in OpenSSH's format."""
     digest = hashlib.sha256(base64.b64decode(public_line.split()[1])).digest()
     return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
 
 
+class Ca(NamedTuple):
+    role: str  # "root", "host", "peer" or "operator"
+    stage: str  # "current", except for a second CA of the same role during a rotation
+    fingerprint: str
+
+
 @dataclass(frozen=True)
 class Bundle:
-    """The CAs of a trust bundle as (role, stage, fingerprint), and its revocations."""
+    """A trust bundle: the signed list of trusted CAs and of revocations that every node holds."""
 
-    cas: frozenset[tuple[str, str, str]]
+    cas: frozenset[Ca]
     revocations: frozenset[str]
 
     @staticmethod
     def read(path: Path) -> Bundle:
         text = path.read_text()
         cas = re.findall(r"^authority (\w+) (\w+) (.*)", text, re.M)
-        return Bundle(frozenset((role, stage, print_of(key)) for role, stage, key in cas),
+        return Bundle(frozenset(Ca(role, stage, fingerprint_of(key)) for role, stage, key in cas),
                       frozenset(re.findall(r"^revoked (.*)", text, re.M)))
 
     def keys(self) -> set[str]:
-        return {key for _, _, key in self.cas}
+        return {ca.fingerprint for ca in self.cas}
 
 
 def hide_system_directories() -> None:
-    """Makes the namespace a host for an installation as root, without changing the machine."""
+    """Mounts overlays, so that an installation as root does not change the real machine."""
     here = Path.cwd()
     for directory in SYSTEM_DIRECTORIES:
         layer = here / "system" / Path(directory).name
@@ -114,13 +121,15 @@ def start_sshd() -> None:
         f"IdentityFile {key_file('root')}\nIdentitiesOnly yes\nKexAlgorithms curve25519-sha256\n"
         f"Ciphers aes128-gcm@openssh.com\nConnectionAttempts 10\n"
         f"UserKnownHostsFile {here}/sshd_known_hosts\nGlobalKnownHostsFile none\n"
-        # Hosts with the same address would share one connection.
+        # Each host has its own address, or else paxos-ctl would use one connection for all.
         + "".join(f"Host {node}\nHostName 127.0.1.{node[1:]}\n" for node in REMOTE_NODES)
         + f"Match exec \"test -e {here}/unreachable/%n\"\nProxyCommand false\n")
     run("/usr/sbin/sshd", "-f", f"{here}/sshd_config", "-E", f"{here}/sshd.log")
 
 
 class Cluster:
+    """The nodes and sidecars of a sequence. `layout` is LOCAL, SYSTEM or REMOTE (sequence.py)."""
+
     def __init__(self, layout: str) -> None:
         self.layout = layout
         self.node_socket = self.directory(FIRST_NODE) / "paxos.sock"
@@ -139,19 +148,20 @@ class Cluster:
         return Path(f"state/paxos/{NAME}/{node}").absolute()
 
     def active_bundles(self, nodes: Iterable[str]) -> dict[str, Bundle]:
+        """Returns the trust bundle that each node uses, for the nodes that have one."""
         paths = {node: self.directory(node) / "bundle.kept" for node in nodes}
         return {node: Bundle.read(path) for node, path in paths.items() if path.exists()}
 
     def set_outage(self, unreachable: tuple[str, ...], down: tuple[str, ...]) -> None:
-        """A node that is down is suspended, which its peers cannot tell from a cut link."""
+        """Blocks logins to the `unreachable` hosts, and suspends the nodes that are `down`."""
         for path in Path("unreachable").iterdir():
             path.unlink()
         for node in unreachable:
             Path("unreachable", node).touch()
-        for nodes, number in (({*down} - {*self.down}, signal.SIGSTOP),
-                              ({*self.down} - {*down}, signal.SIGCONT)):
-            for node in nodes:
-                os.kill(read_pid(self.directory(node)), number)
+        for node in set(down) - set(self.down):
+            os.kill(read_pid(self.directory(node)), signal.SIGSTOP)
+        for node in set(self.down) - set(down):
+            os.kill(read_pid(self.directory(node)), signal.SIGCONT)
         self.down = down
 
     def try_to_make_leader(self, node: str) -> None:
@@ -167,6 +177,7 @@ class Cluster:
         return [member["name"] for member in json.loads(output)["members"]]
 
     def write_inventory(self, operator: str, inventory: Inventory) -> Path:
+        """Writes an operator's inventory file, in Ansible's format, and returns its path."""
         nodes: dict[str, dict[str, Any]] = {
             node: {"paxos_id": int(node[1:]), "paxos_port": node_port(node)}
             for node in inventory.section("member")}
@@ -176,6 +187,7 @@ class Cluster:
             for node, variables in nodes.items():
                 variables.update(login, paxos_data_dir=str(self.directory(node)))
         if self.layout == SYSTEM:
+            # The inventory writes "account 4001" as "4001", and "group 4100" as "%4100".
             nodes[FIRST_NODE].update(
                 login, ansible_host="127.0.0.1", ansible_user="root",
                 paxos_accounts={who.replace("account ", "").replace("group ", "%"): value
@@ -202,6 +214,7 @@ class Cluster:
         return path
 
     def employee_certificate(self, company: str) -> str:
+        """Returns a certificate with all principals, signed by a company's own CA."""
         path = Path(f"{key_file(company)}-cert.pub")
         if not path.exists():
             run("ssh-keygen", "-q", "-s", str(key_file(f"{company}-ca")), "-I", "employee",
@@ -209,6 +222,7 @@ class Cluster:
         return path.read_text()
 
     def ssh_config(self, login: str, node: str, key: str, certificate: str | None) -> str:
+        """Writes an ssh_config for logging in to one node with this key, and returns its path."""
         path = Path("users", login).absolute()
         lines = [f"Host {node}", "HostName 127.0.0.1", f"Port {node_port(node)}",
                  f"HostKeyAlias {node}.{NAME}.paxos", "StrictHostKeyChecking yes",
@@ -232,19 +246,19 @@ class Cluster:
 
 
 class Controller:
-    """A running paxos-ctl whose standard input is a terminal.
+    """A running paxos-ctl, whose standard input is a terminal so that it asks for confirmation.
 
     Its output goes into a pipe that holds a single write. The process therefore cannot run far
     ahead of the reader, and a signal arrives near the chosen step even on a busy machine.
     """
 
-    defect = ""
+    defect = ""  # the bug to simulate, if any; see defects.py
 
-    def __init__(self, words: list[str]) -> None:
+    def __init__(self, args: list[str]) -> None:
         self.pipe, writer = os.pipe2(os.O_DIRECT | os.O_CLOEXEC)
         fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PAGE_BYTES)
         self.keyboard, terminal = os.openpty()
-        self.process = subprocess.Popen(command_line(words, self.defect), stdin=terminal,
+        self.process = subprocess.Popen(command_line(args, self.defect), stdin=terminal,
                                         stdout=writer, stderr=writer)
         os.close(writer)
         os.close(terminal)

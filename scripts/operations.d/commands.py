@@ -1,4 +1,13 @@
-"""Describes each paxos-ctl command: its command line, and its effect on the model."""
+"""Defines, for scripts/operations, how to run each paxos-ctl command and what it must achieve.
+
+Each `Operation` builds a command line, lists the failures that are allowed, and updates the model
+of who may do what (model.py). The terms are those of docs/run/keys.md:
+
+- The *keys directory* holds the cluster's CAs. Each of the two operators may have a separate *copy*
+  of it, and the copies can diverge.
+- A *trust bundle* lists the trusted CAs and the revocations. Each copy and each node has one.
+- A *run* is one execution of a command. Its *journal* lets `paxos-ctl resume` finish it.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +19,22 @@ import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from cluster import Bundle, Cluster, key_file, print_of, sidecar_directory
+from cluster import Bundle, Cluster, fingerprint_of, key_file, sidecar_directory
 from model import (ABSENT, MAYBE, NO, NOTHING, YES, Bounds, Certificate, Model, Plan, narrows,
                    steps_begun)
 from sequence import CERTIFIED_PEOPLE, FIRST_NODE, REMOTE_NODES, SIDECARS, Command
 
 # How long a certificate certainly stays valid, with a margin for the duration of a check.
 VALID_SECONDS = {"2m": 90.0, "30d": float("inf")}
+# The exit codes of paxos-ctl.
 FAILED, PENDING, NOT_FOUND, NO_QUORUM, BUSY, BAD_SETTINGS = 1, 2, 3, 69, 75, 78
-# How long the log may take to carry a revocation to a running node.
+# How long a revocation may take to reach a running node through the replicated log.
 PUBLISH_SECONDS = 20
+# Outside a rotation, a bundle lists one CA for each role: root, host, peer and operator.
+CA_ROLES = 4
+# The sizes of the last two fields of an Ed25519 certificate: the CA's key, and the signature.
+CA_KEY_BYTES, SIGNATURE_FIELD_BYTES = 51, 4 + 83
+# A run is named after the time at which it started, so names sort by age.
 RUN_NAME = r"\d{8}T\d{6}\.\d+Z"
 RESUMED_RUN = re.compile(f"^resuming .*?({RUN_NAME})", re.M)
 UNFINISHED_RUN = re.compile(f"warning: run ({RUN_NAME}) .* is unfinished")
@@ -30,10 +45,9 @@ def decode(key_or_certificate: str) -> bytes:
 
 
 def signer(certificate: Certificate) -> str:
-    """Returns the fingerprint of the CA. Its Ed25519 key is the last field but the signature."""
-    key_bytes, signature_bytes = 51, 4 + 83
-    key = decode(certificate.text)[-key_bytes - signature_bytes:-signature_bytes]
-    return print_of(f"ssh-ed25519 {base64.b64encode(key).decode()}")
+    """Returns the fingerprint of the CA that signed a certificate."""
+    key = decode(certificate.text)[-CA_KEY_BYTES - SIGNATURE_FIELD_BYTES:-SIGNATURE_FIELD_BYTES]
+    return fingerprint_of(f"ssh-ed25519 {base64.b64encode(key).decode()}")
 
 
 def serial(certificate: Certificate) -> int:
@@ -44,8 +58,18 @@ def serial(certificate: Certificate) -> int:
     return int(struct.unpack_from(">Q", data, offset)[0])
 
 
+def revoked_keys(bundles: list[Bundle]) -> set[str]:
+    return {line.removeprefix("key ") for bundle in bundles for line in bundle.revocations}
+
+
+def sidecar_has_key(host: str) -> bool:
+    return (sidecar_directory(host) / "key").exists()
+
+
 @dataclass
 class KeysDirectory:
+    """One copy of the keys directory."""
+
     path: Path
     # The newest certificate of each person in this copy.
     people: dict[str, Certificate] = field(default_factory=dict)
@@ -64,7 +88,7 @@ class KeysDirectory:
     def own_keys(self) -> set[str]:
         """Returns the fingerprints of the CAs whose private keys this copy has."""
         paths = [*self.path.glob("*-authority*.pub"), *self.path.glob("root*.pub")]
-        private = {path.with_suffix(""): print_of(path.read_text()) for path in paths}
+        private = {path.with_suffix(""): fingerprint_of(path.read_text()) for path in paths}
         return {key for path, key in private.items() if path.exists()}
 
     def is_rotating(self) -> bool:
@@ -74,15 +98,18 @@ class KeysDirectory:
         return {path.parent.name for path in self.path.glob("nodes/*/host-cert.pub")}
 
     def record_journal(self, operation: Operation) -> None:
+        """Attributes any new journal in this copy to the operation."""
         for path in self.path.glob("runs/*.jsonl"):
             self.runs.setdefault(path.stem, operation)
 
 
 @dataclass
 class World:
+    """The real cluster, the model, and what else the checks must remember between commands."""
+
     cluster: Cluster
     model: Model = field(default_factory=Model)
-    violations: list[tuple[str, str]] = field(default_factory=list)
+    violations: list[tuple[str, str]] = field(default_factory=list)  # each kind and message
     # The names whose revocation was interrupted, and may still reach the nodes.
     pending_revocations: set[str] = field(default_factory=set)
     # The revocations that are signed in some copy, but may not have reached all nodes.
@@ -98,25 +125,29 @@ class World:
         return f"key{self.keys_made}"
 
     def bundles(self) -> list[Bundle]:
+        """Returns the trust bundles that the nodes are using."""
         return list(self.cluster.active_bundles(self.cluster.members()).values())
 
     def lacks_revocations(self, keys: KeysDirectory) -> bool:
-        return any(it.revocations - keys.bundle().revocations for it in self.bundles())
+        """Returns whether a node knows of a revocation that this copy does not."""
+        return any(bundle.revocations - keys.bundle().revocations for bundle in self.bundles())
 
     def needs_merge(self, keys: KeysDirectory) -> bool:
-        """Returns whether no single bundle has all revocations, or two have different CAs."""
-        bundles = [keys.bundle(), *self.bundles()]
-        everything = frozenset().union(*(it.revocations for it in bundles))
-        is_mixed = len({it.cas for it in bundles}) > 1 and len(set(self.bundles())) > 1
-        return is_mixed or all(it.revocations != everything for it in bundles) or (
-            keys.bundle().revocations == everything and len({it.cas for it in bundles}) > 1)
+        """Returns whether paxos-ctl may have to merge the bundles of this copy and the nodes."""
+        own, of_nodes = keys.bundle(), self.bundles()
+        bundles = [own, *of_nodes]
+        all_revocations = frozenset().union(*(bundle.revocations for bundle in bundles))
+        if all(bundle.revocations != all_revocations for bundle in bundles):
+            return True
+        cas_differ = len({bundle.cas for bundle in bundles}) > 1
+        nodes_differ = len(set(of_nodes)) > 1
+        return cas_differ and (nodes_differ or own.revocations == all_revocations)
 
     def lacks_private_keys(self, keys: KeysDirectory) -> bool:
         """Returns whether a node lists an unrevoked CA whose private key is in another copy."""
         bundles = self.bundles()
-        revoked = {line.removeprefix("key ") for it in [keys.bundle(), *bundles]
-                   for line in it.revocations}
-        return any(it.keys() - revoked - self.dropped_cas - keys.own_keys() for it in bundles)
+        unneeded = revoked_keys([keys.bundle(), *bundles]) | self.dropped_cas
+        return any(bundle.keys() - unneeded - keys.own_keys() for bundle in bundles)
 
     def refused_sidecars(self, keys: KeysDirectory) -> set[str]:
         """Returns the sidecars that this copy must remove before it may install them again.
@@ -124,9 +155,8 @@ class World:
         A copy cannot tell a sidecar that a colleague has removed from one that was revoked, and
         whose host has then deleted its key in order to get a new certificate.
         """
-        recorded = {path.stem for path in keys.path.glob("sidecars/*.yaml")}
-        return self.revoked_sidecars | {host for host in recorded
-                                        if not (sidecar_directory(host) / "key").exists()}
+        without_key = {host for host in keys.sidecars() if not sidecar_has_key(host)}
+        return self.revoked_sidecars | without_key
 
     def lacks_members(self, keys: KeysDirectory) -> bool:
         """Returns whether another copy has added or removed a member."""
@@ -135,39 +165,44 @@ class World:
         return not keys.members().issuperset(members) or not members.issuperset(recorded)
 
     def has_no_ca(self, keys: KeysDirectory) -> bool:
-        """Returns whether two copies have revoked each other's CA."""
+        """Returns whether some role has no CA left, because two copies revoked each other's."""
         bundles = [keys.bundle(), *self.bundles()]
-        revoked = {line.removeprefix("key ") for it in bundles for line in it.revocations}
-        cas = {ca for it in bundles for ca in it.cas}
-        return {role for role, _, _ in cas} != {role for role, _, key in cas if key not in revoked}
+        revoked = revoked_keys(bundles)
+        cas = {ca for bundle in bundles for ca in bundle.cas}
+        return {ca.role for ca in cas} != {ca.role for ca in cas if ca.fingerprint not in revoked}
 
     def update_trust(self) -> None:
-        """Bounds each certificate by the operator CAs that the nodes list now."""
-        listed = [{key for role, _, key in it.cas if role == "operator"} for it in self.bundles()]
+        """Records for each certificate whether all, some or none of the nodes trust its CA."""
+        cas_by_node = [{ca.fingerprint for ca in bundle.cas if ca.role == "operator"}
+                       for bundle in self.bundles()]
         for certificate in self.model.certificates:
-            trusting = [signer(certificate) in cas for cas in listed]
+            trusting = [signer(certificate) in cas for cas in cas_by_node]
             certificate.trusted = YES if all(trusting) else MAYBE if any(trusting) else NO
 
     def certificates_of(self, name: str) -> list[Certificate]:
-        return [it for it in self.model.certificates if it.name == name]
+        return [certificate for certificate in self.model.certificates if certificate.name == name]
 
     def collect_renewals(self, keys: KeysDirectory) -> None:
-        """Hands out re-signed certificates. Re-signing must not undo a revocation."""
+        """Adds re-signed certificates to the model. Each inherits the old one's revocations."""
         for name, old in keys.people.items():
             path = keys.path / f"people/{name}-cert.pub"
             if path.exists() and path.read_text() != old.text:
                 new = keys.people[name] = replace(old, text=path.read_text())
                 if self.lacks_revocations(keys) or self.undelivered:
-                    # This copy cannot know that the single old certificate was revoked.
+                    # This copy cannot know whether the old serial number was revoked.
                     new.serial_unrevoked |= MAYBE
                 self.model.certificates.append(new)
 
 
 class Operation:
-    """One execution of a command. By default, a command does not change any access."""
+    """One execution of a command. This base class describes a command that changes no access.
 
-    has_journal = True
-    has_begun = False
+    run.py calls `expected_failures` and `start` before the command, and the other methods as the
+    command proceeds. They update the model, and report any violation.
+    """
+
+    has_journal = True  # whether `resume` can finish the command
+    has_begun = False  # whether the command has started a step
 
     def __init__(self, world: World, keys: KeysDirectory, command: Command) -> None:
         self.world, self.model, self.keys, self.command = world, world.model, keys, command
@@ -177,31 +212,31 @@ class Operation:
         return self.command.verb.split()
 
     def expected_failures(self) -> set[int]:
-        """Returns the exit codes of the refusals that the manual allows. Runs before start()."""
+        """Returns the exit codes with which the manual allows the command to fail."""
         world, keys, command = self.world, self.keys, self.command
         if not (keys.path / "bundle").exists():
             return set()
         lacks_key = world.lacks_private_keys(keys) or (
             command.lacks_root_key and self.needs_root_key())
         is_refused = lacks_key or world.lacks_members(keys) or world.has_no_ca(keys)
-        is_incomplete = command.unreachable or world.revoked_nodes
-        return {*[BAD_SETTINGS, FAILED] * is_refused,
-                *[FAILED, NO_QUORUM, BAD_SETTINGS] * bool(is_incomplete)}
+        if command.unreachable or world.revoked_nodes:
+            return {BAD_SETTINGS, FAILED, NO_QUORUM}
+        return {BAD_SETTINGS, FAILED} if is_refused else set()
 
     def needs_root_key(self) -> bool:
         return self.world.needs_merge(self.keys)
 
     def failed(self, output: str) -> None:
-        """Requires what a command promises even if it fails."""
+        """Called after an allowed failure."""
 
     def confirmed_late(self, output: str) -> None:
-        """Is called when another command has run since this one printed its plan."""
+        """Called if another command has run while this one was waiting at its prompt."""
 
     def ran_partly(self, output: str) -> None:
-        """Allows every state that the command passes through."""
+        """Called once a step has begun. The model must then allow any intermediate state."""
 
     def succeeded(self, output: str) -> None:
-        """Requires the state that exit code 0 promises."""
+        """Called after exit code 0. The model must then require the command's full effect."""
 
     def report(self, kind: str, text: str) -> None:
         self.world.violations.append((kind, text))
@@ -210,17 +245,18 @@ class Operation:
 class Deploy(Operation):
     def expected_failures(self) -> set[int]:
         refused = self.world.refused_sidecars(self.keys)
-        lists_revoked = refused & set(self.command.inventory.section("sidecar"))
-        is_refused = bool(lists_revoked) or self.command.lacks_root_key
-        return super().expected_failures() | {*[BAD_SETTINGS] * is_refused}
+        refused_in_inventory = refused & set(self.command.inventory.section("sidecar"))
+        is_refused = bool(refused_in_inventory) or self.command.lacks_root_key
+        return super().expected_failures() | ({BAD_SETTINGS} if is_refused else set())
 
     def start(self) -> list[str]:
         inventory = self.command.inventory
         self.goal = self.model.goal(inventory, self.keys.sidecars())
-        self.seen = Model()
-        self.seen.entries = dict(self.model.entries)
+        # The entries as they were when the command made its plan.
+        self.at_start = Model()
+        self.at_start.entries = dict(self.model.entries)
         self.hosts = {*inventory.section("member"), *inventory.section("sidecar")}
-        self.served = set(self.model.serving)
+        self.serving_at_start = set(self.model.serving)
         self.outdated: list[tuple[str, str]] = []
         self.installed = {host: self.installed_certificate(host) for host in SIDECARS}
         removed = sorted(set(self.world.cluster.members()) - self.hosts)
@@ -234,8 +270,8 @@ class Deploy(Operation):
         self.outdated = self.model.outdated(Plan.parse(output))
         # What the colleague changed must stay, unless this plan shows a change of the same entry.
         self.goal = {entry: value for entry, value in self.goal.items()
-                     if self.model.possible(entry) == self.seen.possible(entry)}
-        self.hosts -= self.served - self.model.serving
+                     if self.model.possible(entry) == self.at_start.possible(entry)}
+        self.hosts -= self.serving_at_start - self.model.serving
 
     def ran_partly(self, output: str) -> None:
         plan = Plan.parse(output)
@@ -244,15 +280,17 @@ class Deploy(Operation):
 
     def succeeded(self, output: str) -> None:
         plan = Plan.parse(output)
-        for host, who in self.seen.omissions(plan, self.goal):
+        for host, who in self.at_start.omissions(plan, self.goal):
             self.report("plan", f"the plan does not set {who} on {host} to {self.goal[host, who]}")
         for host, who in self.outdated:
             self.report("late confirmation", f"{who} on {host} changed after the plan was shown")
         self.model.apply({**self.goal, **plan.after})
         self.model.serving |= self.hosts
-        self.world.revoked_sidecars -= {host for host in SIDECARS if host not in self.hosts
-                                        and not (sidecar_directory(host) / "key").exists()}
+        uninstalled = {host for host in SIDECARS
+                       if host not in self.hosts and not sidecar_has_key(host)}
+        self.world.revoked_sidecars -= uninstalled
         self.model.serving -= self.world.revoked_sidecars
+        # If a sidecar has left the inventory but is still running, the command must warn of that.
         for host in self.model.serving.intersection(SIDECARS) - self.hosts:
             is_running = self.model.granted(host, f"sidecar {host}").must
             if is_running and f"keys revoke person:sidecar@{host}" not in output:
@@ -263,7 +301,12 @@ class Deploy(Operation):
             self.copy_sidecar_credentials(host)
 
     def revoke_sidecar_certificates(self, plan: Plan, state: Bounds) -> None:
-        """Removing a sidecar revokes all its certificates. Narrowing revokes the installed one."""
+        """Applies the revocations of a deployment. `state` is NO if they are certain, or else
+        MAYBE.
+
+        Removing a sidecar revokes all its certificates. Reducing its permissions revokes the
+        installed certificate, and possibly older ones.
+        """
         for host in SIDECARS:
             entry = host, f"sidecar {host}"
             wanted = plan.after.get(entry, self.goal.get(entry))
@@ -273,17 +316,19 @@ class Deploy(Operation):
                     certificate.unrevoked &= state if is_promised else MAYBE
 
     def copy_sidecar_credentials(self, host: str) -> None:
-        """Keeps a sidecar's key and certificate, to see whether they work after a later change."""
+        """Copies a sidecar's key and certificate, to test later whether the copy still works."""
         text = self.installed_certificate(host)
-        permissions, *others = self.model.possible((host, f"sidecar {host}"))
-        is_new = all(it.text != text for it in self.model.certificates)
-        if text and is_new and not others and host in self.model.serving:
+        permissions, *alternatives = self.model.possible((host, f"sidecar {host}"))
+        is_new = all(known.text != text for known in self.model.certificates)
+        if text and is_new and not alternatives and host in self.model.serving:
             key = self.world.new_key()
             shutil.copy(sidecar_directory(host) / "key", Path("users", key))
             self.model.certificates.append(Certificate(f"sidecar@{host}", permissions, key, text))
 
 
 class Issue(Operation):
+    """`keys issue`. The arguments are a person's name, permissions and a lifetime."""
+
     has_journal = False
 
     def needs_root_key(self) -> bool:
@@ -300,31 +345,36 @@ class Issue(Operation):
         name, permissions, _ = self.command.arguments
         older = self.keys.people.get(name)
         if (older and self.model.certified(older, time.monotonic()).must
-                and narrows(older.permissions, permissions) and "keys revoke" not in output):
+            and narrows(older.permissions, permissions) and "keys revoke" not in output):
             self.report("warning", f"no warning says that an older certificate allows {name} more")
         text = (self.keys.path / f"people/{name}-cert.pub").read_text()
+        # A revocation that this copy has not completed or seen may also cover the new certificate.
         is_doubtful = name in self.world.pending_revocations or (
             bool(self.command.unreachable) and self.world.lacks_revocations(self.keys))
-        self.keys.people[name] = Certificate(name, permissions, self.key, text,
-                                             MAYBE if is_doubtful else YES, YES, self.valid_until)
+        self.keys.people[name] = Certificate(
+            name, permissions, self.key, text, unrevoked=MAYBE if is_doubtful else YES,
+            valid_until=self.valid_until)
         self.model.certificates.append(self.keys.people[name])
 
 
 class Revoke(Operation):
+    """`keys revoke`. The arguments are "name", "serial", "key" or "sidecar", and the owner."""
+
     def needs_root_key(self) -> bool:
         return True
 
     def expected_failures(self) -> set[int]:
         by, name = self.command.arguments
         is_unknown = by == "serial" and name not in self.keys.people
-        # If no node tells the cluster version, a name must be known to this copy.
+        # If no node is reachable, paxos-ctl can revoke only the names that this copy knows.
         is_unknown |= by != "key" and len(self.command.unreachable) == len(REMOTE_NODES)
-        return super().expected_failures() | {*[NOT_FOUND] * is_unknown}
+        return super().expected_failures() | ({NOT_FOUND} if is_unknown else set())
 
     def start(self) -> list[str]:
         self.by, self.name = self.command.arguments
         if self.by == "sidecar":
             self.by, self.name = "name", f"sidecar@{self.name}"
+        # The certificates that the command revokes by name or by serial number.
         self.covered = self.world.certificates_of(self.name)
         if self.name in CERTIFIED_PEOPLE and not self.covered:
             self.by = "name"
@@ -338,13 +388,14 @@ class Revoke(Operation):
         return ["keys", "revoke", target]
 
     def revoke(self, state: Bounds) -> None:
+        """Applies the revocation to the model. `state` is NO if it is certain, or else MAYBE."""
         for certificate in self.covered:
             if self.by == "serial":
                 certificate.serial_unrevoked &= state
             else:
                 certificate.unrevoked &= state
         host = self.name.removeprefix("sidecar@")
-        if host in SIDECARS and (sidecar_directory(host) / "key").exists():
+        if host in SIDECARS and sidecar_has_key(host):
             self.world.revoked_sidecars.add(host)
             self.model.serving.discard(host)
             # A plan need not show that a revoked sidecar loses its permissions.
@@ -361,27 +412,31 @@ class Revoke(Operation):
                 certificate.unrevoked &= MAYBE
 
     def failed(self, output: str) -> None:
-        """A signed revocation takes effect once its copy has delivered everything."""
+        """Remembers a revocation that was signed but not delivered, for a later `keys resume`."""
         if "is signed, but not active" in output:
             if len(self.command.unreachable) == len(REMOTE_NODES):
-                # Without the cluster version, only the recorded certificates are revoked.
-                self.covered = [it for it in self.covered if it is self.keys.people.get(self.name)]
+                # If no node is reachable, only the certificate that this copy has is revoked.
+                recorded = self.keys.people.get(self.name)
+                self.covered = [covered for covered in self.covered if covered is recorded]
             self.world.undelivered.append(self)
 
     def succeeded(self, output: str) -> None:
         self.revoke(NO)
-        if self.by == "name" and all(it.name != self.name for it in self.world.undelivered):
+        if self.by == "name" and all(other.name != self.name for other in self.world.undelivered):
             self.world.pending_revocations.discard(self.name)
 
 
 class RevokeNode(Operation):
+    """`keys revoke NODE`, which revokes a node's own key."""
+
     def needs_root_key(self) -> bool:
         return True
 
     def start(self) -> list[str]:
         self.node, = self.command.arguments
         key = (self.world.cluster.directory(self.node) / "keys/node_key.pub").read_text()
-        self.line = f"key {print_of(key)}"
+        self.revocation = f"key {fingerprint_of(key)}"
+        # Whether paxos-ctl can also write the revocation to the replicated log.
         self.can_publish = not self.world.needs_merge(self.keys) and not (
             self.world.lacks_private_keys(self.keys) or self.world.revoked_nodes)
         if self.command.unreachable:
@@ -389,17 +444,17 @@ class RevokeNode(Operation):
         return ["keys", "revoke", self.node]
 
     def ran_partly(self, output: str) -> None:
-        if any(self.line in it.revocations for it in self.world.bundles()):
+        if any(self.revocation in bundle.revocations for bundle in self.world.bundles()):
             self.world.revoked_nodes.add(self.node)
 
     def failed(self, output: str) -> None:
-        """The log carries the revocation to the nodes whose hosts are unreachable."""
+        """The replicated log must deliver the revocation to nodes whose hosts are unreachable."""
         if self.can_publish and "is signed, but not active" in output:
             self.succeeded(output)
 
     def succeeded(self, output: str) -> None:
         deadline = time.monotonic() + PUBLISH_SECONDS
-        while any(self.line not in it.revocations for it in self.world.bundles()):
+        while any(self.revocation not in bundle.revocations for bundle in self.world.bundles()):
             if time.monotonic() > deadline:
                 self.report("revocation", f"a running node still accepts {self.node}")
                 return
@@ -417,15 +472,20 @@ class Rotate(Operation):
 
     def expected_failures(self) -> set[int]:
         verb = self.command.verb
-        is_rotating = self.keys.is_rotating() or any(len(it.cas) > 4 for it in self.world.bundles())
-        must_wait = is_rotating and (verb == "keys rollback" or self.replaces_a_key())
-        return super().expected_failures() | {*[BAD_SETTINGS] * must_wait,
-                                              *[NOT_FOUND] * (verb == "keys rollback")}
+        nodes_are_rotating = any(len(bundle.cas) > CA_ROLES for bundle in self.world.bundles())
+        is_rotating = self.keys.is_rotating() or nodes_are_rotating
+        failures = super().expected_failures()
+        if is_rotating and (verb == "keys rollback" or self.replaces_a_key()):
+            failures.add(BAD_SETTINGS)
+        if verb == "keys rollback":
+            failures.add(NOT_FOUND)
+        return failures
 
     def start(self) -> list[str]:
         verb, arguments = self.command.verb, self.command.arguments
         self.concerns_a_ca = not arguments or "--ca" in arguments
-        self.signers = {ca for it in self.world.bundles() for ca in it.cas if ca[1] == "current"}
+        self.old_cas = {ca for bundle in self.world.bundles() for ca in bundle.cas
+                        if ca.stage == "current"}
         self.was_rotating = self.keys.is_rotating()
         return ["keys", "rotate", *arguments] if arguments else verb.split()
 
@@ -440,7 +500,9 @@ class Rotate(Operation):
         if arguments[:1] == ("--node",):
             self.world.revoked_nodes.discard(arguments[1])
         if len(arguments) == 2 and arguments[0] == "--ca" and not self.was_rotating:
-            self.world.dropped_cas |= {key for role, _, key in self.signers if role == arguments[1]}
+            # A complete rotation, without --until, must drop the old CA.
+            role = arguments[1]
+            self.world.dropped_cas |= {ca.fingerprint for ca in self.old_cas if ca.role == role}
         if self.command.verb == "keys resume":
             for revocation in self.world.undelivered[:]:
                 if revocation.keys is self.keys:
@@ -450,10 +512,14 @@ class Rotate(Operation):
 
 class Renew(Operation):
     def expected_failures(self) -> set[int]:
+        """paxos-ctl may refuse to renew a certificate that may be revoked, expired or untrusted."""
+        def may_be_invalid(certificate: Certificate) -> bool:
+            reader = replace(certificate, permissions="read")
+            return self.model.certified(reader, now).must == NOTHING
+
         now = time.monotonic()
-        is_refused = any(self.model.certified(replace(it, permissions="read"), now).must == NOTHING
-                         for it in self.keys.people.values())
-        return super().expected_failures() | {*[BAD_SETTINGS] * is_refused}
+        is_refused = any(map(may_be_invalid, self.keys.people.values()))
+        return super().expected_failures() | ({BAD_SETTINGS} if is_refused else set())
 
     def start(self) -> list[str]:
         people = ",".join(self.keys.people)
@@ -466,6 +532,8 @@ class Restart(Operation):
 
 
 class ShowPlan(Deploy):
+    """`paxos-ctl plan`, which shows what a deployment would do."""
+
     has_journal = False
 
     def expected_failures(self) -> set[int]:
@@ -487,19 +555,24 @@ class ShowPlan(Deploy):
 
 
 class Resume(Operation):
-    """Must finish the run that it says it resumes, which is the newest unfinished run.
+    """`paxos-ctl resume`, which must finish the newest unfinished run, and name that run.
 
-    It must also finish the run that was just interrupted, or warn about it if a newer run began.
+    It must also finish the run that was just interrupted, or warn about it if a newer run has
+    begun.
     """
 
     has_journal = False
 
     def expected_failures(self) -> set[int]:
-        """The run that is resumed may be any earlier one of this copy."""
-        runs = [OPERATIONS[run.command.verb](self.world, self.keys, replace(
-                    run.command, unreachable=(), lacks_root_key=self.command.lacks_root_key))
-                for run in self.keys.runs.values() if run.has_journal]
-        return {NOT_FOUND}.union(*(run.expected_failures() for run in runs))
+        """Allows the failures of any earlier run of this copy, since any may be resumed."""
+        failures = {NOT_FOUND}
+        for run in self.keys.runs.values():
+            if run.has_journal:
+                command = replace(run.command, unreachable=(),
+                                  lacks_root_key=self.command.lacks_root_key)
+                repeated = OPERATIONS[command.verb](self.world, self.keys, command)
+                failures |= repeated.expected_failures()
+        return failures
 
     def start(self) -> list[str]:
         # A resumed deployment plans again, with the inventory that it is given now.
@@ -511,6 +584,7 @@ class Resume(Operation):
         return ["resume"]
 
     def operations(self, output: str) -> list[Operation]:
+        """Returns the operations that this command has to finish, without duplicates."""
         for name in RESUMED_RUN.findall(output):
             run = self.keys.runs[name]
             self.resumed += run.resumed if isinstance(run, Resume) else [run]
@@ -528,6 +602,7 @@ class Resume(Operation):
                 if other > chosen:
                     self.report("resume", f"run {chosen} was resumed before the newer run {other}")
                 elif self.keys.runs[other] is interrupted and self.keys.runs[chosen].has_begun:
+                    # The command has warned about the interrupted run, which may stay unfinished.
                     self.resumed = [run for run in self.resumed if run is not interrupted]
                     self.keys.interrupted_run = interrupted
         for operation in self.operations(output):

@@ -1,7 +1,9 @@
-"""The kinds of connection with which a user can reach the cluster.
+"""The kinds of connection through which the simulated users of scripts/operations reach the
+cluster.
 
-Each connection reports which actions succeed on it. Before every round of checks, an administrator
-writes a new marker under each prefix. A read succeeds only if it returns that marker.
+`probe` tests what a connection may do: it tries to read and to write under each key prefix. Before
+each round of probes, an administrator writes a new value, the *marker*, under each prefix. A read
+counts as successful only if it returns that marker, so that stale data does not count.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from model import EVERYTHING, NOTHING, Actions
 from sequence import GID, UID
 
 RESPONSE_SECONDS_MAX = 5.0
-# How long a watch is observed if it need not deliver the marker.
+# How long to wait for the marker on a watch that is not expected to deliver it.
 SILENCE_SECONDS = 0.3
 PASSWORD = "secret"
 # These errors mean that a connection was refused or has been closed.
@@ -37,6 +39,7 @@ class Marker:
     revision: int
 
     def is_in(self, data: bytes) -> bool:
+        """Looks for the value in plain text, and in base64, which etcd's API uses."""
         return self.value.encode() in data or encode(self.value).encode() in data
 
 
@@ -49,10 +52,16 @@ class Connection:
         self.resources = contextlib.ExitStack()
 
     def probe(self, marker: Marker, expected: Actions) -> Actions:
-        """Returns the actions that succeed, or raises one of the errors in CLOSED."""
-        return frozenset((verb, prefix) for verb, prefix in sorted(EVERYTHING)
-                         if (marker.is_in(self.get(f"{prefix}marker")) if verb == "read"
-                             else self.put(f"{prefix}written")))
+        """Returns the actions that succeed, or raises one of the errors in CLOSED.
+
+        Only watches use `expected`, the actions that should succeed, to choose how long to wait.
+        """
+        def succeeds(verb: str, prefix: str) -> bool:
+            if verb == "read":
+                return marker.is_in(self.get(f"{prefix}marker"))
+            return self.put(f"{prefix}written")
+
+        return frozenset(action for action in sorted(EVERYTHING) if succeeds(*action))
 
     def get(self, key: str) -> bytes:
         raise NotImplementedError
@@ -63,14 +72,17 @@ class Connection:
     def close(self) -> None:
         self.resources.close()
 
-    def spawn(self, words: list[str], as_account: bool) -> socket.socket:
-        """Starts a process, and returns a socket that is its standard input and output."""
+    def spawn(self, command: list[str], as_account: bool) -> socket.socket:
+        """Starts a process, and returns a socket that is its standard input and output.
+
+        With `as_account`, the process runs as the test's Unix account instead of root.
+        """
         ours, theirs = socket.socketpair()
         self.resources.enter_context(ours).settimeout(RESPONSE_SECONDS_MAX)
         if as_account:
-            words = ["setpriv", f"--reuid={UID}", f"--regid={GID}", "--clear-groups", *words]
+            command = ["setpriv", f"--reuid={UID}", f"--regid={GID}", "--clear-groups", *command]
         with theirs, open("clients.log", "ab") as log:
-            process = subprocess.Popen(words, stdin=theirs.fileno(), stdout=theirs.fileno(),
+            process = subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(),
                                        stderr=log)
         self.resources.callback(process.wait)
         self.resources.callback(process.kill)
@@ -80,9 +92,9 @@ class Connection:
 class Batch(Connection):
     """`paxos batch`, either as a local process or through stock ssh."""
 
-    def __init__(self, words: list[str], as_account: bool = False) -> None:
+    def __init__(self, command: list[str], as_account: bool = False) -> None:
         super().__init__()
-        self.stream = self.spawn([*words, "batch"], as_account)
+        self.stream = self.spawn([*command, "batch"], as_account)
         self.lines = self.resources.enter_context(self.stream.makefile("rb"))
 
     def request(self, line: str) -> bytes:
@@ -107,6 +119,7 @@ class Library(Connection):
         self.client = self.resources.enter_context(paxos.Client(ssh_config, socket=socket))
 
     def call(self, method: str, *arguments: str) -> Any:
+        """Calls a client method. Returns None if the login works, but the action is denied."""
         try:
             return getattr(self.client, method)(*arguments)
         except paxos.Error as error:
@@ -138,7 +151,7 @@ class Http(Connection):
                             f"Content-Length: {len(body)}\r\n\r\n{body}".encode())
 
     def request(self, target: str, body: str = "") -> bytes:
-        """Returns the body of a successful response, and nothing for a refusal."""
+        """Returns the body of a successful response, or b"" if the request is denied."""
         self.send(target, body)
         with http.client.HTTPResponse(self.stream) as response:
             response.begin()
@@ -188,6 +201,7 @@ class Watch(Connection):
     def __init__(self, prefix: str, source: list[str] | Http, as_account: bool = False) -> None:
         super().__init__()
         self.key, self.action = f"{prefix}marker", ("read", prefix)
+        # On an HTTP connection, the first probe starts the watch, at the marker's revision.
         self.unstarted = source if isinstance(source, Http) else None
         if isinstance(source, Http):
             self.resources.callback(source.close)

@@ -1,4 +1,8 @@
-"""Simulates defects of paxos-ctl, to show that the checks notice them."""
+"""Simulates bugs in paxos-ctl, so that `scripts/operations --defects` can show that checks fail.
+
+A *defect* replaces some paxos-ctl commands with ones that misbehave. The script runs one short
+sequence of commands for each defect, and each sequence must report the expected violation.
+"""
 
 from __future__ import annotations
 
@@ -9,21 +13,24 @@ from sequence import (CERTIFIED_PEOPLE, FIRST_NODE, LOCAL, OPERATORS, Command, I
 DEFECTS = {"refuses": "progress", "revokes-nothing": "access", "keeps-host-ca": "trust"}
 
 
-def command_line(words: list[str], defect: str) -> list[str]:
-    """Returns the command that stands in for `paxos-ctl WORDS`."""
-    if defect == "refuses" and words[0] == "keys":
+def command_line(args: list[str], defect: str) -> list[str]:
+    """Returns the command to run in place of `paxos-ctl ARGS`. `defect` may be empty."""
+    if defect == "refuses" and args[0] == "keys":
         return ["sh", "-c", "echo 'hint: use the newest copy of the keys directory'; exit 78"]
-    if defect == "revokes-nothing" and words[:2] == ["keys", "revoke"]:
+    if defect == "revokes-nothing" and args[:2] == ["keys", "revoke"]:
         return ["true"]
-    if defect == "keeps-host-ca" and words[:4] == ["keys", "rotate", "--ca", "host"]:
-        return ["paxos-ctl", *words, "--until", "switched"]
-    return ["paxos-ctl", *words]
+    if defect == "keeps-host-ca" and args[:4] == ["keys", "rotate", "--ca", "host"]:
+        # Stop the rotation before its last stage, in which the old CA is dropped.
+        return ["paxos-ctl", *args, "--until", "switched"]
+    return ["paxos-ctl", *args]
 
 
 def sequence_for_defects() -> Sequence:
-    """Every sequence ends with a revocation, so this one need not list it."""
+    """Returns the sequence. It needs no revocation, because run.py ends every sequence with one."""
+    def step(verb: str, *arguments: str) -> Step:
+        return Step(Command(OPERATORS[0], verb, arguments, inventory))
+
     inventory = Inventory({("member", "", FIRST_NODE): "present"})
-    commands = [("deploy",), ("issue", CERTIFIED_PEOPLE[0], "write", "30d"),
-                ("rotate", "--ca", "host")]
-    steps = [Step(Command(OPERATORS[0], it[0], it[1:], inventory)) for it in commands]
+    steps = [step("deploy"), step("issue", CERTIFIED_PEOPLE[0], "write", "30d"),
+             step("rotate", "--ca", "host")]
     return Sequence(LOCAL, steps, inventory)

@@ -1,9 +1,9 @@
 """Checks access control under random sequences of operations.
 
-Two operators edit the inventory, deploy, and issue, renew, rotate and revoke keys. Their commands
-are killed, resumed, confirmed late, and run with separate copies of the keys directory. After each
-successful command, every user must be able to do exactly what the confirmed plans and their
-unrevoked certificates allow, within 5 s, on old and new connections.
+Two simulated operators use paxos-ctl to deploy a cluster, and to issue, renew, rotate and revoke
+keys. Their commands may be killed and resumed, wait at the prompt while the other operator works,
+or use an outdated copy of the keys directory. Within 5 s after each successful command, every user
+must have exactly the expected permissions, on both old and new connections.
 
 Each sequence has its own process, mount and network namespaces. The script needs root, Python 3.10,
 OpenSSH's client and server, iproute2 and overlayfs. It exits with 0 if all sequences pass, with 1
@@ -36,13 +36,14 @@ from fixtures.namespaces import BASE_PACKAGES, copy_code, isolated, missing
 from fixtures.programs import ROOT, Programs, add_programs_option, find_programs
 from sequence import draw
 
-PARTS = Path(__file__).resolve().parent
+MODULES = Path(__file__).resolve().parent
 PASSED, FAILED, CANNOT_RUN = 0, 1, 69
 SEQUENCE_SECONDS_MAX = 900
 POLL_SECONDS = 0.2
 MEMORY_BYTES_PER_JOB = 1 << 30
 PACKAGES = {**BASE_PACKAGES, "/usr/sbin/sshd": "openssh-server", "useradd": "passwd"}
 ISOLATED = isolated('ip link set lo up && "$@"')
+# A shell script that fails if overlayfs does not work.
 OVERLAY_TRIAL = ("cd /run && mkdir upper work && mount --no-mtab -t overlay overlay /etc"
                  " -o lowerdir=/etc,upperdir=upper,workdir=work")
 
@@ -50,6 +51,7 @@ OVERLAY_TRIAL = ("cd /run && mkdir upper work && mount --no-mtab -t overlay over
 @dataclass
 class Result:
     violations: list[str]
+    # Statistics for the summary. Each key has the form "GROUP: NAME".
     counts: dict[str, int] = field(default_factory=dict)
     cpu_seconds: float = 0
 
@@ -80,7 +82,7 @@ def parse() -> argparse.Namespace:
     return options
 
 
-def blocker(programs: Programs) -> str | None:
+def why_cannot_run(programs: Programs) -> str | None:
     """Returns the reason why this machine cannot run the test, if there is one."""
     if os.geteuid() != 0 or sys.version_info < (3, 10):
         return "the test needs root and Python 3.10"
@@ -91,23 +93,21 @@ def blocker(programs: Programs) -> str | None:
 
 
 def make_workspace(jobs: int) -> Path:
-    """Prefers memory to the disk. TMPDIR is ignored, because paths of sockets must be short."""
-    memory = os.statvfs("/dev/shm")
-    fits = memory.f_bavail * memory.f_frsize >= jobs * MEMORY_BYTES_PER_JOB
-    parent = "/dev/shm" if fits and not memory.f_flag & os.ST_NOEXEC else "/tmp"
+    """Creates the folder for all sequences, in /dev/shm if that has enough space.
+
+    TMPDIR is ignored, because the paths of Unix sockets must be short.
+    """
+    shm = os.statvfs("/dev/shm")
+    fits = shm.f_bavail * shm.f_frsize >= jobs * MEMORY_BYTES_PER_JOB
+    parent = "/dev/shm" if fits and not shm.f_flag & os.ST_NOEXEC else "/tmp"
     workspace = Path(tempfile.mkdtemp(prefix="operations.", dir=parent))
     # The test's Unix account has to run `paxos` from here.
     workspace.chmod(0o711)
     return workspace
 
 
-def fill(workspace: Path, programs: Programs) -> None:
-    copy_code(workspace, programs, PARTS)
-    compileall.compile_dir(workspace / "lib", quiet=1)
-
-
 def run_sequence(workspace: Path, seed: int | str, keep: bool, stop: threading.Event) -> Result:
-    """`seed` may also be the name of a defect."""
+    """Runs run.py in new namespaces. `seed` may also be the name of a defect (defects.py)."""
     folder = workspace / str(seed)
     folder.mkdir()
     environment = {"PATH": f"{workspace}/bin:{os.environ['PATH']}", "HOME": str(folder),
@@ -126,7 +126,7 @@ def run_sequence(workspace: Path, seed: int | str, keep: bool, stop: threading.E
         result = Result(**json.loads((folder / "result.json").read_text()))
     except FileNotFoundError:
         result = Result([f"broken run: {(folder / 'transcript').read_text()[-1000:]}"])
-    # The installed binaries would fill the memory.
+    # Delete the nodes' binaries even with --keep, because they would fill /dev/shm.
     for path in list(folder.rglob("paxos")):
         if path.is_file():
             path.unlink()
@@ -153,9 +153,10 @@ def summarize(results: dict[int, Result]) -> int:
 
 
 def check_defects(results: dict[str, Result]) -> int:
+    """Checks that each simulated defect caused the expected kind of violation."""
     missed = 0
     for name, result in results.items():
-        found = [it for it in result.violations if f": {DEFECTS[name]}: " in it]
+        found = [text for text in result.violations if f": {DEFECTS[name]}: " in text]
         print(f"{name}: {found[0] if found else f'NOT NOTICED; only {result.violations}'}")
         missed += not found
     return FAILED if missed else PASSED
@@ -165,7 +166,8 @@ def run_all(options: argparse.Namespace, seeds: range) -> int:
     workspace = make_workspace(options.jobs)
     threads, stop, results = ThreadPoolExecutor(options.jobs), threading.Event(), {}
     try:
-        fill(workspace, options.programs)
+        copy_code(workspace, options.programs, MODULES)
+        compileall.compile_dir(workspace / "lib", quiet=1)
         if options.keep:
             print(f"transcripts and logs will stay in {workspace}", flush=True)
         run = partial(run_sequence, workspace, keep=options.keep, stop=stop)
@@ -200,10 +202,10 @@ def main() -> int:
         return PASSED
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     os.umask(0o022)
-    reason = blocker(options.programs)
+    reason = why_cannot_run(options.programs)
     if reason:
         print(f"operations: cannot run here: {reason}", file=sys.stderr)
         return CANNOT_RUN
-    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(ending, lambda number, _frame: sys.exit(128 + number))
+    for stop_signal in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(stop_signal, lambda number, _frame: sys.exit(128 + number))
     return run_all(options, seeds)

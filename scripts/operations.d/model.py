@@ -1,7 +1,11 @@
-"""Predicts what each user may do, from the confirmed plans and the unrevoked certificates.
+"""The model of scripts/operations, which predicts what each user of the cluster may do.
 
-The rules come from the manual. A command that fails or is killed may have applied any part of its
-plan, so the model keeps a set of possible values for each entry until a later command succeeds.
+Permissions come from certificates, and from the *entries* that a deployment installs. An entry
+gives one user permissions such as "write:a/,read:b/" on one host, which is a node or a sidecar.
+paxos-ctl prints a *plan* of the entries that it will change, and the model applies that plan.
+
+A command that fails or is killed may have applied any part of its plan. The model therefore keeps a
+set of possible values for each entry until a later command succeeds, and predicts `Bounds`.
 """
 
 from __future__ import annotations
@@ -12,27 +16,39 @@ from typing import Dict, FrozenSet, Iterable, Tuple
 
 from sequence import COMPANY_CAS, FIRST_NODE, Inventory
 
-# An action is "read" or "write", and a prefix.
+# An action is a pair of "read" or "write", and a key prefix.
 Action = Tuple[str, str]
 Actions = FrozenSet[Action]
-# An entry is a host, and a user as the plan names it.
+# An entry is identified by a host and a user as the plan names it, such as ("n1", "person app").
 Entry = Tuple[str, str]
 Entries = Dict[Entry, str]
 
 PREFIXES = ("a/", "b/")
 EVERYTHING: Actions = frozenset((verb, prefix) for verb in ("read", "write") for prefix in PREFIXES)
 NOTHING: Actions = frozenset()
+# The value of an entry that does not exist.
 ABSENT = "none"
+# Marks the messages about access that should have been denied.
 EXCESS = "without permission"
+# The user and the value of the entry that a sidecar has if it defines no users of its own.
 TOKEN_HOLDERS, SIDECAR_PERMISSIONS = "clients with the token", "the sidecar's rights"
+
+PLAN_BODY = re.compile(r"^to do for .*\n((?:  .*\n)*)", re.M)
+FINGERPRINT_OR_ADDRESS = re.compile(r" \(SHA256:\S+\)| at 127\.0\.0\.1:\d+")
+CHANGED_ENTRY = re.compile(
+    r"    ([-+~]) ((?:person|principal|account|group|sidecar|user|clients) .*?): (.*)")
 
 
 def actions(permissions: str, among: Actions = EVERYTHING) -> Actions:
+    """Returns the actions that a text such as "write:a/,read" allows. Writing includes reading."""
     if permissions == SIDECAR_PERMISSIONS:
         return among
-    granted = [permission.partition(":") for permission in permissions.split(",")]
-    return frozenset((verb, prefix) for verb, prefix in among for level, _, scope in granted
-                     if level in (verb, "write") and scope in (prefix, ""))
+    allowed: set[Action] = set()
+    for permission in permissions.split(","):
+        level, _, scope = permission.partition(":")
+        allowed.update((verb, prefix) for verb, prefix in among
+                       if level in (verb, "write") and scope in (prefix, ""))
+    return frozenset(allowed)
 
 
 def narrows(old: str, new: str) -> bool:
@@ -47,7 +63,7 @@ def describe(these: Actions) -> str:
 
 @dataclass(frozen=True)
 class Bounds:
-    """The actions that must succeed, and those that may succeed."""
+    """A prediction: the actions that must succeed, and the larger set that may succeed."""
 
     must: Actions
     may: Actions
@@ -59,6 +75,7 @@ class Bounds:
         return Bounds(self.must | other.must, self.may | other.may)
 
     def mismatch(self, tried: Actions, succeeded: Actions) -> str | None:
+        """Describes how a probe's result contradicts the prediction, if it does."""
         if succeeded - self.may:
             return f"can {describe(succeeded - self.may)} {EXCESS}"
         if (self.must & tried) - succeeded:
@@ -66,9 +83,11 @@ class Bounds:
         return None
 
 
-# A condition such as "not revoked" is also a bound, so that `&` applies it to permissions.
-YES, MAYBE, NO = (Bounds(EVERYTHING, EVERYTHING), Bounds(NOTHING, EVERYTHING),
-                  Bounds(NOTHING, NOTHING))
+# The three answers to a question such as "is this certificate still valid?". They are bounds, so
+# `permissions & answer` keeps the permissions, makes them uncertain, or removes them.
+YES = Bounds(must=EVERYTHING, may=EVERYTHING)
+MAYBE = Bounds(must=NOTHING, may=EVERYTHING)
+NO = Bounds(must=NOTHING, may=NOTHING)
 
 
 @dataclass(eq=False)
@@ -77,13 +96,13 @@ class Certificate:
 
     name: str
     permissions: str
-    key: str
+    key: str  # the name of the key file
     text: str
-    unrevoked: Bounds = YES
-    trusted: Bounds = YES
+    unrevoked: Bounds = YES  # NO once it is revoked by name
+    trusted: Bounds = YES  # whether the nodes trust its CA
     # The time on the monotonic clock after which the certificate may have expired.
     valid_until: float = float("inf")
-    serial_unrevoked: Bounds = YES
+    serial_unrevoked: Bounds = YES  # NO once it is revoked by serial number
 
 
 def entries_of(inventory: Inventory) -> Entries:
@@ -104,33 +123,40 @@ def entries_of(inventory: Inventory) -> Entries:
 
 
 def steps_begun(output: str) -> int:
+    """Counts the steps that paxos-ctl has started. It prints a line with "- " for each."""
     return len(re.findall(r"^- ", output, re.M))
 
 
 @dataclass
 class Plan:
-    """The plan that a command printed."""
+    """The plan that paxos-ctl prints before it acts. It looks like this:
+
+        to do for cluster ops:
+          n1, n2: set who may do what
+            ~ person app (SHA256:abc): write -> read:a/
+          2 other steps on s1
+    """
 
     steps: int = 0
     hosts: set[str] = field(default_factory=set)
+    # The old and the new values of the entries that the plan changes.
     before: Entries = field(default_factory=dict)
     after: Entries = field(default_factory=dict)
 
     @staticmethod
     def parse(output: str) -> Plan:
         plan = Plan()
-        hosts: list[str] = []
-        for line in "".join(re.findall(r"^to do for .*\n((?:  .*\n)*)", output, re.M)).splitlines():
-            line = re.sub(r" \(SHA256:\S+\)| at 127\.0\.0\.1:\d+", "", line)
-            change = re.fullmatch(r"    ([-+~]) ((?:person|principal|account|group|sidecar|user"
-                                  r"|clients) .*?): (.*)", line)
-            if change:
+        hosts: list[str] = []  # those of the current step
+        for line in "".join(PLAN_BODY.findall(output)).splitlines():
+            line = FINGERPRINT_OR_ADDRESS.sub("", line)
+            if change := CHANGED_ENTRY.fullmatch(line):
                 mark, who, text = change.groups()
                 values = {"+": [ABSENT, text], "-": [text, ABSENT], "~": text.split(" -> ")}[mark]
                 for host in hosts:
                     plan.before.setdefault((host, who), values[0])
                     plan.after[host, who] = values[-1]
             elif not line.startswith("   "):
+                # A step, or a summary of several steps.
                 hosts = re.findall(r"\b[ns]\d+\b", line.partition(":")[0])
                 plan.hosts.update(hosts)
                 summary = re.match(r"  (\d+) (?:other )?steps?\b", line)
@@ -154,13 +180,14 @@ class Model:
         bounds = NO
         for who in names:
             options = [actions(value) for value in self.possible((host, who))]
-            bounds |= Bounds(EVERYTHING.intersection(*options), NOTHING.union(*options))
+            bounds |= Bounds(must=EVERYTHING.intersection(*options), may=NOTHING.union(*options))
         return bounds
 
     def key_is_valid(self, key: str) -> Bounds:
         return self.unrevoked_keys.get(key, YES)
 
     def certified(self, certificate: Certificate, now: float) -> Bounds:
+        """Returns what a certificate allows at the time `now`."""
         allowed = actions(certificate.permissions)
         return (Bounds(allowed, allowed) & certificate.unrevoked & certificate.trusted
                 & certificate.serial_unrevoked & self.key_is_valid(certificate.key)
@@ -173,16 +200,19 @@ class Model:
         return {**removed, **entries_of(inventory)}
 
     def omissions(self, plan: Plan, goal: Entries) -> list[Entry]:
-        """Returns the entries that the plan should bring to the goal, but does not."""
-        return [entry for entry, value in goal.items() if value not in
-                ({plan.after[entry]} if entry in plan.after else self.possible(entry))]
+        """Returns the entries that would still differ from the goal after the plan."""
+        def values_after(entry: Entry) -> Iterable[str]:
+            return {plan.after[entry]} if entry in plan.after else self.possible(entry)
+
+        return [entry for entry, value in goal.items() if value not in values_after(entry)]
 
     def outdated(self, plan: Plan) -> list[Entry]:
-        """Returns the entries that the plan changes, but which no longer are as it saw them."""
+        """Returns the entries of a plan that another command has changed to a third value."""
         return [entry for entry, value in plan.after.items()
                 if not {plan.before[entry], value} & self.possible(entry)]
 
     def apply_partly(self, plan: Plan) -> None:
+        """Records that any part of the plan may have been applied, and its hosts may be stopped."""
         for entry, value in plan.after.items():
             self.entries[entry] = self.possible(entry) | {value}
         self.serving -= plan.hosts - {FIRST_NODE}

@@ -1,6 +1,10 @@
-"""Runs one sequence inside its namespaces: run.py SEED
+"""Runs one sequence of scripts/operations, inside the namespaces that launch.py has made.
 
-The transcript goes to standard output, and the result to result.json.
+Usage: run.py SEED|DEFECT
+
+Two operators run the sequence's paxos-ctl commands, each with a possibly separate *copy* of the
+keys directory. After each command, this module compares every user's access with the model. The
+transcript goes to standard output, and the result to result.json.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from pathlib import Path
 from typing import Iterator
 
 import paxos
-from cluster import NAME, Cluster, Controller, node_port, print_of
+from cluster import NAME, Cluster, Controller, fingerprint_of, node_port
 from commands import BAD_SETTINGS, BUSY, OPERATIONS, Deploy, KeysDirectory, Operation, World
 from defects import DEFECTS, sequence_for_defects
 from model import ABSENT, Plan, steps_begun
@@ -33,7 +37,7 @@ from users import Users
 STEPS_WITHOUT_PLAN = 2
 # A sidecar rereads its files every second, so the last command may have a delayed effect.
 FINAL_PAUSE_SECONDS = 1.5
-# The commands that a hint may advise at the end, and how many of them a copy may need.
+# The commands that paxos-ctl may suggest in a hint, and how many hints an operator will follow.
 ADVICE = re.compile(r"paxos-ctl keys (resume|rotate --(?:ca|node) \w+)")
 ADVICE_MAX = 4
 # How long the nodes may take to become healthy after an outage or a change of keys.
@@ -46,30 +50,32 @@ class Run:
         self.users = Users(self.world.cluster, self.world.model)
         # The operators share one keys directory until one of them copies it.
         self.keys = dict.fromkeys(OPERATORS, KeysDirectory(Path("keys/0").absolute()))
+        # Statistics for the summary: counts of events, and the rare situations that occurred.
         self.counts: Counter[str] = Counter()
         self.features: set[str] = set()
-        self.output = ""
+        self.output = ""  # of the last command
 
     def report(self, kind: str, text: str) -> None:
         self.world.violations.append((kind, text))
 
     def is_incomplete(self, keys: KeysDirectory) -> bool:
+        """Returns whether this copy lacks a private key or a membership change of the other."""
         return self.world.lacks_private_keys(keys) or self.world.lacks_members(keys)
 
     def copy_signing_keys(self, source: KeysDirectory, target: KeysDirectory) -> None:
         """Copies each private CA key that `target` needs to sign certificates."""
         missing = target.bundle().keys() - target.own_keys()
         for public in source.path.glob("*-authority.pub"):
-            if print_of(public.read_text()) in missing & source.own_keys():
+            if fingerprint_of(public.read_text()) in missing & source.own_keys():
                 for file in (public, public.with_suffix("")):
                     print(f"$ cp -p {file} {target.path}")
                     shutil.copy(file, target.path)
 
     def copy_keys(self, operator: str) -> None:
-        """Gives the operator a copy of the colleague's keys, or the reverse if those are old."""
+        """Replaces the operator's keys with a copy of the colleague's, or the reverse if needed."""
         colleague, = set(OPERATORS) - {operator}
         if all(map(self.world.lacks_private_keys, self.keys.values())):
-            # An offline rotation has split the private keys, so neither copy may be discarded.
+            # Each copy has a private key that the other lacks, so neither may be discarded.
             self.copy_signing_keys(self.keys[colleague], self.keys[operator])
             self.copy_signing_keys(self.keys[operator], self.keys[colleague])
             if not self.is_incomplete(self.keys[operator]):
@@ -77,21 +83,25 @@ class Run:
         if self.is_incomplete(self.keys[colleague]):
             operator, colleague = colleague, operator
         if self.keys[operator] is not self.keys[colleague]:
-            # What only the replaced copy has signed is lost with it.
-            self.world.undelivered = [it for it in self.world.undelivered
-                                      if it.keys is not self.keys[operator]]
+            # The undelivered revocations of the replaced copy are lost with it.
+            self.world.undelivered = [revocation for revocation in self.world.undelivered
+                                      if revocation.keys is not self.keys[operator]]
         self.counts["disturbances: copy of the keys"] += 1
         source = self.keys[colleague]
         path = source.path.with_name(f"copy{self.counts['disturbances: copy of the keys']}")
         print(f"{operator}$ cp -a {source.path} {path}")
         shutil.copytree(source.path, path)
-        self.keys[operator] = KeysDirectory(path, dict(source.people), {
-            name: copy.copy(operation) for name, operation in source.runs.items()})
+        runs = {name: copy.copy(operation) for name, operation in source.runs.items()}
+        self.keys[operator] = KeysDirectory(path, dict(source.people), runs)
         for operation in self.keys[operator].runs.values():
             operation.keys = self.keys[operator]
 
     def disturb(self, step: Step, operation: Operation, controller: Controller) -> bool:
-        """Returns False if the command ended before it could be disturbed."""
+        """Delays the command's confirmation or sends it a signal, if the step asks for that.
+
+        The colleague may run a command in the meantime. Returns whether the command was disturbed,
+        which is impossible if it ends too early.
+        """
         def is_far_enough() -> bool:
             steps = Plan.parse(controller.output).steps or STEPS_WITHOUT_PLAN
             return steps_begun(controller.output) > step.progress * steps
@@ -122,14 +132,16 @@ class Run:
         if operation.has_journal:
             operation.keys.interrupted_run = operation
 
-    def control(self, command: Command, *words: str, keys: Path | None = None) -> Controller:
+    def start_ctl(self, command: Command, *args: str, keys: Path | None = None) -> Controller:
+        """Starts paxos-ctl with the command's inventory, and by default its operator's keys."""
         inventory = self.world.cluster.write_inventory(command.operator, command.inventory)
-        words = (*words, "-i", str(inventory),
-                 "--keys-dir", str(keys or self.keys[command.operator].path))
-        print(f"{command.operator}$ paxos-ctl {' '.join(words)}")
-        return Controller(list(words))
+        args = (*args, "-i", str(inventory),
+                "--keys-dir", str(keys or self.keys[command.operator].path))
+        print(f"{command.operator}$ paxos-ctl {' '.join(args)}")
+        return Controller(list(args))
 
     def finish(self, controller: Controller) -> int:
+        """Waits for paxos-ctl, prints its output, and returns its exit code."""
         status, self.output = controller.wait(), controller.output
         print(f"{controller.output}exit {status}")
         if re.search(r"trust bundle \d+ merges", controller.output):
@@ -137,21 +149,27 @@ class Run:
         return status
 
     def execute(self, step: Step, is_concurrent: bool = False) -> int:
-        """Returns the command's exit code."""
+        """Runs a step, checks its outcome, and returns its exit code.
+
+        `is_concurrent` means that a command of the colleague is suspended while this one runs.
+        """
         command, keys = step.command, self.keys[step.command.operator]
         if self.world.cluster.down and not command.down:
             self.world.cluster.set_outage((), ())
             self.wait_for_quorum()
         self.world.cluster.set_outage(command.unreachable, command.down)
         if command.verb in COMPOUND_COMMANDS:
-            getattr(self, command.verb.replace(" ", "_"))(command)
+            methods = {"copy": self.copy, "status": self.status, "restore": self.restore,
+                       "second cluster": self.second_cluster}
+            methods[command.verb](command)
             return 0
         operation = OPERATIONS[command.verb](self.world, keys, command)
         expected = operation.expected_failures()
-        with without_root_key(keys) if command.lacks_root_key and not step.meanwhile \
-                and not is_concurrent else contextlib.nullcontext():
-            controller = self.control(command, *operation.start(),
-                                      *([] if step.confirms_late else ["--yes"]))
+        # The root key stays in place if two commands overlap, because they may share it.
+        hides_root_key = command.lacks_root_key and not step.meanwhile and not is_concurrent
+        flags = [] if step.confirms_late else ["--yes"]
+        with without_root_key(keys) if hides_root_key else contextlib.nullcontext():
+            controller = self.start_ctl(command, *operation.start(), *flags)
             was_disturbed = self.disturb(step, operation, controller)
             status = self.finish(controller)
         keys.record_journal(operation)
@@ -170,9 +188,9 @@ class Run:
             self.report("failed command", f"exit code {status}: {controller.output[-400:]!r}")
         if status == 0 or (steps_begun(controller.output) and not step.signal):
             self.check()
-        if status != 0 and not is_concurrent and not command.unreachable \
-                and self.is_incomplete(keys):
-            # The operator follows the advice of the error, so that later commands can succeed.
+        keys_may_be_the_cause = status != 0 and not is_concurrent and not command.unreachable
+        if keys_may_be_the_cause and self.is_incomplete(keys):
+            # The operator fetches the newer keys, so that later commands can succeed.
             self.copy_keys(command.operator)
         if step.meanwhile and not was_disturbed:
             self.execute(Step(step.meanwhile))
@@ -184,6 +202,7 @@ class Run:
                 self.users.write_marker()
 
     def check(self) -> None:
+        """Checks that no node trusts a dropped CA, and that all users have the expected access."""
         for node, bundle in self.world.cluster.active_bundles(self.world.cluster.members()).items():
             if bundle.keys() & self.world.dropped_cas:
                 self.report("trust", f"{node} trusts a CA that was dropped")
@@ -197,21 +216,21 @@ class Run:
         self.copy_keys(command.operator)
 
     def status(self, command: Command) -> None:
-        """The status must not be healthy while a user's access depends on the node."""
+        """Checks that the status is not healthy while two nodes give a user different access."""
         self.check()
         names = self.users.disagreements()
-        if names and self.finish(self.control(command, "status")) == 0:
+        if names and self.finish(self.start_ctl(command, "status")) == 0:
             self.check()
             for name in set(names).intersection(self.users.disagreements()):
                 self.report("status", f"it is healthy, although the nodes disagree about {name}")
 
     def restore(self, command: Command) -> None:
-        """Forms a new cluster in place. Only the revocations of keys outlive the old one."""
+        """Backs up, destroys and restores the cluster. Revoked keys must stay revoked."""
         self.settle(command)
         keys = self.keys[command.operator]
-        for words in (("backup", "saved.snapshot"), ("destroy", "--confirm", NAME)):
-            if self.finish(self.control(command, *words)):
-                raise RuntimeError(f"{words[0]} failed")
+        for args in (("backup", "saved.snapshot"), ("destroy", "--confirm", NAME)):
+            if self.finish(self.start_ctl(command, *args)) != 0:
+                raise RuntimeError(f"{args[0]} failed")
         # The colleague's copy is deleted too, so that the backup is the only record.
         for other in Path("keys").iterdir():
             shutil.rmtree(other)
@@ -222,7 +241,7 @@ class Run:
         self.world.revoked_sidecars.clear()
         deployment = Deploy(self.world, keys, command)
         deployment.start()
-        if self.finish(self.control(command, "restore", "saved.snapshot", "--yes")):
+        if self.finish(self.start_ctl(command, "restore", "saved.snapshot", "--yes")) != 0:
             raise RuntimeError("restore failed")
         Path("saved.snapshot").unlink()
         deployment.succeeded(self.output)
@@ -230,36 +249,37 @@ class Run:
         self.check()
 
     def second_cluster(self, command: Command) -> None:
-        """Another cluster with the same names must never be shown as this one."""
+        """Checks that paxos-ctl rejects the keys of another cluster that has the same names."""
         other, keys = Path("inventory/other.yaml"), Path("other/keys").absolute()
         other.write_text(json.dumps({"all": {"hosts": {FIRST_NODE: {
             "paxos_cluster": NAME, "ansible_connection": "local", "paxos_address": "127.0.0.1",
             "paxos_http": "off", "paxos_id": 1, "paxos_port": node_port("n99"),
             "paxos_data_dir": str(keys.with_name("data"))}}}}))
         flags = ["-i", str(other), "--keys-dir", str(keys), "--yes"]
-        if self.finish(Controller(["deploy", *flags])):
+        if self.finish(Controller(["deploy", *flags])) != 0:
             raise RuntimeError("the second cluster was not deployed")
         for verb in ("status", "restart"):
-            if self.finish(self.control(command, verb, "--yes", keys=keys)) != BAD_SETTINGS:
+            if self.finish(self.start_ctl(command, verb, "--yes", keys=keys)) != BAD_SETTINGS:
                 self.report("identity", f"{verb} accepts the keys of another cluster")
         self.finish(Controller(["destroy", "--confirm", NAME, *flags]))
 
     def settle(self, last: Command) -> None:
-        """Follows the advice of the messages in each copy, until `keys resume` succeeds."""
-        def command(operator: str, verb: str, *arguments: str) -> Step:
+        """Repairs all unfinished work: each operator follows hints until `keys resume` succeeds."""
+        def step(operator: str, verb: str, *arguments: str) -> Step:
             return Step(Command(operator, verb, arguments, last.inventory))
 
         # A copy that lacks keys goes last, because it is then replaced by the other one.
-        for operator in sorted(OPERATORS, key=lambda it: self.is_incomplete(self.keys[it])):
+        for operator in sorted(OPERATORS, key=lambda name: self.is_incomplete(self.keys[name])):
             for node in sorted(self.world.revoked_nodes):
-                self.execute(command(operator, "keys resume"))
-                self.execute(command(operator, "rotate", "--node", node))
+                self.execute(step(operator, "keys resume"))
+                self.execute(step(operator, "rotate", "--node", node))
             for _ in range(ADVICE_MAX):
-                if self.execute(command(operator, "keys resume")) == 0:
+                if self.execute(step(operator, "keys resume")) == 0:
                     break
-                for advice in ADVICE.findall(self.output.rpartition("hint: ")[2])[:1]:
-                    if advice != "resume":
-                        self.execute(command(operator, *advice.split()))
+                last_hint = self.output.rpartition("hint: ")[2]
+                advice = ADVICE.search(last_hint)
+                if advice and advice[1] != "resume":
+                    self.execute(step(operator, *advice[1].split()))
             else:
                 self.report("progress", f"the advice does not help {operator}")
         for operator in OPERATORS:
@@ -267,18 +287,20 @@ class Run:
                 self.copy_keys(operator)
 
     def check_progress(self, last: Command) -> None:
-        """With all hosts back, each copy must be able to revoke and to deploy."""
-        refused = {host for it in self.keys.values() for host in self.world.refused_sidecars(it)}
-        values = {key: value for key, value in last.inventory.values.items()
-                  if key[::2] not in [("sidecar", it) for it in refused]}
+        """Ends the sequence. With all hosts back, each copy must be able to revoke and deploy."""
+        # Leave out the sidecars that a deployment would rightly refuse to install.
+        refused = {("sidecar", "", host) for keys in self.keys.values()
+                   for host in self.world.refused_sidecars(keys)}
+        values = {key: value for key, value in last.inventory.values.items() if key not in refused}
         last = Command(last.operator, "status", (), Inventory(values))
         self.settle(last)
-        for operator in {id(keys): it for it, keys in self.keys.items()}.values():
+        operator_by_copy = {id(keys): operator for operator, keys in self.keys.items()}
+        for operator in operator_by_copy.values():
             for verb, arguments in (("revoke", ("name", CERTIFIED_PEOPLE[0])), ("deploy", ())):
-                if self.execute(Step(Command(operator, verb, arguments, last.inventory))):
+                if self.execute(Step(Command(operator, verb, arguments, last.inventory))) != 0:
                     self.report("progress", f"{operator} cannot {verb}")
         deadline = time.monotonic() + RECOVERY_SECONDS
-        while self.finish(self.control(last, "status")) != 0:
+        while self.finish(self.start_ctl(last, "status")) != 0:
             if time.monotonic() > deadline:
                 self.report("progress", f"the status is not healthy: {self.output[:300]!r}")
                 break
@@ -289,6 +311,7 @@ class Run:
 
 @contextlib.contextmanager
 def without_root_key(keys: KeysDirectory) -> Iterator[None]:
+    """Moves the root key away during a `with` block, unless a rotation is in progress."""
     offline = Path("offline root key")
     is_moved = (keys.path / "root").exists() and not keys.is_rotating()
     if is_moved:
@@ -303,7 +326,8 @@ def cpu_seconds() -> float:
     ticks = 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
-            ticks += sum(map(int, path.read_text().rpartition(")")[2].split()[11:15]))
+            fields_after_name = path.read_text().rpartition(")")[2].split()
+            ticks += sum(map(int, fields_after_name[11:15]))  # utime, stime, cutime and cstime
         except OSError:
             continue
     return ticks / os.sysconf("SC_CLK_TCK")
@@ -316,6 +340,7 @@ def main(name: str) -> None:
     run = Run(sequence.layout)
     violations = []
     last = replace(sequence.steps[-1].command, inventory=sequence.last_inventory)
+    # None stands for the final check.
     for number, step in enumerate([*sequence.steps, None], 1):
         print(f"\n== {number}. {step or 'all hosts are back'}")
         try:

@@ -1,4 +1,8 @@
-"""Tests the generator, the model and the comparison, without starting a cluster."""
+"""Tests the parts of scripts/operations that need no cluster.
+
+These are the generator of sequences, the model of permissions, the rule for `paxos-ctl resume`, and
+the comparison of a user's real access with the model.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,7 @@ from model import (ABSENT, EVERYTHING, MAYBE, NO, NOTHING, YES, Actions, Bounds,
 from sequence import COMPOUND_COMMANDS, EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, REMOTE, draw
 from users import Channel, User
 
+# The output of a deployment that has printed its plan, and has begun its first step.
 OUTPUT = """\
 to do for cluster ops:
   n1, n2: set who may do what
@@ -35,11 +40,12 @@ class GeneratorTest(unittest.TestCase):
 
     def test_every_command_edit_and_disturbance_is_drawn(self) -> None:
         steps = [step for seed in range(200) for step in draw(seed).steps]
-        self.assertEqual({it.command.verb for it in steps}, {*OPERATIONS, *COMPOUND_COMMANDS})
-        self.assertEqual({it.command.verb for it in steps if it.signal}, set(INTERRUPTIBLE))
-        self.assertEqual({it.command.verb for it in steps if it.confirms_late}, set(PROMPTING))
-        self.assertEqual({key[0] for it in steps for key in it.command.inventory.values},
-                         set(EDIT_WEIGHTS))
+        self.assertEqual({step.command.verb for step in steps}, {*OPERATIONS, *COMPOUND_COMMANDS})
+        self.assertEqual({step.command.verb for step in steps if step.signal}, set(INTERRUPTIBLE))
+        self.assertEqual({step.command.verb for step in steps if step.confirms_late},
+                         set(PROMPTING))
+        kinds = {kind for step in steps for kind, _scope, _name in step.command.inventory.values}
+        self.assertEqual(kinds, set(EDIT_WEIGHTS))
 
     def test_at_least_half_of_the_sequences_have_three_nodes(self) -> None:
         self.assertGreaterEqual(sum(draw(seed).layout == REMOTE for seed in range(200)), 100)
@@ -71,7 +77,7 @@ class ModelTest(unittest.TestCase):
 
     def test_an_interrupted_plan_allows_both_values_until_it_is_finished(self) -> None:
         self.model.apply_partly(self.plan)
-        self.assertEqual(self.model.granted(*APP), Bounds(actions("read:a/"), EVERYTHING))
+        self.assertEqual(self.model.granted(*APP), Bounds(must=actions("read:a/"), may=EVERYTHING))
         self.model.apply(self.plan.after)
         self.assertEqual(self.model.granted(*APP).may, actions("read:a/"))
 
@@ -84,22 +90,26 @@ class ModelTest(unittest.TestCase):
         self.model.apply({APP: ABSENT})
         self.assertEqual(self.model.outdated(self.plan), [APP])
 
-    def test_a_later_doubt_does_not_undo_a_revocation(self) -> None:
-        certificate = Certificate("alice", "write", "key", "")
-        self.assertEqual(self.model.certified(certificate, 0), YES)
+    def test_a_revoked_key_stays_revoked_if_its_ca_becomes_uncertain(self) -> None:
+        certificate = Certificate("alice", "write", key="key", text="")
+        self.assertEqual(self.model.certified(certificate, now=0), YES)
         self.model.unrevoked_keys["key"] = NO
         certificate.trusted = MAYBE
-        self.assertEqual(self.model.certified(certificate, 0), NO)
+        self.assertEqual(self.model.certified(certificate, now=0), NO)
 
 
 class ResumeTest(unittest.TestCase):
     OLDER, NEWER = "20260101T000000.1Z", "20260101T000000.2Z"
 
     def resume(self, chosen: str, warned: str, has_newer_begun: bool = True) -> tuple[bool, int]:
-        """Returns whether the older run must now be finished, and the number of violations."""
+        """Simulates a `resume` that continues the run `chosen`, and warns about the run `warned`.
+
+        The older run has just been interrupted. Returns whether the model then counts it as
+        finished, and the number of violations.
+        """
         older, world = Mock(), World(Mock())
         runs = {self.OLDER: older, self.NEWER: Mock(has_begun=has_newer_begun)}
-        resume = Resume(world, KeysDirectory(Path(), {}, {**runs}, older), Mock())
+        resume = Resume(world, KeysDirectory(Path(), runs={**runs}, interrupted_run=older), Mock())
         resume.resumed = [older]
         resume.succeeded(f"resuming run {chosen}\nwarning: run {warned} (deploy) is unfinished")
         return older.succeeded.called, len(world.violations)
@@ -130,16 +140,18 @@ class ComparisonTest(unittest.TestCase):
         self.actual, self.predicted = EVERYTHING, YES
         self.channel = Channel("batch", lambda: FakeConnection(self.actual), always_connects=True)
         self.user = User("n1", lambda: self.predicted, [self.channel])
-        self.assertEqual(self.user.mismatches(MARKER, True), "")
+        self.assertEqual(self.user.mismatches(MARKER, must_serve=True), "")
 
     def test_an_old_connection_must_lose_its_access_or_be_closed(self) -> None:
         self.actual, self.predicted = NOTHING, NO
-        self.assertIn("without permission (old batch)", self.user.mismatches(MARKER, False))
+        self.assertIn("without permission (old batch)",
+                      self.user.mismatches(MARKER, must_serve=False))
         assert self.channel.held
         self.channel.held.close()
-        self.assertEqual(self.user.mismatches(MARKER, True), "")
+        self.assertEqual(self.user.mismatches(MARKER, must_serve=True), "")
 
     def test_a_lockout_is_reported_unless_the_host_may_be_down(self) -> None:
         self.actual = NOTHING
-        self.assertIn("despite permission (new batch)", self.user.mismatches(MARKER, True))
-        self.assertEqual(self.user.mismatches(MARKER, False), "")
+        self.assertIn("despite permission (new batch)",
+                      self.user.mismatches(MARKER, must_serve=True))
+        self.assertEqual(self.user.mismatches(MARKER, must_serve=False), "")

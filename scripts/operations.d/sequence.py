@@ -1,8 +1,11 @@
-"""Draws a sequence of operations from a seed.
+"""Generates the sequence of paxos-ctl commands that scripts/operations runs for a seed.
 
-The generator combines commands, operators and disturbances independently of each other. Each seed
-also draws its own weights, so that some sequences concentrate on a few kinds of operation and make
-them collide.
+Two operators, A and B, share a cluster. A sequence consists of *episodes*, each a few related
+commands, such as those during one outage. A command may be *disturbed*: it is killed, or it waits
+at its prompt while the other operator (the *colleague*) runs a command.
+
+Each seed also draws its own weights, so that some sequences concentrate on a few kinds of command.
+Any change to the order of the random draws changes the sequence of every seed.
 """
 
 from __future__ import annotations
@@ -24,18 +27,18 @@ REMOTE_NODES = ("n1", "n2", "n3")
 OPERATORS = ("A", "B")
 FIRST_NODE = "n1"
 SIDECARS = ("s1", "s2")
-CERTIFIED_PEOPLE = ("alice", "bob")
-PLAIN_PEOPLE = ("app", "job")
-COMPANY_CAS = ("acme", "globex")
-PRINCIPALS = ("dev", "sre")
-ETCD_USERS = ("web", "db")
-UID, GID = 4001, 4100
+CERTIFIED_PEOPLE = ("alice", "bob")  # get certificates from `keys issue`
+PLAIN_PEOPLE = ("app", "job")  # have their public keys in the inventory
+COMPANY_CAS = ("acme", "globex")  # external CAs that the inventory trusts
+PRINCIPALS = ("dev", "sre")  # the principals in those CAs' certificates
+ETCD_USERS = ("web", "db")  # log in to a sidecar's etcd port
+UID, GID = 4001, 4100  # a Unix account, which uses the first node's local socket
 ACCOUNTS = (f"account {UID}", f"group {GID}")
 PERMISSIONS = ("write", "read", "write:a/", "write:b/", "read:a/", "write:a/,read:b/")
 
+# How often each choice is drawn. An item that is repeated in a tuple is also drawn more often.
 COMMAND_WEIGHTS = {"deploy": 12, "issue": 7, "revoke": 6, "rotate": 5, "renew": 2, "copy": 1,
                    "keys resume": 1, "keys rollback": 1, "restart": 0.3}
-# The weights of the episodes. Only the layout REMOTE has outages.
 EPISODE_WEIGHTS = {"command": 10.0, "outage": 16.0, "revoked node": 1.5, "revoked sidecar": 0.5,
                    "restore": 1.5, "second cluster": 0.5, "new sidecar": 1.5}
 EDIT_WEIGHTS = {"member": 1, "person": 2, "account": 6, "ca": 2, "sidecar": 3, "user": 4,
@@ -44,20 +47,25 @@ ROTATIONS = ("--ca operator", "--ca operator", "--ca operator --until switched",
              "--ca host --until learned", "--ca peer --until learned", "--ca peer",
              "--ca root", f"--node {FIRST_NODE}",
              "--operators", "--operators", "--hosts", "--peers")
-# These commands print a plan. If one does not ask for confirmation, the colleague runs after it.
+# These commands print a plan, and may ask for confirmation.
 PROMPTING = ("deploy", "rotate")
-# These stand for several commands, or for none of paxos-ctl.
+# run.py implements these itself. "copy" copies the colleague's keys directory.
 COMPOUND_COMMANDS = ("copy", "status", "restore", "second cluster")
 INTERRUPTIBLE = ("deploy", "rotate", "revoke", "renew", "keys resume")
 
 
 @dataclass(frozen=True)
 class Inventory:
-    """Maps (kind, scope, name) to a value. The scope is a sidecar, a CA, or empty."""
+    """The contents of an inventory, as a map from (kind, scope, name) to a value.
+
+    The kinds are those of EDIT_WEIGHTS. The scope is the sidecar or CA that the entry belongs to,
+    if any. Most values are permissions, as in ("user", "s1", "web"): "read:a/".
+    """
 
     values: dict[tuple[str, str, str], str] = field(default_factory=dict)
 
     def section(self, kind: str, scope: str = "") -> dict[str, str]:
+        """Returns the values of one kind and scope, by name."""
         return {key[2]: value for key, value in self.values.items() if key[:2] == (kind, scope)}
 
     def changes_since(self, old: Inventory) -> str:
@@ -72,22 +80,24 @@ class Command:
     verb: str
     arguments: tuple[str, ...]
     inventory: Inventory
-    edits: str = ""
+    edits: str = ""  # describes the inventory's changes, for the transcript
     # The hosts whose sshd this operator cannot reach, and those among them whose nodes are down.
     unreachable: tuple[str, ...] = ()
     down: tuple[str, ...] = ()
-    lacks_root_key: bool = False
+    lacks_root_key: bool = False  # whether the operator keeps the root key offline
 
     def __str__(self) -> str:
-        notes = [self.edits, "without the root key" * self.lacks_root_key,
-                 *(f"{node} is {'down' if node in self.down else 'unreachable'}"
-                   for node in self.unreachable)]
+        details = [self.edits, "without the root key" if self.lacks_root_key else "",
+                   *(f"{node} is {'down' if node in self.down else 'unreachable'}"
+                     for node in self.unreachable)]
         return " ".join((f"{self.operator}:", self.verb, *self.arguments,
-                         *(f"[{note}]" for note in notes if note)))
+                         *(f"[{detail}]" for detail in details if detail)))
 
 
 @dataclass(frozen=True)
 class Step:
+    """A command, and how it is disturbed."""
+
     command: Command
     confirms_late: bool = False
     signal: str | None = None
@@ -129,8 +139,9 @@ class Generator:
                       and (kind != "member" or self.layout != REMOTE)}
         self.cost = 0
         self.last_node_id = 1
-        self.issued: list[str] = []
+        self.issued: list[str] = []  # the people who have been given certificates
         nodes = REMOTE_NODES if self.layout == REMOTE else (FIRST_NODE,)
+        # The newest inventory. `checkouts` has each operator's copy, which may be older.
         self.latest = Inventory({**{("member", "", node): "present" for node in nodes},
                                  ("sidecar", "", SIDECARS[0]): self.random.choice(PERMISSIONS)})
         for kind in ("person", "ca", "user", "account"):
@@ -160,15 +171,17 @@ class Generator:
         names = {"person": PLAIN_PEOPLE, "account": ACCOUNTS, "ca": PRINCIPALS,
                  "sidecar": SIDECARS, "user": ETCD_USERS, "setting": ("timeout",)}[kind]
         keys = [(kind, scope, name) for scope in scopes for name in names]
+        # Prefer to edit an existing entry.
         key = self.random.choices(keys, [3 if key in values else 1 for key in keys])[0]
         if key in values and self.chance(0.3):
             del values[key]
         else:
             choices = ("6s", "7s") if kind == "setting" else PERMISSIONS
-            values[key] = self.random.choice([it for it in choices if it != values.get(key)])
+            values[key] = self.random.choice([new for new in choices if new != values.get(key)])
         return Inventory(values)
 
     def arguments(self, verb: str) -> tuple[str, ...]:
+        """Draws a command's arguments, in the form that commands.py expects for the verb."""
         choose = self.random.choice
         if verb == "issue":
             self.issued.append(choose(CERTIFIED_PEOPLE))
@@ -181,6 +194,7 @@ class Generator:
         return tuple(choose(ROTATIONS).split()) if verb == "rotate" else ()
 
     def command(self, operator: str, verb: str) -> Command:
+        """Draws the details of a command. For a deployment, it also edits the inventory."""
         self.cost += DEPLOYMENT_COST if verb == "deploy" else 1
         before = inventory = self.checkouts[operator]
         # An operator sometimes works with an outdated inventory, but knows the current members.
@@ -196,7 +210,8 @@ class Generator:
         return Command(operator, verb, self.arguments(verb), inventory, edits,
                        lacks_root_key=lacks_root_key)
 
-    def plain(self, operator: str, verb: str, *arguments: str) -> Command:
+    def fixed(self, operator: str, verb: str, *arguments: str) -> Command:
+        """Returns a command with fixed arguments and the newest inventory."""
         self.cost += 1
         self.checkouts[operator] = self.latest
         return Command(operator, verb, arguments, self.latest)
@@ -208,62 +223,65 @@ class Generator:
         elif kind == "outage":
             yield from self.outage()
         elif kind == "revoked node":
-            node, *others = self.random.sample(sorted(self.latest.section("member")),
-                                               len(self.latest.section("member")))
+            members = sorted(self.latest.section("member"))
+            node, *others = self.random.sample(members, len(members))
             unreachable = tuple(others[:1]) if self.layout == REMOTE else ()
-            yield Step(replace(self.plain(operator, "revoke node", node), unreachable=unreachable))
-            yield Step(self.plain(operator, "rotate", "--node", node))
+            yield Step(replace(self.fixed(operator, "revoke node", node), unreachable=unreachable))
+            yield Step(self.fixed(operator, "rotate", "--node", node))
         elif kind == "revoked sidecar":
-            yield Step(self.plain(operator, "revoke", "sidecar", self.random.choice(SIDECARS)))
+            yield Step(self.fixed(operator, "revoke", "sidecar", self.random.choice(SIDECARS)))
         elif kind == "new sidecar":
             yield from self.new_sidecar()
         elif kind == "restore":
             if self.chance(0.7):
                 owners = [*self.latest.section("person"), *COMPANY_CAS]
-                yield Step(self.plain(operator, "revoke", "key", self.random.choice(owners)))
+                yield Step(self.fixed(operator, "revoke", "key", self.random.choice(owners)))
             self.cost += DEPLOYMENT_COST
-            yield Step(self.plain(operator, "restore"))
+            yield Step(self.fixed(operator, "restore"))
         else:
-            yield Step(self.plain(operator, "second cluster"))
+            yield Step(self.fixed(operator, "second cluster"))
 
     def new_sidecar(self) -> Iterator[Step]:
         """One operator installs a sidecar, and the other then changes keys."""
         operator, colleague = self.random.sample(OPERATORS, 2)
         before = self.latest
         self.latest = Inventory({("sidecar", "", SIDECARS[-1]): "write", **before.values})
-        self.cost += DEPLOYMENT_COST - 1
-        yield Step(replace(self.plain(operator, "deploy"), edits=self.latest.changes_since(before)))
-        yield Step(self.plain(colleague, "rotate", *self.arguments("rotate")))
+        self.cost += DEPLOYMENT_COST - 1  # `fixed` adds the rest.
+        yield Step(replace(self.fixed(operator, "deploy"), edits=self.latest.changes_since(before)))
+        yield Step(self.fixed(colleague, "rotate", *self.arguments("rotate")))
 
     def outage(self) -> Iterator[Step]:
         """Yields commands of both operators while each of them reaches only some hosts."""
         nodes = self.random.sample(REMOTE_NODES, len(REMOTE_NODES))
         one, others = tuple(nodes[:1]), tuple(sorted(nodes[1:]))
         # For each operator, the unreachable hosts and whether their nodes are down.
-        views = self.random.choice([
+        outages = self.random.choice([
             [(others, True), (one, True)],  # A network split.
             [(others, True), (one, True)],
             [(one, True), (one, True)],  # A host is down.
             [(one, False), ((), False)],  # One operator cannot log in to a host.
             [((), False), (REMOTE_NODES, False)],  # One operator is offline.
             [((), False), (REMOTE_NODES, False)]])
-        for operator, (unreachable, is_down) in zip(self.random.sample(OPERATORS, 2), views):
+        for operator, (unreachable, is_down) in zip(self.random.sample(OPERATORS, 2), outages):
             weights = {"revoke": 10.0, "issue": 1.0, "renew": 1.0, "rotate": 2.0, "deploy": 3.0}
             if not unreachable:
                 weights["rotate"] = 12.0
             elif len(unreachable) > 1:
                 del weights["deploy"]
+            down = unreachable if is_down else ()
             for _ in range(self.random.randint(1, 2)):
                 command = self.command(operator, self.weighted(weights))
-                command = replace(command, unreachable=unreachable, down=unreachable * is_down)
+                command = replace(command, unreachable=unreachable, down=down)
                 is_repeated = command.verb == "revoke" and unreachable and self.chance(0.5)
-                yield from [Step(command)] * (self.random.randint(2, 4) if is_repeated else 1)
+                repetitions = self.random.randint(2, 4) if is_repeated else 1
+                yield from [Step(command)] * repetitions
             if unreachable == REMOTE_NODES and self.chance(0.5):
-                # Each of these raises the epoch of this copy, which can so overtake the hosts.
+                # Each revocation increments the version of this operator's trust bundle, which can
+                # thus become higher than the version on the hosts.
                 for owner in PLAIN_PEOPLE + COMPANY_CAS:
                     yield Step(Command(operator, "revoke", ("key", owner), self.checkouts[operator],
                                        unreachable=unreachable))
-        yield Step(self.plain(self.random.choice(OPERATORS), "status"))
+        yield Step(self.fixed(self.random.choice(OPERATORS), "status"))
 
     def disturbed_command(self) -> Iterator[Step]:
         """Yields a command, and the commands with which its operator reacts to an interruption."""
@@ -283,7 +301,7 @@ class Generator:
         else:
             yield Step(command)
             if "--until" in command.arguments and self.chance(0.5):
-                yield Step(self.plain(operator, "keys rollback"))
+                yield Step(self.fixed(operator, "keys rollback"))
 
 
 def draw(seed: int) -> Sequence:

@@ -1,4 +1,9 @@
-"""Holds connections open for every user, and compares what they can do with the model."""
+"""Simulates the cluster's users for scripts/operations, and compares their access with the model.
+
+Each user has several *channels*, such as ssh or HTTP, and holds a connection open on each. A check
+probes both these old connections and new ones. The model (model.py) predicts `Bounds`: the actions
+that must succeed, and those that may.
+"""
 
 from __future__ import annotations
 
@@ -10,17 +15,18 @@ from functools import partial
 from pathlib import Path
 from typing import Callable
 
-from cluster import Cluster, etcd_port, sidecar_directory
 import paxos
+from cluster import Cluster, etcd_port, sidecar_directory
 from connections import (CLOSED, RESPONSE_SECONDS_MAX, Batch, Connection, Etcd, Http, Library,
                          Marker, Watch)
 from model import (EVERYTHING, EXCESS, MAYBE, NOTHING, PREFIXES, TOKEN_HOLDERS, YES, Actions,
                    Bounds, Certificate, Model)
-from sequence import ACCOUNTS, FIRST_NODE, PRINCIPALS, REMOTE_NODES
+from sequence import ACCOUNTS, FIRST_NODE, PRINCIPALS, REMOTE_NODES, SIDECARS
 
 # Access must match the model this long after a command has exited.
 SETTLE_SECONDS = 5.0
-FIRST_PAUSE_SECONDS = 0.25
+# The pause between two rounds of probes grows from this value.
+FIRST_PAUSE_SECONDS, PAUSE_FACTOR = 0.25, 4
 THREADS = 32
 # On an overloaded machine, a request can time out although it is permitted. A round that finds only
 # missing access, and was slow enough for a timeout, is repeated up to this many times.
@@ -33,7 +39,7 @@ class Channel:
 
     kind: str
     connect: Callable[[], Connection]
-    tries: Actions = EVERYTHING
+    tries: Actions = EVERYTHING  # the actions that a probe attempts
     # Whether every check also opens a new connection. Otherwise the channel connects only if it
     # holds no connection and the user has access, because starting processes is expensive.
     always_connects: bool = False
@@ -44,30 +50,32 @@ class Channel:
     at_login: Actions = NOTHING
 
     def observe(self, marker: Marker, bounds: Bounds) -> dict[str, Actions]:
-        """Returns the actions that succeed on the old connection and on a new one."""
-        seen = {}
+        """Returns the actions that succeed on the "old" connection and on a "new" one, if tried."""
+        results = {}
         if self.held:
             try:
-                seen["old"] = self.held.probe(marker, bounds.must)
+                results["old"] = self.held.probe(marker, bounds.must)
             except CLOSED:
                 # The product may close any connection, provided that a new one works.
                 self.close()
-        is_unchanged = seen.get("old") == self.at_login and self.at_login <= bounds.may
-        if not self.gains_permissions and is_unchanged and bounds.must & self.tries - self.at_login:
-            del seen["old"]
+        required = bounds.must & self.tries
+        is_unchanged = results.get("old") == self.at_login and self.at_login <= bounds.may
+        if not self.gains_permissions and is_unchanged and required - self.at_login:
+            # The connection lacks only permissions that were granted after its login. Replace it.
+            del results["old"]
             self.close()
-        if self.always_connects or (not self.held and bounds.must & self.tries):
+        if self.always_connects or (required and not self.held):
             new = None
             try:
                 new = self.connect()
-                seen["new"] = new.probe(marker, bounds.must)
+                results["new"] = new.probe(marker, bounds.must)
             except CLOSED:
-                seen["new"] = NOTHING
-            if seen["new"] and not self.held:
-                self.held, self.at_login = new, seen["new"]
+                results["new"] = NOTHING
+            if results["new"] and not self.held:
+                self.held, self.at_login = new, results["new"]
             elif new:
                 new.close()
-        return seen
+        return results
 
     def close(self) -> None:
         if self.held:
@@ -77,14 +85,20 @@ class Channel:
 
 @dataclass
 class User:
+    """One identity on one node or sidecar. `bounds` returns the model's current prediction."""
+
     host: str
     bounds: Callable[[], Bounds]
     channels: list[Channel]
-    probes: Counter[str] = field(default_factory=Counter)
+    probes: Counter[str] = field(default_factory=Counter)  # statistics for the summary
     # What the last new connection of the first channel could do.
     observed: Actions = NOTHING
 
     def mismatches(self, marker: Marker, must_serve: bool) -> str:
+        """Probes all channels, and describes each result that contradicts the model.
+
+        Without `must_serve`, the host may be stopped, so only excess access is a mismatch.
+        """
         bounds = self.bounds() & (YES if must_serve else MAYBE)
         precision = "exact" if bounds.must == bounds.may else "range"
         found: dict[str, list[str]] = {}
@@ -100,19 +114,21 @@ class User:
         return "; ".join(f"{what} ({', '.join(where)})" for what, where in found.items())
 
     def retire(self) -> None:
+        """Closes all connections, and stops testing this user."""
         while self.channels:
             self.channels.pop().close()
 
 
 def watches(kind: str, connect: Callable[[str], Watch], always: bool = False) -> list[Channel]:
+    """Returns one channel for each key prefix, because a watch covers only one."""
     return [Channel(kind, partial(connect, prefix), frozenset([("read", prefix)]), always)
             for prefix in PREFIXES]
 
 
-def command_channels(route: str, words: list[str], as_account: bool = False) -> list[Channel]:
-    return [Channel(f"{route} batch", lambda: Batch(words, as_account), always_connects=True,
+def command_channels(route: str, command: list[str], as_account: bool = False) -> list[Channel]:
+    return [Channel(f"{route} batch", lambda: Batch(command, as_account), always_connects=True,
                     gains_permissions=not as_account),
-            *watches(f"{route} watch", lambda prefix: Watch(prefix, words, as_account))]
+            *watches(f"{route} watch", lambda prefix: Watch(prefix, command, as_account))]
 
 
 def http_channels(kind: str, connect: Callable[[], Http]) -> list[Channel]:
@@ -130,7 +146,7 @@ class Users:
 
     def add_login(self, name: str, node: str, key: str, certificate: str | None,
                   bounds: Callable[[], Bounds]) -> None:
-        """Adds an SSH user. On further nodes, and for a sidecar's key, it only holds a batch."""
+        """Adds an SSH user. Only people on the first node get all channels, to save CPU time."""
         name = f"{name} on {node}"
         if name in self.users:
             return
@@ -142,21 +158,23 @@ class Users:
         self.users[name] = User(node, bounds, channels if has_all_kinds else channels[:1])
 
     def add_entry(self, host: str, who: str) -> None:
+        """Adds the user for an entry of the model, such as "person app" or "sidecar s1"."""
         model, kind, name = self.model, who.split()[0], who.split()[-1]
-        directory = sidecar_directory(host)
-        if kind in ("person", "principal"):
-            # One employee of each company has a certificate with all principals.
-            names = [who] if kind == "person" else [f"principal {principal} of CA {name}"
-                                                    for principal in PRINCIPALS]
-            certificate = None if kind == "person" else self.cluster.employee_certificate(name)
-            self.add_login(who if kind == "person" else f"employee of {name}", host, name,
-                           certificate,
-                           lambda: model.granted(host, *names) & model.key_is_valid(name))
+        if kind == "person":
+            self.add_login(who, host, name, None,
+                           lambda: model.granted(host, who) & model.key_is_valid(name))
+        elif kind == "principal":
+            # `name` is a company. One of its employees has a certificate with all principals.
+            principals = [f"principal {principal} of CA {name}" for principal in PRINCIPALS]
+            self.add_login(f"employee of {name}", host, name,
+                           self.cluster.employee_certificate(name),
+                           lambda: model.granted(host, *principals) & model.key_is_valid(name))
         elif who in ACCOUNTS:
             channels = command_channels("account", ["paxos"], as_account=True)
             self.users.setdefault(ACCOUNTS[0],
                                   User(host, lambda: model.granted(host, *ACCOUNTS), channels))
         else:
+            directory = sidecar_directory(host)
             if kind == "sidecar":
                 path = str(directory / "paxos.sock")
                 channels = [*command_channels("socket", ["paxos", "--socket", path]),
@@ -165,6 +183,7 @@ class Users:
             else:
                 password = directory / "token" if who == TOKEN_HOLDERS else Path("password")
                 channels = http_channels("etcd", lambda: Etcd(etcd_port(host), name, password))
+            # A sidecar's users can do no more than the sidecar itself.
             self.users.setdefault(f"{who} on {host}", User(
                 host, lambda: model.granted(host, who) & model.granted(host, f"sidecar {host}"),
                 channels))
@@ -176,14 +195,14 @@ class Users:
         """Adds the users that are new in the model. Users who lost their access stay."""
         members = self.cluster.members()
         for host, who in self.model.entries:
-            if host in members or not host.startswith("n"):
+            if host in members or host in SIDECARS:
                 self.add_entry(host, who)
         for number, certificate in enumerate(self.model.certificates, 1):
             for node in members:
                 self.add_login(f"certificate {number} ({certificate.name})", node, certificate.key,
                                certificate.text, partial(self.certified, certificate))
         for user in self.users.values():
-            if user.host.startswith("n") and user.host not in members:
+            if user.host not in SIDECARS and user.host not in members:
                 user.retire()
 
     def disagreements(self) -> list[str]:
@@ -195,35 +214,36 @@ class Users:
         return [name for name, results in observed.items() if len(results) > 1]
 
     def write_marker(self) -> Marker:
+        """Writes a new value under each prefix. A successful read must return this value."""
         self.rounds += 1
         value = f"round-{self.rounds:06}"
         puts = [paxos.Op.put(f"{prefix}marker", value) for prefix in PREFIXES]
         return Marker(value, self.administrator.txn([], puts)["revision"])
 
     def check(self) -> list[str]:
-        """Returns the mismatches that remain in a round which starts after SETTLE_SECONDS."""
+        """Probes all users until they match the model. Returns the mismatches that persist."""
         deadline, pause = time.monotonic() + SETTLE_SECONDS, FIRST_PAUSE_SECONDS
         self.cluster.distribute_known_hosts()
         self.discover()
-        wrong, slow_rounds = dict.fromkeys(self.users, ""), 0
+        mismatched, slow_rounds = dict.fromkeys(self.users, ""), 0
         while True:
             started = time.monotonic()
             marker = self.write_marker()
-            results = self.threads.map(
+            texts = self.threads.map(
                 lambda user: user.mismatches(marker, user.host in self.model.serving),
-                [self.users[name] for name in wrong])
-            wrong = {name: text for name, text in zip(wrong, results) if text}
-            if not wrong:
+                [self.users[name] for name in mismatched])
+            mismatched = {name: text for name, text in zip(mismatched, texts) if text}
+            if not mismatched:
                 break
             if started >= deadline:
                 slow_rounds += 1
                 was_slow = time.monotonic() - started >= RESPONSE_SECONDS_MAX
-                has_excess = any(EXCESS in text for text in wrong.values())
+                has_excess = any(EXCESS in text for text in mismatched.values())
                 if has_excess or not was_slow or slow_rounds > SLOW_ROUNDS_MAX:
                     break
             time.sleep(max(0, min(pause, deadline - time.monotonic())))
-            pause *= 4
+            pause *= PAUSE_FACTOR
         # Each user is reported once, and the sequence continues with the others.
-        for name in wrong:
+        for name in mismatched:
             self.users[name].retire()
-        return [f"{name} {text}" for name, text in wrong.items()]
+        return [f"{name} {text}" for name, text in mismatched.items()]

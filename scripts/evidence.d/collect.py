@@ -1,4 +1,9 @@
-"""Runs the pieces that are missing, and keeps each result under the commit that it is of."""
+"""The main program of scripts/evidence: runs the long checks, and saves their results.
+
+Each check is a *part* (see parts.py), and is done in several short runs. The results are saved in
+target/evidence/COMMIT after every run, so an interrupted script resumes where it stopped. Any new
+commit starts a new folder, unless the commit changes only documentation.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +20,18 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import NoReturn
 
-from parts import Failed, Part, Piece, all_parts
+from parts import Failed, Part, Run, all_parts
 from table import PAGE, Refused, hardware, render, with_table
 
 PASSED, FAILED, USAGE, CANNOT_RUN = 0, 1, 64, 69
-ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-# Exit statuses of a program that was ended from outside, as Python and as a shell report them.
-KILLED = {status for ending in (*ENDINGS, signal.SIGKILL) for status in (-ending, 128 + ending)}
-# A commit of pages, such as that of the table, keeps the results.
-ALL_BUT_PAGES = [".", ":!docs", ":!*.md"]
-SEEDS_PER_COMMIT = 1_000_000
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+# The exit statuses of a program that a signal has stopped, as Python and as a shell report them.
+KILLED = {status for number in (*STOP_SIGNALS, signal.SIGKILL)
+          for status in (-number, 128 + number)}
+# A git pathspec for everything except the documentation.
+CODE_PATHS = [".", ":!docs", ":!*.md"]
+# Each commit of src/ gets its own block of seeds. The first blocks are left to the ordinary tests.
+SEEDS_PER_COMMIT, RESERVED_BLOCKS = 1_000_000, 1_000
 
 
 class Parser(argparse.ArgumentParser):
@@ -44,22 +51,22 @@ def parse() -> argparse.Namespace:
         description=f"Runs the long checks, or resumes them, and writes their table into {PAGE}.",
         epilog="Exit status: 0 passed, 1 failed, 64 refused, 69 a part could not run.")
     add = parser.add_argument
-    for flag, default, what in [
+    for flag, default, text in [
         ("--seeds", 20_000, "seeds of the simulator"),
         ("--generated-seeds", 2_000, "seeds with generated faults in the simulator"),
-        ("--hunt-seeds", 10_000, "most seeds for a bug, with special schedules"),
-        ("--ordinary-seeds", 1_000, "most seeds for a bug, without them"),
-        ("--minutes", 30, "of the soak, and of the faults in namespaces"),
+        ("--hunt-seeds", 10_000, "seeds to try for each planted bug, with special schedules"),
+        ("--ordinary-seeds", 1_000, "seeds to try for each planted bug, with random runs only"),
+        ("--minutes", 30, "minutes of the soak test, and of the faults in namespaces"),
         ("--generated-runs", 100, "runs with generated faults in namespaces"),
         ("--sequences", 200, "sequences of operations"),
-        ("--requests", 100_000, "of each comparison with etcd"),
+        ("--requests", 100_000, "requests in each comparison with etcd"),
     ]:
-        add(flag, type=positive, default=default, metavar="N", help=f"{what} (default: {default})")
-    add("--threads", type=positive, metavar="N", help="of the simulator (default: all cores)")
+        add(flag, type=positive, default=default, metavar="N", help=f"{text} (default: {default})")
+    add("--threads", type=positive, metavar="N", help="simulator threads (default: all cores)")
     add("--without-deep", action="store_true", help="leave out the model checker's test `deep`")
     add("--without-disks", action="store_true", help="the soak fills no disk, and needs no root")
-    add("--with-witness", action="store_true", help="also judge the health of five nodes")
-    add("--release", action="store_true", help="build the simulator as release, not as dist")
+    add("--with-witness", action="store_true", help="also run the part `health` with five nodes")
+    add("--release", action="store_true", help="build the simulator with the profile `release`")
     add("--retry", action="store_true", help="repeat failed runs; the table counts them")
     add("--table", action="store_true", help="only write the table of the results so far")
     add("--self-test", action="store_true", help="only test this script, with stand-in programs")
@@ -72,12 +79,12 @@ def parse() -> argparse.Namespace:
     return options
 
 
-def say(text: str) -> None:
+def report(text: str) -> None:
     print(f"evidence: {text}", file=sys.stderr, flush=True)
 
 
-def git(*words: str) -> str:
-    return subprocess.check_output(["git", "--no-optional-locks", *words], encoding="utf-8")
+def git(*arguments: str) -> str:
+    return subprocess.check_output(["git", "--no-optional-locks", *arguments], encoding="utf-8")
 
 
 def last_commit(paths: list[str]) -> str:
@@ -85,9 +92,10 @@ def last_commit(paths: list[str]) -> str:
 
 
 def execute(command: list[str], log: Path) -> int:
-    # Such variables choose other programs, seeds and sizes.
+    """Runs a command with its output in `log`, and returns its exit status."""
+    # PAXOS* variables could select other programs, seeds or sizes than the table reports.
     env = {name: value for name, value in os.environ.items() if not name.startswith("PAXOS")}
-    # The program of a killed run may still write to the old file.
+    # Use a new file, because a program from an interrupted run may still be writing to the old one.
     log.unlink(missing_ok=True)
     with log.open("w") as output, subprocess.Popen(
         command, env=env, stdin=subprocess.DEVNULL, stdout=output, stderr=output
@@ -99,29 +107,30 @@ def execute(command: list[str], log: Path) -> int:
 
 
 class Evidence:
+    """The saved results for the current commit, and the steps that complete them."""
+
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
-        self.commit, self.source = last_commit(ALL_BUT_PAGES), last_commit(["src"])
+        self.commit, self.src_commit = last_commit(CODE_PATHS), last_commit(["src"])
         if with_table(PAGE.read_text("utf-8"), "") != with_table(git("show", f"HEAD:{PAGE}"), ""):
             raise Refused(f"{PAGE} is changed outside its table; commit that first")
         self.require_unchanged([".", f":!{PAGE}"])
-        # Above the seeds that tests and hunts use by default.
-        self.parts = all_parts(options, (1_000 + int(self.source[:7], 16)) * SEEDS_PER_COMMIT)
+        seed_block = RESERVED_BLOCKS + int(self.src_commit[:7], 16)
+        self.parts = all_parts(options, first_seed=seed_block * SEEDS_PER_COMMIT)
         self.folder = Path("target/evidence", self.commit[:10])
         self.folder.mkdir(parents=True, exist_ok=True)
 
     def require_unchanged(self, paths: list[str]) -> None:
         if changes := git("status", "--porcelain", "--untracked-files=normal", "--", *paths):
-            raise Refused(f"results must be those of a commit; commit these first:\n{changes}")
-        if last_commit(ALL_BUT_PAGES) != self.commit:
+            raise Refused(f"results are saved by commit; commit these changes first:\n{changes}")
+        if last_commit(CODE_PATHS) != self.commit:
             raise Refused("the commit changed during the run; use a clone that nothing edits")
 
-    def load(self, part: Part) -> list[Piece]:
+    def load(self, part: Part) -> list[Run]:
         path = self.folder / f"{part.name}.json"
-        return [Piece(**piece) for piece in json.loads(path.read_text())] if path.exists() else []
+        return [Run(**run) for run in json.loads(path.read_text())] if path.exists() else []
 
-    def replace(self, path: Path, text: str) -> None:
-        """A kill leaves the old file or the new one."""
+    def write_atomically(self, path: Path, text: str) -> None:
         draft = path.with_name(f".draft-{os.getpid()}-{path.name}")
         try:
             draft.write_text(text, "utf-8")
@@ -129,62 +138,69 @@ class Evidence:
         finally:
             draft.unlink(missing_ok=True)
 
-    def save(self, part: Part, done: list[Piece]) -> None:
-        self.replace(self.folder / f"{part.name}.json", json.dumps([*map(asdict, done)], indent=1))
+    def save(self, part: Part, done: list[Run]) -> None:
+        text = json.dumps([asdict(run) for run in done], indent=1)
+        self.write_atomically(self.folder / f"{part.name}.json", text)
         self.write_table()
 
     def write_table(self) -> str:
         with (self.folder / "table.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            table = render(self.commit, self.source, {part: self.load(part) for part in self.parts})
-            self.replace(PAGE, with_table(PAGE.read_text("utf-8"), table))
+            results = {part: self.load(part) for part in self.parts}
+            table = render(self.commit, self.src_commit, results)
+            self.write_atomically(PAGE, with_table(PAGE.read_text("utf-8"), table))
         return table
 
-    def run_piece(self, part: Part, piece: Piece) -> Piece:
-        words = [part.name, piece.bug, str(piece.offset), f"try{piece.earlier_failures + 1}"]
-        log, command = self.folder / f"{'-'.join(filter(None, words))}.log", part.command(piece)
-        say(f"{' '.join(command)} >{log}")
+    def perform(self, part: Part, run: Run) -> Run:
+        """Executes the run's command, and returns the run with its results filled in."""
+        labels = [part.name, run.bug, str(run.offset), f"try{run.earlier_failures + 1}"]
+        log = self.folder / f"{'-'.join(filter(None, labels))}.log"
+        command = part.command(run)
+        report(f"{' '.join(command)} >{log}")
         began = time.monotonic()
         status = execute(command, log)
-        piece.seconds = time.monotonic() - began
-        piece.profile, piece.hardware = part.profile(), hardware()
-        self.require_unchanged(ALL_BUT_PAGES)
+        run.seconds = time.monotonic() - began
+        run.profile, run.hardware = part.profile(), hardware()
+        self.require_unchanged(CODE_PATHS)
         if (status == CANNOT_RUN and part.may_skip) or status in KILLED:
             raise subprocess.CalledProcessError(status, command[0])
         try:
-            piece.figures = part.read(status, log.read_text(errors="replace"))
+            run.figures = part.read(status, log.read_text(errors="replace"))
         except Failed as failure:
-            piece.failure = str(failure)
-            say(f"FAILED: {failure}; see {log}")
-        return piece
+            run.failure = str(failure)
+            report(f"FAILED: {failure}; see {log}")
+        return run
 
     def complete(self, part: Part) -> None:
+        """Performs the runs that a part still lacks. With --retry, it first repeats failed runs."""
         done = self.load(part)
-        retried = [at for at, piece in enumerate(done) if piece.failure and self.options.retry]
-        if done and not retried and not part.next_piece(done):
+        retries = [index for index, run in enumerate(done) if run.failure and self.options.retry]
+        if done and not retries and not part.next_run(done):
             return
         part.prepare()
         done = done or part.initial()
-        for at in retried:
-            old = done[at]
-            again = Piece(old.offset, old.size, old.bug, earlier_failures=old.earlier_failures + 1)
-            done[at] = self.run_piece(part, again)
+        for index in retries:
+            old = done[index]
+            again = Run(old.offset, old.size, old.bug, earlier_failures=old.earlier_failures + 1)
+            done[index] = self.perform(part, again)
             self.save(part, done)
-        while piece := part.next_piece(done):
-            done.append(self.run_piece(part, piece))
+        while run := part.next_run(done):
+            done.append(self.perform(part, run))
             self.save(part, done)
 
-    def run(self) -> int:
+    def complete_chosen_parts(self) -> int:
+        """Completes the parts that the options name, prints the table, and returns the status."""
         status = PASSED
         chosen = [part for name in self.options.parts for part in self.parts if part.name == name]
-        for part in [] if self.options.table else chosen:
+        to_complete = [] if self.options.table else chosen
+        for part in to_complete:
             with (self.folder / f"{part.name}.lock").open("w") as lock:
                 try:
                     fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     self.complete(part)
                 except (OSError, subprocess.CalledProcessError) as error:
-                    why = "it is running already" if isinstance(error, BlockingIOError) else error
-                    say(f"{part.name} could not run: {why}")
+                    why = "it is already running" if isinstance(error, BlockingIOError) else error
+                    report(f"{part.name} could not run: {why}")
                     status = CANNOT_RUN
         print(self.write_table())
         return status if all(part.has_passed(self.load(part)) for part in chosen) else FAILED
@@ -196,12 +212,12 @@ def main() -> int:
         tests = unittest.main("self_test", argv=["evidence"], exit=False)
         return PASSED if tests.result.wasSuccessful() else FAILED
     os.chdir(Path(__file__).resolve().parents[2])
-    for ending in ENDINGS:
+    for stop_signal in STOP_SIGNALS:
         # Under nohup, SIGHUP stays ignored.
-        if signal.getsignal(ending) != signal.SIG_IGN:
-            signal.signal(ending, lambda number, _frame: sys.exit(128 + number))
+        if signal.getsignal(stop_signal) != signal.SIG_IGN:
+            signal.signal(stop_signal, lambda number, _frame: sys.exit(128 + number))
     try:
-        return Evidence(options).run()
+        return Evidence(options).complete_chosen_parts()
     except (Refused, subprocess.CalledProcessError) as error:
-        say(str(error))
+        report(str(error))
         return USAGE

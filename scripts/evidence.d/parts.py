@@ -1,4 +1,9 @@
-"""The parts of the evidence: the command of each piece, and the figures in its output."""
+"""Defines the checks that scripts/evidence runs.
+
+Each check is a `Part`, and fills one row of the table in docs/internals/testing.md. A part divides
+its work into short runs. It supplies the command for each run, reads the figures from the command's
+output, and formats the totals for the table.
+"""
 
 from __future__ import annotations
 
@@ -13,33 +18,40 @@ CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
 # The commits of the releases that today's programs must work with: 0.3.0 and 0.4.0.
 RELEASES = ["a6b87cf7", "c0deeed0"]
 RELEASES_SECTION = "../reference/compatibility.md#earlier-releases"
+# scripts/soak accepts seeds of at most nine digits.
+SHORT_SEED_MODULUS = 99_999_989
 
 
 @dataclass
-class Piece:
-    """One run of a program, which covers `size` seeds, minutes or requests from `offset` on."""
+class Run:
+    """One execution of a part's command, and its result.
+
+    The run covers `size` units of the part's work, starting at unit `offset`. Depending on the
+    part, a unit is a seed, a minute, a request, or one command from a list.
+    """
 
     offset: int
     size: int
-    bug: str = ""
-    profile: str = ""
+    bug: str = ""  # the planted bug that the run searches for, if any
+    profile: str = ""  # the cargo profile
     hardware: str = ""
     seconds: float = 0
     figures: dict[str, int] = field(default_factory=dict)
-    failure: str = ""
-    earlier_failures: int = 0
+    failure: str = ""  # empty if the run passed
+    earlier_failures: int = 0  # how often this run failed before --retry repeated it
 
 
 class Failed(Exception):
-    """A program found a fault, or did not print its result."""
+    """A command has failed, or has not printed its result."""
 
 
 def counted(number: int, noun: str) -> str:
+    """Returns a text such as "1 seed" or "2,000 seeds"."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def covered(pieces: list[Piece]) -> int:
-    return sum(piece.size for piece in pieces)
+def covered(runs: list[Run]) -> int:
+    return sum(run.size for run in runs)
 
 
 def programs() -> str:
@@ -48,19 +60,27 @@ def programs() -> str:
 
 
 def with_built_programs(*command: str) -> list[str]:
-    """Uses variables, because the older scripts do not have --programs."""
+    """Selects the programs through variables, because the older scripts lack --programs."""
     folder = os.path.abspath(programs())
     return ["env", f"PAXOS={folder}/paxos", f"PAXOS_CTL={folder}/paxos-ctl", *command]
 
 
 class Part:
-    name: str
-    title: str
-    piece_size: int
-    # Each must match, and its matches are added up. `summary` uses their names.
-    patterns: dict[str, str]
-    summary: str
+    """The base class of the checks. `goal` is the total number of units that the runs must cover.
+
+    In the methods, `done` lists the finished runs, and `passed` those of them that did not fail.
+    """
+
+    name: str  # on the command line
+    title: str  # in the table
+    run_size = 1  # the most units in one run
+    # A regular expression for each figure. It must match the output, and its matches are added up.
+    patterns: dict[str, str] = {}
+    # The format string for the column "result". Its fields are the names in `patterns`.
+    summary = "passed"
     failed_seed = r"^seed \d+(?= failed)"
+    # Whether the column "extent" gives a range of seeds, rather than minutes.
+    counts_seeds = False
     # Whether exit status 69 of the command means that it cannot run on this machine.
     may_skip = True
 
@@ -71,24 +91,27 @@ class Part:
         return "release"
 
     def prepare(self) -> None:
-        """Builds first, so that a broken build does not count as a finding."""
+        """Builds the programs before any run, so that a build error is not a failed check."""
         subprocess.run([*CARGO_TEST, "clusters", "--no-run"], check=True)
 
-    def initial(self) -> list[Piece]:
+    def initial(self) -> list[Run]:
+        """Returns the records with which the part starts, before anything has run."""
         return []
 
-    def next_piece(self, done: list[Piece]) -> Piece | None:
+    def next_run(self, done: list[Run]) -> Run | None:
         left = self.goal - covered(done)
-        return Piece(covered(done), min(left, self.piece_size)) if left > 0 else None
+        return Run(covered(done), min(left, self.run_size)) if left > 0 else None
 
-    def command(self, piece: Piece) -> list[str]:
+    def command(self, run: Run) -> list[str]:
         raise NotImplementedError
 
-    def short_seed(self, piece: Piece) -> str:
-        """The soak takes nine digits. Odd and even alternate, for three nodes and five."""
-        return str(self.first_seed % 99_999_989 + piece.offset + piece.offset // self.piece_size)
+    def short_seed(self, run: Run) -> str:
+        """Returns a small seed. Runs alternate between odd (three nodes) and even (five nodes)."""
+        run_number = run.offset // self.run_size
+        return str(self.first_seed % SHORT_SEED_MODULUS + run.offset + run_number)
 
     def read(self, status: int, output: str) -> dict[str, int]:
+        """Returns the figures in a command's output, or raises `Failed`."""
         if status != 0:
             seeds = sorted(set(re.findall(self.failed_seed, output, re.M)))
             raise Failed(", ".join(seeds) or f"exit status {status}")
@@ -100,29 +123,33 @@ class Part:
             figures[name] = sum(map(int, matches))
         return figures
 
-    def subject(self, piece: Piece) -> str:
-        """What the table prints in front of the failure of a piece."""
-        return piece.bug
+    def subject(self, run: Run) -> str:
+        """Returns the text that identifies a run in the table."""
+        return run.bug
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
+        """Returns the column "extent", which says how much was tested."""
+        if self.counts_seeds:
+            return f"{counted(covered(done), 'seed')} from {self.first_seed}"
         return f"{counted(covered(done), 'minute')} in {counted(len(done), 'run')}"
 
-    def result(self, passed: list[Piece]) -> str:
-        totals = {name: sum(piece.figures[name] for piece in passed) for name in self.patterns}
+    def result(self, passed: list[Run]) -> str:
+        totals = {name: sum(run.figures[name] for run in passed) for name in self.patterns}
         return self.summary.format(**totals)
 
-    def remark(self, done: list[Piece]) -> str:
-        """A paragraph below the table, or nothing."""
+    def remark(self, done: list[Run]) -> str:
+        """Returns a paragraph to show below the table, or an empty string."""
         return ""
 
-    def has_passed(self, done: list[Piece]) -> bool:
-        return not any(piece.failure for piece in done)
+    def has_passed(self, done: list[Run]) -> bool:
+        return not any(run.failure for run in done)
 
 
 class Simulator(Part):
     name, title = "sim", "[simulator](#simulator)"
-    # The checks of totals need at least 1,000.
-    piece_size = 2_000
+    counts_seeds = True
+    # The simulator checks its totals only in runs of at least 1,000 seeds.
+    run_size = 2_000
     patterns = {"seeds": r"^(\d+) seeds, ", "writes": r"(\d+) acknowledged writes",
                 "reads": r"(\d+) reads, ", "snapshots": r"(\d+) installed from peers",
                 "changes": r"(\d+) changes of members"}
@@ -135,81 +162,84 @@ class Simulator(Part):
     def script(self) -> list[str]:
         return ["scripts/sim", *(["--release"] if self.options.release else [])]
 
-    def seeds(self, piece: Piece) -> list[str]:
-        first = self.first_seed + piece.offset
-        return ["--seeds", f"{first}..{first + piece.size}"]
+    def seeds(self, run: Run) -> list[str]:
+        first = self.first_seed + run.offset
+        return ["--seeds", f"{first}..{first + run.size}"]
 
     def prepare(self) -> None:
         subprocess.run([*self.script(), "--build"], check=True, stdout=subprocess.DEVNULL)
 
-    def command(self, piece: Piece) -> list[str]:
+    def command(self, run: Run) -> list[str]:
         threads = ["--threads", str(self.options.threads)] if self.options.threads else []
-        return [*self.script(), *self.seeds(piece), "--keep-going", *threads]
-
-    def extent(self, done: list[Piece]) -> str:
-        return f"{counted(covered(done), 'seed')} from {self.first_seed}"
+        return [*self.script(), *self.seeds(run), "--keep-going", *threads]
 
 
 class GeneratedSimulator(Simulator):
-    name, piece_size = "generated-sim", 200
+    name, run_size = "generated-sim", 200
     title = "[generated faults in the simulator](#generated-faults-in-the-simulator)"
     patterns = {"seeds": r"^(\d+) of \d+ seeds passed", "reported": r"^status reported (\d+) of",
                 "outages": r"^status reported \d+ of (\d+) outages"}
     summary = "{seeds:,} passed; {reported:,} of {outages:,} outages reported"
     failed_seed = r"^seed \d+(?=: \[)"
 
-    def command(self, piece: Piece) -> list[str]:
-        return [*super().command(piece), "--scenario", "generated_faults"]
+    def command(self, run: Run) -> list[str]:
+        return [*super().command(run), "--scenario", "generated_faults"]
 
 
 class Hunt(Simulator):
+    """Searches for a failing seed for each planted (deliberate) bug.
+
+    `goal` is the number of seeds to try for one bug. A run has figures only if it found its bug.
+    """
+
     name, title = "hunt", "[planted bugs](#planted-bugs), with special schedules"
-    first_piece_size, piece_size = 25, 500
-    histories = "Special schedules"
+    first_run_size, run_size = 25, 500
+    method = "Special schedules"
 
     def prepare(self) -> None:
         build = [*self.script(), "--hunt", "all", "--build"]
         subprocess.run(build, check=True, stdout=subprocess.DEVNULL)
 
-    def initial(self) -> list[Piece]:
-        """An empty piece for each bug, so that an unfinished hunt counts all of them."""
+    def initial(self) -> list[Run]:
+        """Returns an empty run for each bug, so that the table counts bugs not yet tried."""
         listed = subprocess.check_output(["target/sim/planted/paxos-sim", "--list"], text=True)
-        return [Piece(0, 0, bug) for bug in re.findall(r"^bug (\S+)$", listed, re.M)]
+        return [Run(0, 0, bug) for bug in re.findall(r"^bug (\S+)$", listed, re.M)]
 
-    def missing(self, done: list[Piece]) -> dict[str, int]:
-        """The bugs that are not found yet, and the seeds that each has had."""
-        found = {piece.bug for piece in done if piece.figures}
+    def missing(self, done: list[Run]) -> dict[str, int]:
+        """Returns the number of seeds tried so far for each bug that has not been found."""
+        found = {run.bug for run in done if run.figures}
         tried: Counter[str] = Counter()
-        for piece in done:
-            tried[piece.bug] += piece.size
+        for run in done:
+            tried[run.bug] += run.size
         return {bug: seeds for bug, seeds in tried.items() if bug not in found}
 
-    def next_piece(self, done: list[Piece]) -> Piece | None:
-        """Bugs take turns, so that a rare one does not hold up the others."""
-        missing = [(seeds, bug) for bug, seeds in self.missing(done).items() if seeds < self.goal]
+    def next_run(self, done: list[Run]) -> Run | None:
+        """Picks the bug with the fewest seeds so far, so that a hard one delays no other bug."""
+        missing = [(tried, bug) for bug, tried in self.missing(done).items() if tried < self.goal]
         if not missing:
             return None
-        seeds, bug = min(missing)
-        size = min(3 * seeds or self.first_piece_size, self.piece_size, self.goal - seeds)
-        return Piece(seeds, size, bug)
+        tried, bug = min(missing)
+        # Each run quadruples the number of seeds tried, up to the limits.
+        size = 3 * tried if tried else self.first_run_size
+        return Run(tried, min(size, self.run_size, self.goal - tried), bug)
 
-    def command(self, piece: Piece) -> list[str]:
-        return [*self.script(), *self.seeds(piece), "--hunt", piece.bug, "--hunts", "1"]
+    def command(self, run: Run) -> list[str]:
+        return [*self.script(), *self.seeds(run), "--hunt", run.bug, "--hunts", "1"]
 
     def read(self, status: int, output: str) -> dict[str, int]:
-        if unsound := re.search(r"the program itself fails at seed \d+", output):
-            raise Failed(unsound[0])
+        if fails_without_bug := re.search(r"the program itself fails at seed \d+", output):
+            raise Failed(fails_without_bug[0])
         if status == 0 and (found := re.search(r"^\S+ +(\d+) seeds  by ", output, re.M)):
             return {"seeds": int(found[1])}
         if re.search(r"^\S+ +MISSED by ", output, re.M):
             return {}
         raise Failed(f"no score, and exit status {status}")
 
-    def extent(self, done: list[Piece]) -> str:
-        return counted(len({piece.bug for piece in done}), "bug")
+    def extent(self, done: list[Run]) -> str:
+        return counted(len({run.bug for run in done}), "bug")
 
-    def result(self, passed: list[Piece]) -> str:
-        clauses = [f"{sum(bool(piece.figures) for piece in passed)} found"]
+    def result(self, passed: list[Run]) -> str:
+        clauses = [f"{sum(bool(run.figures) for run in passed)} found"]
         missing = self.missing(passed)
         for seeds in sorted(set(missing.values()), reverse=True):
             count = list(missing.values()).count(seeds)
@@ -217,169 +247,175 @@ class Hunt(Simulator):
             clauses.append(f"{count} {what}")
         return "; ".join(clauses)
 
-    def remark(self, done: list[Piece]) -> str:
-        missing = self.missing([piece for piece in done if not piece.failure])
+    def remark(self, done: list[Run]) -> str:
+        missing = self.missing([run for run in done if not run.failure])
         names = ", ".join(f"`{bug}`" for bug in sorted(missing) if missing[bug])
-        return names and f"{self.histories} missed: {names}."
+        return f"{self.method} missed: {names}." if names else ""
 
-    def has_passed(self, done: list[Piece]) -> bool:
+    def has_passed(self, done: list[Run]) -> bool:
         return super().has_passed(done) and not self.missing(done)
 
 
 class OrdinaryHunt(Hunt):
+    """The same search with random runs only, without the fault schedule written for each bug."""
+
     name, title = "ordinary", "planted bugs, ordinary histories only"
-    histories = "Ordinary histories"
+    method = "Ordinary histories"
 
-    def command(self, piece: Piece) -> list[str]:
-        return [*super().command(piece), "--ordinary"]
+    def command(self, run: Run) -> list[str]:
+        return [*super().command(run), "--ordinary"]
 
-    def has_passed(self, done: list[Piece]) -> bool:
-        """A miss only lowers the score: some bugs break a bound that only their schedule checks."""
+    def has_passed(self, done: list[Run]) -> bool:
+        """A missed bug is allowed, because only their own schedules can reveal some bugs."""
         return Part.has_passed(self, done)
 
 
 class Model(Part):
-    name, title, piece_size = "model", "[model checker](#model-checker)", 1
+    """Runs the model checker: first all tests except the expensive `deep`, and then `deep`."""
+
+    name, title = "model", "[model checker](#model-checker)"
     patterns = {"states": r": (\d+) states"}
     summary = "no violation in {states:,} states, summed over the runs"
 
     def prepare(self) -> None:
         subprocess.run([*CARGO_TEST, "model", "--no-run"], check=True)
 
-    def command(self, piece: Piece) -> list[str]:
-        tests = ["deep"] if piece.offset else ["--skip", "deep"]
+    def command(self, run: Run) -> list[str]:
+        tests = ["deep"] if run.offset else ["--skip", "deep"]
         return [*CARGO_TEST, "model", "--", "--include-ignored", "--nocapture", *tests]
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
         return "all runs" if len(done) > 1 else "all runs but `deep`"
 
 
-class WholeSteps(Part):
-    """The steps of which `.ci/run` runs only a share."""
+class CommandList(Part):
+    """Runs each of a list of commands, and reports only whether it passed."""
 
-    name, title, piece_size = "steps", "[the long steps of CI](#testing)", 1
-    steps = [".ci/run slow", ".ci/run seeds", "scripts/instructions"]
-    patterns: dict[str, str] = {}
-    summary = "passed"
+    command_lines: list[str]
 
-    def command(self, piece: Piece) -> list[str]:
-        return self.steps[piece.offset].split()
+    def command(self, run: Run) -> list[str]:
+        return self.command_lines[run.offset].split()
 
-    def subject(self, piece: Piece) -> str:
-        return f"`{self.steps[piece.offset]}`"
+    def subject(self, run: Run) -> str:
+        return f"`{self.command_lines[run.offset]}`"
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
         return ", ".join(map(self.subject, done))
+
+
+class WholeSteps(CommandList):
+    """Runs in full the steps of CI that a plain `.ci/run` only samples."""
+
+    name, title = "steps", "[the long steps of CI](#testing)"
+    command_lines = [".ci/run slow", ".ci/run seeds", "scripts/instructions"]
 
 
 class Soak(Part):
     name, title = "soak", "[soak](#real-processes)"
-    # From ten minutes on, a run must see every kind of fault.
-    piece_size = 10
+    # In a run of ten minutes or more, scripts/soak requires that every kind of fault occurs.
+    run_size = 10
     patterns = {"faults": r"^faults: (\d+)$", "writes": r"^writes: (\d+) acknowledged",
                 "lost": r"^lost: (\d+),", "twice": r"applied twice: (\d+)",
                 "operations": r"(\d+) operations, all linearizable"}
     summary = ("{faults:,} faults; {writes:,} acknowledged writes, {lost} lost, "
                "{twice} applied twice; {operations:,} operations, all linearizable")
 
-    def command(self, piece: Piece) -> list[str]:
-        flags = ["--minutes", str(piece.size), "--seed", self.short_seed(piece)]
-        return ["scripts/soak", *flags, *(["--without-disks"] * self.options.without_disks)]
+    def command(self, run: Run) -> list[str]:
+        disks = ["--without-disks"] if self.options.without_disks else []
+        return ["scripts/soak", "--minutes", str(run.size), "--seed", self.short_seed(run),
+                *disks]
 
     def read(self, status: int, output: str) -> dict[str, int]:
         full = re.search(r"^disks: (\d+) were full", output, re.M)
         return {**super().read(status, output), "full": int(full[1]) if full else 0}
 
-    def result(self, passed: list[Piece]) -> str:
-        full = sum(piece.figures["full"] for piece in passed)
+    def result(self, passed: list[Run]) -> str:
+        full = sum(run.figures["full"] for run in passed)
         return f"{super().result(passed)}; {counted(full, 'full disk')}"
 
 
 class Nemesis(Part):
-    name, title, piece_size = "nemesis", "[faults in namespaces](#faults-in-namespaces)", 10
+    name, title, run_size = "nemesis", "[faults in namespaces](#faults-in-namespaces)", 10
+    # After a run that passed, the last line of scripts/nemesis starts with "right".
     patterns = {figure: rf"^right .* {figure}=(\d+)"
                 for figure in ("faults", "holders", "transfers", "events", "leases")}
     summary = ("{faults:,} faults; no violation in {holders:,} lock holders, "
                "{transfers:,} transfers, {events:,} events and {leases:,} leases")
 
-    def flags(self, piece: Piece) -> list[str]:
-        return ["--seconds", str(60 * piece.size), "--seed", self.short_seed(piece)]
+    def flags(self, run: Run) -> list[str]:
+        return ["--seconds", str(60 * run.size), "--seed", self.short_seed(run)]
 
-    def command(self, piece: Piece) -> list[str]:
-        return ["scripts/nemesis", *self.flags(piece), "--programs", programs()]
+    def command(self, run: Run) -> list[str]:
+        return ["scripts/nemesis", *self.flags(run), "--programs", programs()]
 
 
 class Health(Nemesis):
-    name, title, piece_size = "health", "[half-dead machines](#half-dead-machines)", 1
+    """Runs `nemesis --health`: first with three nodes, and then optionally with five."""
+
+    name, title, run_size = "health", "[half-dead machines](#half-dead-machines)", 1
     patterns = {"seconds": r"^right seconds=(\d+)", "locks": r"service, (\d+) locks lost"}
     summary = "{locks} locks lost"
 
-    def flags(self, piece: Piece) -> list[str]:
-        return ["--health", "--nodes", "5" if piece.offset else "3"]
+    def flags(self, run: Run) -> list[str]:
+        return ["--health", "--nodes", "5" if run.offset else "3"]
 
     def read(self, status: int, output: str) -> dict[str, int]:
         outages = re.findall(r": (\d+\.\d) s without service", output)
         longest = round(1000 * max(map(float, outages), default=0))
         return {**super().read(status, output), "faults": len(outages), "millis": longest}
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
         return "3 and 5 nodes" if len(done) > 1 else "3 nodes"
 
-    def result(self, passed: list[Piece]) -> str:
-        faults = counted(sum(piece.figures["faults"] for piece in passed), "fault")
-        longest = max(piece.figures["millis"] for piece in passed) / 1000
+    def result(self, passed: list[Run]) -> str:
+        faults = counted(sum(run.figures["faults"] for run in passed), "fault")
+        longest = max(run.figures["millis"] for run in passed) / 1000
         return f"{faults}; at most {longest:.1f} s without service, {super().result(passed)}"
 
 
 class GeneratedHealth(Nemesis):
-    """One seed for each piece, so that the table counts the runs that passed and failed."""
+    """Runs `nemesis --generated` with one seed per run, so that each seed is counted."""
 
-    name, piece_size = "generated-health", 1
+    name, run_size, counts_seeds = "generated-health", 1, True
     title = "[generated faults in namespaces](#generated-faults-in-namespaces)"
     patterns = {"runs": r"^(\d+) passed, 0 failed",
                 "reported": r"^status reported (\d+) of",
                 "outages": r"^status reported \d+ of (\d+) outages"}
     summary = "{runs} passed; {reported} of {outages} outages reported"
 
-    def flags(self, piece: Piece) -> list[str]:
-        return ["--generated", "--seed", str(self.first_seed + piece.offset)]
+    def flags(self, run: Run) -> list[str]:
+        return ["--generated", "--seed", str(self.first_seed + run.offset)]
 
     def read(self, status: int, output: str) -> dict[str, int]:
         longest = max(map(float, re.findall(r", longest (\d+\.\d) s", output, re.M)), default=0)
         return {**super().read(status, output), "millis": round(1000 * longest)}
 
-    def extent(self, done: list[Piece]) -> str:
-        return f"{counted(covered(done), 'seed')} from {self.first_seed}"
-
-    def result(self, passed: list[Piece]) -> str:
-        longest = max(piece.figures["millis"] for piece in passed) / 1000
+    def result(self, passed: list[Run]) -> str:
+        longest = max(run.figures["millis"] for run in passed) / 1000
         return super().result(passed) + (f", within {longest:.1f} s" if longest else "")
 
 
 class Operations(Part):
     name, title = "operations", "[sequences of operations](#sequences-of-operations)"
-    piece_size = 20
+    run_size, counts_seeds = 20, True
     patterns = {"sequences": r"^(\d+) of \d+ sequences passed"}
     summary = "{sequences:,} passed"
     jobs = 4
 
-    def command(self, piece: Piece) -> list[str]:
-        return ["scripts/operations", "--seed", str(self.first_seed + piece.offset),
-                "--runs", str(piece.size), "--jobs", str(self.jobs), "--programs", programs()]
-
-    def extent(self, done: list[Piece]) -> str:
-        return f"{counted(covered(done), 'seed')} from {self.first_seed}"
+    def command(self, run: Run) -> list[str]:
+        return ["scripts/operations", "--seed", str(self.first_seed + run.offset),
+                "--runs", str(run.size), "--jobs", str(self.jobs), "--programs", programs()]
 
 
 class Differential(Part):
-    name, title, piece_size = "differential", "[comparison with etcd](#etcds-api)", 25_000
+    name, title, run_size = "differential", "[comparison with etcd](#etcds-api)", 25_000
     patterns = {"requests": r"(\d+) requests without a difference"}
     summary = "no difference in {requests:,} requests"
 
-    def command(self, piece: Piece) -> list[str]:
-        return ["scripts/etcd-differential", str(piece.size), self.short_seed(piece)]
+    def command(self, run: Run) -> list[str]:
+        return ["scripts/etcd-differential", str(run.size), self.short_seed(run)]
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
         return f"{counted(len(done), 'seed')}, with and without users"
 
 
@@ -389,7 +425,7 @@ TEST_OUTCOMES = ("passed", "failed", "skipped", "left out")
 
 
 class EtcdTests(Part):
-    name, title, piece_size = "etcd-tests", "[etcd's own tests](#etcds-own-tests)", 1
+    name, title = "etcd-tests", "[etcd's own tests](#etcds-own-tests)"
     patterns = {f"{suite} {outcome}": rf"^{suite} .*? (\d+) {outcome}"
                 for suite in TEST_SUITES for outcome in TEST_OUTCOMES}
 
@@ -397,7 +433,7 @@ class EtcdTests(Part):
         super().prepare()
         subprocess.run(["scripts/etcd-tests", "--build"], check=True)
 
-    def command(self, piece: Piece) -> list[str]:
+    def command(self, run: Run) -> list[str]:
         return with_built_programs("scripts/etcd-tests")
 
     def read(self, status: int, output: str) -> dict[str, int]:
@@ -405,10 +441,10 @@ class EtcdTests(Part):
             raise Failed(", ".join(f"`{test}`" for test in unexpected))
         return super().read(status, output)
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
         return "the integration tests of etcd 3.5, and the storage tests of Kubernetes"
 
-    def result(self, passed: list[Piece]) -> str:
+    def result(self, passed: list[Run]) -> str:
         sentences = []
         for suite in TEST_SUITES:
             passes, failures, skips, omissions = (
@@ -419,9 +455,8 @@ class EtcdTests(Part):
 
 
 class WithOldRelease(Part):
-    """Runs the script of the part's name once for each release."""
+    """Runs scripts/NAME once for each of RELEASES, with the `paxos-ctl` of that release."""
 
-    piece_size = 1
     # These scripts pass on the exit status of `paxos`, where 69 means that there is no quorum.
     may_skip = False
 
@@ -430,13 +465,13 @@ class WithOldRelease(Part):
         builds = [["scripts/build-old-release", release] for release in RELEASES]
         self.old_programs = [subprocess.check_output(build, text=True).strip() for build in builds]
 
-    def command(self, piece: Piece) -> list[str]:
-        return with_built_programs(f"scripts/{self.name}", self.old_programs[piece.offset])
+    def command(self, run: Run) -> list[str]:
+        return with_built_programs(f"scripts/{self.name}", self.old_programs[run.offset])
 
-    def subject(self, piece: Piece) -> str:
-        return f"`{RELEASES[piece.offset]}`"
+    def subject(self, run: Run) -> str:
+        return f"`{RELEASES[run.offset]}`"
 
-    def extent(self, done: list[Piece]) -> str:
+    def extent(self, done: list[Run]) -> str:
         return ", ".join(map(self.subject, done))
 
 
@@ -476,35 +511,26 @@ PLAIN_CHECKS = {
 }
 
 
-class PlainCheck(Part):
-    """Runs a script of PLAIN_CHECKS, and reports only whether each run has passed."""
-
-    piece_size = 1
-    patterns: dict[str, str] = {}
-    summary = "passed"
+class PlainCheck(CommandList):
+    """Runs one script of PLAIN_CHECKS."""
 
     def __init__(self, options: Namespace, script: str) -> None:
         self.name, self.title = script.split(".")[0], f"`scripts/{script}`"
-        self.runs = [f"{script} {arguments}".strip() for arguments in PLAIN_CHECKS[script]]
+        self.command_lines = [f"{script} {arguments}".strip() for arguments in PLAIN_CHECKS[script]]
         # These two scripts pass on the exit status of `paxos`, where 69 means no quorum.
         self.may_skip = script not in ("history-load", "verify-roles")
-        super().__init__(options, first_seed=0, goal=len(self.runs))
+        super().__init__(options, first_seed=0, goal=len(self.command_lines))
 
-    def command(self, piece: Piece) -> list[str]:
-        return with_built_programs(*f"scripts/{self.runs[piece.offset]}".split())
-
-    def subject(self, piece: Piece) -> str:
-        return f"`{self.runs[piece.offset]}`"
-
-    def extent(self, done: list[Piece]) -> str:
-        return ", ".join(map(self.subject, done))
+    def command(self, run: Run) -> list[str]:
+        script, *arguments = super().command(run)
+        return with_built_programs(f"scripts/{script}", *arguments)
 
 
 def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, GeneratedSimulator: options.generated_seeds,
         Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
-        Model: 1 if options.without_deep else 2, WholeSteps: len(WholeSteps.steps),
+        Model: 1 if options.without_deep else 2, WholeSteps: len(WholeSteps.command_lines),
         Soak: options.minutes, Nemesis: options.minutes,
         Health: 2 if options.with_witness else 1, GeneratedHealth: options.generated_runs,
         Operations: options.sequences, Differential: options.requests, EtcdTests: 1,

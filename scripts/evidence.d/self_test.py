@@ -1,15 +1,22 @@
-"""Runs a copy of the script in a small repository, whose programs are stand-ins."""
+"""Tests scripts/evidence, by running a copy of it in a small temporary git repository.
+
+In that repository, every program that the script calls is replaced by stand-in.sh, which prints
+fixed figures. The numbers that the tests expect are sums of those figures. The stand-in simulator
+has two planted bugs: `easy`, and `hard`, which only its special fault schedule finds.
+"""
 
 from __future__ import annotations
 
 import os
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
+from collect import CANNOT_RUN, FAILED, USAGE
 from parts import PLAIN_CHECKS, RELEASES
 from table import BEGIN, END, PAGE
 
@@ -19,6 +26,7 @@ PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-diff
             "scripts/etcd-tests", "scripts/operations", "scripts/instructions", ".ci/run",
             "target/cargo", "target/sim/planted/paxos-sim",
             *(f"scripts/{script}" for script in PLAIN_CHECKS)]
+# The table has 16 rows besides the plain checks.
 ROWS = 16 + len(PLAIN_CHECKS)
 
 
@@ -42,131 +50,153 @@ class EvidenceTest(unittest.TestCase):
             self.shell(f"git tag {release}")
         self.commit("src/lib.rs")
 
-    def shell(self, line: str) -> None:
-        subprocess.run(["sh", "-ec", line], cwd=self.root, env=self.env, check=True)
+    def shell(self, script: str) -> None:
+        subprocess.run(["sh", "-ec", script], cwd=self.root, env=self.env, check=True)
 
     def commit(self, path: str) -> None:
+        """Appends a line to a file, and commits it."""
         self.shell(f"echo x >>{path}; git add .; git -c user.name=t -c user.email=t commit -qm t")
 
     def page_after(self, flags: str, status: int = 0, when: str = "", then: str = "") -> str:
+        """Runs scripts/evidence, checks its exit status, and returns the page with the table.
+
+        A stand-in whose command line contains `when` first runs the shell code `then`. Afterwards,
+        `self.calls` has the command lines of all stand-ins that ran.
+        """
         (self.root / "target/calls").write_text("")
-        ended = subprocess.run(["scripts/evidence", *flags.split()], cwd=self.root, text=True,
-                               env={**self.env, "WHEN": when, "THEN": then}, capture_output=True)
-        self.assertEqual(ended.returncode, status, ended.stderr)
+        result = subprocess.run(["scripts/evidence", *flags.split()], cwd=self.root, text=True,
+                                env={**self.env, "WHEN": when, "THEN": then}, capture_output=True)
+        self.assertEqual(result.returncode, status, result.stderr)
         self.calls = (self.root / "target/calls").read_text()
         return (self.root / PAGE).read_text()
 
     def test_all_parts_run_once_and_are_added_up(self) -> None:
         page = self.page_after("--generated-runs 2")
-        for words in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found | dist",
-                      "1 found; 1 missed in 1,000 seeds |", "1,200 states", "3 full disks",
-                      "30 minutes in 3 runs | 12 faults", "in 100,000 requests", "\nafter\n"]:
-            self.assertIn(words, page)
-        self.assertEqual((self.page_after("--generated-runs 2"), self.calls), (page, ""))
+        for text in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found | dist",
+                     "1 found; 1 missed in 1,000 seeds |", "1,200 states", "3 full disks",
+                     "30 minutes in 3 runs | 12 faults", "in 100,000 requests", "\nafter\n"]:
+            self.assertIn(text, page)
+        self.assertEqual(self.page_after("--generated-runs 2"), page)
+        self.assertEqual(self.calls, "")
 
-    def test_small_sizes_are_stated_and_can_be_extended(self) -> None:
+    def test_a_short_check_shows_its_size_and_can_be_extended(self) -> None:
         page = self.page_after("sim --seeds 30 --release model --without-deep")
         self.assertRegex(page, r"(?s)\| 30 seeds from .* but `deep`")
         self.assertEqual((page.count("not run"), page.count("dist")), (ROWS - 2, 0))
         self.assertRegex(self.page_after("sim --seeds 50"), "50 clean.*dist, release")
+        # Only the seeds 30 to 49 of the block were added.
         self.assertRegex(self.calls, r"030\.\.\d+050 ")
 
-    def test_health_gives_its_longest_outage_and_needs_a_verdict(self) -> None:
+    def test_health_reports_its_longest_outage_and_needs_the_final_line(self) -> None:
         self.assertIn("| 3 nodes | 2 faults; at most 5.1 s", self.page_after("health"))
-        self.page_after("health --with-witness", 1, "--nodes 5", "echo service, 0 locks lost; exit")
+        self.page_after("health --with-witness", FAILED,
+                        when="--nodes 5", then="echo service, 0 locks lost; exit")
         self.assertIn("3 and 5 nodes | 4 faults; at most 5.1 s", self.page_after("health --retry"))
 
     def test_generated_runs_are_counted_and_a_failure_shows_its_seed(self) -> None:
-        page = self.page_after("generated-health --generated-runs 3", 1, "001 --programs",
-                               "echo seed 1001 failed; exit 1")
+        page = self.page_after("generated-health --generated-runs 3", FAILED,
+                               when="001 --programs", then="echo seed 1001 failed; exit 1")
         self.assertRegex(page, "3 seeds from .*seed 1001.*2 passed; 4 of 4 outages .* within 4.5 s")
 
     def test_simulated_faults_are_counted_and_a_failure_shows_its_seed(self) -> None:
-        page = self.page_after("generated-sim --generated-seeds 600", 1, "200..",
-                               "echo 'seed 207: [margin] at 9.0 s'; exit 1")
+        page = self.page_after("generated-sim --generated-seeds 600", FAILED,
+                               when="200..", then="echo 'seed 207: [margin] at 9.0 s'; exit 1")
         self.assertRegex(page, r"600 seeds from .*seed 207\. .* 400 passed; 16 of 18 outages")
 
     def test_sequences_are_counted_and_a_failure_shows_its_seed(self) -> None:
-        page = self.page_after("operations --sequences 45", 1, "020 --runs",
-                               "echo seed 26 passed; echo seed 27 failed; exit 1")
+        page = self.page_after("operations --sequences 45", FAILED, when="020 --runs",
+                               then="echo seed 26 passed; echo seed 27 failed; exit 1")
         self.assertRegex(page, r"45 seeds from .*: seed 27\. The other runs: 25 passed")
         self.assertIn("| 45 passed", self.page_after("operations --sequences 45 --retry"))
 
     def test_every_missed_bug_is_named_below_the_table(self) -> None:
-        page = self.page_after("ordinary --ordinary-seeds 1", 0, "--list", "seq -f 'bug hard%g' 6")
+        page = self.page_after("ordinary --ordinary-seeds 1", when="--list",
+                               then="seq -f 'bug hard%g' 6")
         names = "".join(f", `hard{number}`" for number in range(1, 7))
         self.assertIn(f"|\n\nOrdinary histories missed: `hard`{names}.\n\n{END}", page)
 
     def test_each_release_is_built_once_from_its_own_sources(self) -> None:
         count = len(RELEASES)
         page = self.page_after("upgrade mixed-programs mixed-controllers")
-        for result in f"{40 * count} concurrent", f"{12 * count} comb", f"{7 * count} interrupted":
+        for result in (f"{40 * count} concurrent writes", f"{12 * count} combinations",
+                       f"{7 * count} interrupted deployments"):
             self.assertIn(f"`{RELEASES[-1]}` | {result}", page)
         self.assertEqual(self.calls.count("cargo build"), count)
-        # The stand-in program is a copy of src/lib.rs, which grows by a line with each release.
-        used = re.findall(r"^(?:upgrade|mixed-\w+) (\S+)", self.calls, re.M)
-        lines = [Path(program).read_text().count("\n") for program in used]
-        self.assertEqual(lines, 3 * [*range(1, count + 1)])
+        # The fake build copies src/lib.rs, so the "program" of the Nth release has N lines.
+        programs = re.findall(r"^(?:upgrade|mixed-\w+) (\S+)", self.calls, re.M)
+        release_numbers = [Path(program).read_text().count("\n") for program in programs]
+        self.assertEqual(release_numbers, 3 * [*range(1, count + 1)])
         self.commit("src/lib.rs")
         self.page_after("upgrade")
         self.assertEqual((self.calls.count("upgrade"), self.calls.count("cargo build")), (count, 0))
 
-    def test_a_release_that_cannot_be_built_is_not_a_finding(self) -> None:
-        self.page_after("upgrade", 69, "cargo build", "exit 101")
+    def test_a_release_that_cannot_be_built_is_not_a_failed_check(self) -> None:
+        self.page_after("upgrade", CANNOT_RUN, when="cargo build", then="exit 101")
         self.shell(f"git tag -d {RELEASES[-1]} >/dev/null")
-        self.assertEqual(self.page_after("upgrade", 69).count("not run"), ROWS)
+        self.assertEqual(self.page_after("upgrade", CANNOT_RUN).count("not run"), ROWS)
         self.assertIn("cargo build", self.calls)
 
     def test_a_lost_quorum_is_a_failure_and_not_a_skipped_run(self) -> None:
         for script in "upgrade", "mixed-programs", "mixed-controllers":
-            self.assertIn("exit status 69", self.page_after(script, 1, script, "exit 69"))
+            page = self.page_after(script, FAILED, when=script, then="exit 69")
+            self.assertIn("exit status 69", page)
 
     def test_a_failure_shows_its_release(self) -> None:
-        page = self.page_after("upgrade", 1, "upgrade", '[ "$(cat "$1")" != x ] || exit 1')
+        fail_first_release = '[ "$(cat "$1")" != x ] || exit 1'
+        page = self.page_after("upgrade", FAILED, when="upgrade", then=fail_first_release)
         self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1. The other", page)
-        self.assertIn("no count of", self.page_after("mixed-programs", 1, "mixed", "exit"))
+        page = self.page_after("mixed-programs", FAILED, when="mixed", then="exit")
+        self.assertIn("no count of", page)
 
     def test_etcds_tests_are_counted_and_unexpected_results_are_listed(self) -> None:
-        fault = "[ $# = 1 ] || { echo UNEXPECTED a.go:TestB passed; exit 1; }"
-        self.assertIn("FAILED**: `a.go:TestB` |", self.page_after("etcd-tests", 1, "etcd", fault))
+        fail_after_build = "[ $# = 1 ] || { echo UNEXPECTED a.go:TestB passed; exit 1; }"
+        page = self.page_after("etcd-tests", FAILED, when="etcd", then=fail_after_build)
+        self.assertIn("FAILED**: `a.go:TestB` |", page)
         page = self.page_after("etcd-tests --retry")
         self.assertRegex(page, "etcd: 9 passed; [^.]* 3 failed, 2 skipped [^.]* 4 were left out")
         self.assertRegex(page, "Kubernetes: 18 passed; .* 5 failed, 6 skipped .* 0 were left out")
 
     def test_kubernetes_tests_must_print_their_own_summary(self) -> None:
         only_etcd = "echo etcd 3.5: 9 passed, 3 failed, 2 skipped, 4 left out; exit"
-        page = self.page_after("etcd-tests", 1, "etcd", only_etcd)
+        page = self.page_after("etcd-tests", FAILED, when="etcd", then=only_etcd)
         self.assertIn("no count of Kubernetes passed", page)
 
     def test_a_plain_check_shows_which_run_failed(self) -> None:
-        page = self.page_after("sites", 1, "sites stay", "exit 1")
+        page = self.page_after("sites", FAILED, when="sites stay", then="exit 1")
         self.assertIn("FAILED**: `sites stay` exit status 1. The other runs: passed", page)
         self.assertIn("`sites move`, `sites stay` | passed", self.page_after("sites --retry"))
 
-    def test_a_kill_loses_only_one_piece(self) -> None:
-        self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))
-        self.assertIn("| 6,000 clean", self.page_after("sim", 69, "06000..", "kill -9 $$"))
+    def test_a_kill_loses_only_one_run(self) -> None:
+        kill_evidence, kill_stand_in = "kill -9 $PPID", "kill -9 $$"
+        page = self.page_after("sim", -signal.SIGKILL, when="04000..", then=kill_evidence)
+        self.assertIn("| 4,000 clean", page)
+        page = self.page_after("sim", CANNOT_RUN, when="06000..", then=kill_stand_in)
+        self.assertIn("| 6,000 clean", page)
         self.assertIn("| 20,000 clean", self.page_after("sim"))
         self.assertEqual(self.calls.count("--seeds"), 7)
-        self.assertIn("1 found; 1 not hunted", self.page_after("hunt", -9, "hard", "kill -9 $PPID"))
+        page = self.page_after("hunt", -signal.SIGKILL, when="hard", then=kill_evidence)
+        self.assertIn("1 found; 1 not hunted", page)
 
     def test_a_failure_stays_in_the_table(self) -> None:
-        self.page_after("sim", 1, "04000..", "echo seed 7 failed: x; exit 1")
-        page = self.page_after("sim --seeds 1", 1)
+        self.page_after("sim", FAILED, when="04000..", then="echo seed 7 failed: x; exit 1")
+        page = self.page_after("sim --seeds 1", FAILED)
         self.assertIn("FAILED**: seed 7. The other runs: 18,000 clean", page)
         self.assertRegex(self.page_after("sim --retry"), "20,000 clean.*1 failed run repeated")
 
-    def test_silence_a_miss_and_a_failed_control_do_not_pass(self) -> None:
-        self.assertIn("no count of requests", self.page_after("differential", 1, "etcd", "exit"))
-        self.page_after("hunt --hunt-seeds 9", 1, "hard", "echo hard MISSED by 1; exit 1")
-        self.page_after("ordinary", 1, "hard", "echo the program itself fails at seed 3")
+    def test_missing_output_a_missed_bug_and_a_failure_without_the_bug_do_not_pass(self) -> None:
+        page = self.page_after("differential", FAILED, when="etcd", then="exit")
+        self.assertIn("no count of requests", page)
+        self.page_after("hunt --hunt-seeds 9", FAILED,
+                        when="hard", then="echo hard MISSED by 1; exit 1")
+        self.page_after("ordinary", FAILED,
+                        when="hard", then="echo the program itself fails at seed 3")
 
-    def test_a_part_that_cannot_run_is_not_run(self) -> None:
-        self.page_after("soak", 69, "--no-run", "exit 101")
-        page = self.page_after("nemesis", 69, "nemesis", "exit 69")
+    def test_a_part_that_cannot_run_is_shown_as_not_run(self) -> None:
+        self.page_after("soak", CANNOT_RUN, when="--no-run", then="exit 101")
+        page = self.page_after("nemesis", CANNOT_RUN, when="nemesis", then="exit 69")
         self.assertEqual(page.count("not run"), ROWS)
 
-    def test_results_follow_the_code_and_seeds_follow_src(self) -> None:
+    def test_any_code_change_resets_the_results_but_only_src_changes_the_seeds(self) -> None:
         seeds = re.findall(r"from \d+", self.page_after("sim --seeds 1"))[0]
         self.commit("README.md")
         self.assertIn(seeds, self.page_after("--table"))
@@ -179,8 +209,9 @@ class EvidenceTest(unittest.TestCase):
     def test_a_dirty_tree_and_wrong_input_are_refused(self) -> None:
         for change in ["echo >>src/lib.rs", "touch new", f"echo >>{PAGE}", f"echo >{PAGE}"]:
             self.shell(change)
-            self.page_after("", 64)
+            self.page_after("", USAGE)
             self.shell("git checkout -q .; rm -f new")
         for flags in ["nonesuch", "--seeds 0", "--minutes x"]:
-            self.page_after(flags, 64)
-        self.assertNotIn("clean", self.page_after("sim", 64, "--seeds", "echo >>src/lib.rs"))
+            self.page_after(flags, USAGE)
+        page = self.page_after("sim", USAGE, when="--seeds", then="echo >>src/lib.rs")
+        self.assertNotIn("clean", page)

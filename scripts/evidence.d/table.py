@@ -1,4 +1,8 @@
-"""The table, and its place in the page. It shows the pieces that ran, whatever was asked for."""
+"""Formats the results of scripts/evidence as a Markdown table, and inserts it into testing.md.
+
+The table has one row for each check (`Part`). It shows all the saved runs of the current commit,
+whichever checks and sizes the command line selected.
+"""
 
 from __future__ import annotations
 
@@ -7,44 +11,47 @@ import platform
 import re
 from pathlib import Path
 
-from parts import Part, Piece, counted
+from parts import Part, Run, counted
 
 PAGE = Path("docs/internals/testing.md")
 BEGIN, END = "<!-- begin of scripts/evidence -->", "<!-- end of scripts/evidence -->"
 
 
 class Refused(Exception):
-    """The run cannot begin or go on."""
+    """The script cannot start or continue, for example because of uncommitted changes."""
 
 
 def hardware() -> str:
+    """Describes this machine's CPU and memory."""
     model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.M)
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     cores = counted(len(os.sched_getaffinity(0)), "core")
     return f"{cores} ({model[1] if model else platform.machine()}) with {memory:.0f} GiB"
 
 
-def row(part: Part, done: list[Piece]) -> str:
-    if not any(piece.size for piece in done):
+def row(part: Part, done: list[Run]) -> str:
+    """Returns the row of one check, given its finished runs. A run of size 0 is a placeholder."""
+    if not any(run.size for run in done):
         return f"| {part.title} | | not run | | |"
-    failures = [f"{part.subject(piece)} {piece.failure}".strip() for piece in done if piece.failure]
-    passed = [piece for piece in done if not piece.failure]
+    failures = [f"{part.subject(run)} {run.failure}".strip() for run in done if run.failure]
+    passed = [run for run in done if not run.failure]
     result = part.result(passed) if passed else ""
     if failures:
         others = f". The other runs: {result}" if passed else ""
         result = f"**{counted(len(failures), 'run')} FAILED**: {'; '.join(failures)}{others}"
-    if repeated := sum(piece.earlier_failures for piece in done):
+    if repeated := sum(run.earlier_failures for run in done):
         result += f"; {counted(repeated, 'failed run')} repeated"
-    profiles = ", ".join(sorted({piece.profile for piece in done if piece.size}))
-    minutes = sum(piece.seconds for piece in done) / 60
+    profiles = ", ".join(sorted({run.profile for run in done if run.size}))
+    minutes = sum(run.seconds for run in done) / 60
     return f"| {part.title} | {part.extent(done)} | {result} | {profiles} | {minutes:.1f} |"
 
 
-def render(commit: str, source: str, results: dict[Part, list[Piece]]) -> str:
-    machines = {piece.hardware for done in results.values() for piece in done if piece.size}
+def render(commit: str, src_commit: str, results: dict[Part, list[Run]]) -> str:
+    """Returns the table. `src_commit` is the last commit that changed src/."""
+    machines = {run.hardware for done in results.values() for run in done if run.size}
     where = f", on {' and '.join(sorted(machines))}" if machines else ""
     return "\n".join([
-        f"Commit `{commit[:10]}`{where}. Its `src/` is that of `{source[:10]}`.",
+        f"Commit `{commit[:10]}`{where}. Its `src/` is that of `{src_commit[:10]}`.",
         "",
         "| check | extent | result | profile | minutes |",
         "|---|---|---|---|---|",
@@ -54,6 +61,7 @@ def render(commit: str, source: str, results: dict[Part, list[Piece]]) -> str:
 
 
 def with_table(page: str, table: str) -> str:
+    """Returns the page with `table` in place of the text between the two markers."""
     before, _, rest = page.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not end:

@@ -1,9 +1,13 @@
-"""Uses the sidecar at the URL in the first argument with Python's requests."""
+"""Tests a sidecar's HTTP API with the Python library requests, for scripts/http-clients.
+
+The first argument is the sidecar's URL, and the variable TOKEN holds its bearer token.
+"""
 
 import gzip
 import json
 import os
 import sys
+from http import HTTPStatus
 
 import requests
 
@@ -14,25 +18,30 @@ def expect(status: int, response: requests.Response) -> requests.Response:
     return response
 
 
-def main(base: str) -> None:
+def main(base_url: str) -> None:
     session = requests.Session()
     session.headers["Authorization"] = f"Bearer {os.environ['TOKEN']}"
-    key, value = f"{base}/v1/kv/python/é a", os.urandom(100_000)
-    expect(401, requests.get(key))
-    expect(412, session.put(key, data=value, headers={"If-Match": "*"}))
-    # An iterator is sent in chunks.
-    tag = expect(200, session.put(key, data=iter([value[:7], value[7:]]))).headers["ETag"]
-    expect(413, session.put(key, data=bytes(10 << 20)))
-    expect(415, session.put(key, data=gzip.compress(value), headers={"Content-Encoding": "gzip"}))
-    assert expect(200, session.get(key)).content == value
-    expect(304, session.get(key, headers={"If-None-Match": f"W/{tag}"}))
-    # Python writes these as True and False.
+    url, value = f"{base_url}/v1/kv/python/é a", os.urandom(100_000)
+    expect(HTTPStatus.UNAUTHORIZED, requests.get(url))
+    expect(HTTPStatus.PRECONDITION_FAILED, session.put(url, data=value, headers={"If-Match": "*"}))
+
+    # requests sends an iterator with chunked transfer encoding.
+    chunks = iter([value[:7], value[7:]])
+    etag = expect(HTTPStatus.OK, session.put(url, data=chunks)).headers["ETag"]
+    expect(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, session.put(url, data=bytes(10 << 20)))
+    expect(HTTPStatus.UNSUPPORTED_MEDIA_TYPE,
+           session.put(url, data=gzip.compress(value), headers={"Content-Encoding": "gzip"}))
+    assert expect(HTTPStatus.OK, session.get(url)).content == value
+    expect(HTTPStatus.NOT_MODIFIED, session.get(url, headers={"If-None-Match": f"W/{etag}"}))
+
+    # requests sends booleans as "True" and "False", which the sidecar must accept.
     query = {"prefix": "python/", "keys_only": True, "count": False}
-    (item,) = expect(200, session.get(f"{base}/v1/kv", params=query)).json()["items"]
+    (item,) = expect(HTTPStatus.OK, session.get(f"{base_url}/v1/kv", params=query)).json()["items"]
     assert item["key"] == "python/é a" and "value_base64" not in item
-    with session.get(f"{base}/v1/watch", params={"prefix": "python/"}, stream=True) as watch:
-        expect(200, session.delete(key, headers={"If-Match": f'"999999", {tag}'}))
-        assert json.loads(next(expect(200, watch).iter_lines()))["type"] == "delete"
+
+    with session.get(f"{base_url}/v1/watch", params={"prefix": "python/"}, stream=True) as watch:
+        expect(HTTPStatus.OK, session.delete(url, headers={"If-Match": f'"999999", {etag}'}))
+        assert json.loads(next(expect(HTTPStatus.OK, watch).iter_lines()))["type"] == "delete"
     print(f"requests {requests.__version__}: passed")
 
 

@@ -20,8 +20,8 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGETS = ("x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu")
 LICENCE_NAME = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
 CODE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh", ".toml"}
-# These are published without a licence file. They declare Apache-2.0, whose text names no holder,
-# so the standard text and the copyright lines of their sources are a complete notice.
+# These crates are published without a licence file. They declare Apache-2.0, whose text names no
+# copyright holder, so the standard text plus their sources' copyright lines is a complete notice.
 APACHE_WITHOUT_FILE = {"russh", "russh-cryptovec", "russh-util"}
 INTRODUCTION = """\
 Third-party notices for paxos and paxos-ctl
@@ -31,14 +31,17 @@ The programs contain the software below. A text that occurs again is printed onl
 
 
 class Component(NamedTuple):
+    """A crate or library that is linked into the programs."""
+
     title: str
+    # Lines such as "Licence: MIT".
     facts: list[str]
-    # By the name of the file that each came from.
+    # The licence texts, by file name.
     texts: dict[str, str]
 
 
 class NoNotice(Exception):
-    """Its message says what to do."""
+    """A notice cannot be found. The message says how to fix that."""
 
 
 def run(*command: str) -> str:
@@ -58,7 +61,7 @@ def read(file: Path) -> str:
 
 
 def licence_files(folder: Path) -> dict[str, str]:
-    """At any depth, because bundled C code has its own."""
+    """Returns the licence texts at any depth of a crate, because bundled C code has its own."""
     texts = {}
     for file in sorted(folder.rglob("*")):
         path = file.relative_to(folder)
@@ -69,6 +72,7 @@ def licence_files(folder: Path) -> dict[str, str]:
 
 
 def apache_notice(folder: Path) -> dict[str, str]:
+    """Builds the notice for a crate in APACHE_WITHOUT_FILE. Our own LICENSE is Apache-2.0."""
     sources = "\n".join(read(file) for file in folder.rglob("*.rs"))
     holders = sorted(set(re.findall(r"^// (Copyright .*)", sources, re.MULTILINE)))
     texts = {"copyright lines of the sources": "\n".join(holders)} if holders else {}
@@ -76,8 +80,8 @@ def apache_notice(folder: Path) -> dict[str, str]:
 
 
 def crates() -> Iterator[Component]:
-    # The metadata alone also lists optional dependencies that are not compiled. Procedural macros
-    # run in the compiler, and are not linked.
+    # `cargo tree` selects the crates, because `cargo metadata` also lists optional dependencies
+    # that are not compiled. Procedural macros are left out, because they run only in the compiler.
     tree = run(
         "cargo", "tree", "--locked", "--quiet", "--prefix=none", "--color=never",
         "--edges=normal,no-proc-macro", *(f"--target={target}" for target in TARGETS),
@@ -87,7 +91,8 @@ def crates() -> Iterator[Component]:
         "cargo", "metadata", "--locked", "--quiet", "--format-version=1",
         *(f"--filter-platform={target}" for target in TARGETS),
     )
-    packages = {(each["name"], each["version"]): each for each in json.loads(metadata)["packages"]}
+    packages = {(package["name"], package["version"]): package
+                for package in json.loads(metadata)["packages"]}
     for name, version in sorted(set(linked)):
         package = packages[name, version]
         if package["source"] is None:  # One of this project's own crates.
@@ -119,8 +124,10 @@ def standard_library() -> Component:
         raise NoNotice(f"{sysroot} has no COPYRIGHT-library.html; use a toolchain from rustup")
     text = html.unescape(re.sub(r"<head>.*?</head>|<[^>]*>", "", read(page), flags=re.DOTALL))
     texts = {page.name: re.sub(r"\n\s*\n", "\n\n", text).strip()}
-    # The page only names the licences of the library's own files.
-    for name in sorted(set(re.findall(r"[\w.-]+", " ".join(re.findall("License: (.*)", text))))):
+    # For the library's own files, the page has only names such as "MIT OR Apache-2.0". The texts
+    # of those licences are in a folder next to the page.
+    expressions = " ".join(re.findall("License: (.*)", text))
+    for name in sorted(set(re.findall(r"[\w.-]+", expressions))):
         file = page.parent / "licenses" / f"{name}.txt"
         if file.is_file():
             texts[file.name] = read(file)
@@ -128,7 +135,7 @@ def standard_library() -> Component:
 
 
 def system_library(title: str, archive: str) -> Component:
-    """The copyright file of the Debian package that has this archive, and the texts it cites."""
+    """Returns the copyright file of a static library's Debian package, and the texts it cites."""
     path = Path(run("cc", f"-print-file-name={archive}")).resolve()
     package = run("dpkg-query", "--search", str(path)).split(": ")[0]
     source = run("dpkg-query", "--show", "-f", "${source:Package} ${source:Version}", package)
@@ -147,11 +154,11 @@ def render(components: list[Component]) -> str:
     for title, facts, texts in components:
         parts.append("\n".join(["=" * 80, f"Component: {title}", *facts, ""]))
         for name, text in texts.items():
-            words = " ".join(text.split())
-            if words in first_use:
-                parts.append(f"--- {name}: the same text as {first_use[words]}\n")
+            normalised = " ".join(text.split())
+            if normalised in first_use:
+                parts.append(f"--- {name}: the same text as {first_use[normalised]}\n")
             else:
-                first_use[words] = f"{name} of {title}"
+                first_use[normalised] = f"{name} of {title}"
                 parts.append(f"--- {name}\n\n{text}\n")
     return "\n".join(parts)
 

@@ -1,8 +1,10 @@
 # shellcheck shell=bash
-# Checks each command of etcdctl, as a user with a password, and etcdctl's performance test.
+# Runs each etcdctl command, and etcdctl's performance test, against a sidecar. Part of
+# scripts/etcd-clients, whose `under_faults` and `begin_faults` kill and restart nodes meanwhile.
+# `prints TEXT COMMAND…` fails unless the command's output contains the text.
 
 run_etcdctl_commands() {
-    local lease revision member watcher
+    local lease revision member candidate
     prints OK etcdctl put a/1 one
     prints one etcdctl put a/1 two --prev-kv
     revision=$(etcdctl get a/1 -w fields | sed -n 's/^"Revision" : //p')
@@ -21,13 +23,13 @@ run_etcdctl_commands() {
     prints 'keys([leased])' etcdctl lease timetolive --keys "$lease"
     prints "$lease" etcdctl lease list
     prints revoked etcdctl lease revoke "$lease"
-    # etcdctl and paxos share their locks.
+    # A lock that etcdctl holds must block paxos, and the reverse. Status 124 means a timeout.
     prints 'was not acquired' etcdctl lock job -- paxos lock job --wait 0s -- true
     prints 'exit 124' paxos lock job -- sh -c 'timeout 2 etcdctl lock job -- true; echo exit $?'
     timeout 4 etcdctl elect vote candidate >/dev/null &
-    watcher=$!
+    candidate=$!
     prints candidate timeout 3 etcdctl elect --listen vote
-    wait $watcher || true
+    wait $candidate || true
 
     prints 'is healthy' etcdctl endpoint health --cluster
     prints 3.5.30 etcdctl endpoint status -w table

@@ -1,20 +1,19 @@
 # shellcheck shell=bash
-# Downloads the clients into $TOOLS. This happens first, because the tests have no network access.
+# Downloads the etcd clients that scripts/etcd-clients and scripts/etcd-move test, into $TOOLS.
+# This happens before the tests, which have no network access.
 
 readonly CRATE=etcd-client CRATE_VERSION=0.21.1
 
-fetch_from_conda() {
-    [ ! -x "$TOOLS/conda/bin/traefik" ] || return 0
+# conda_install FOLDER PROGRAM PACKAGE…: installs into $TOOLS/FOLDER, unless the program is there.
+conda_install() {
+    [ ! -x "$TOOLS/$1/bin/$2" ] || return 0
     command -v micromamba >/dev/null || cannot_run "micromamba is missing"
-    micromamba create --quiet --yes --prefix "$TOOLS/conda" --override-channels \
-        --channel conda-forge kubernetes-{server,client}=1.34.3 coredns traefik libprotobuf
+    micromamba create --quiet --yes --prefix "$TOOLS/$1" --override-channels \
+        --channel conda-forge "${@:3}"
 }
 
-fetch_vault() {
-    [ ! -x "$TOOLS/vault/bin/vault" ] || return 0
-    command -v micromamba >/dev/null || cannot_run "micromamba is missing"
-    micromamba create --quiet --yes --prefix "$TOOLS/vault" --override-channels \
-        --channel conda-forge vault=2.0.1
+fetch_from_conda() {
+    conda_install conda traefik kubernetes-{server,client}=1.34.3 coredns traefik libprotobuf
 }
 
 fetch_with_pip() {
@@ -42,12 +41,12 @@ fetch_crate() {
         sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' >"$folder/programs"
 }
 
-# fetch_for CLIENT
+# fetch_for CLIENT: downloads what the test of this client needs.
 fetch_for() {
     case $1 in
     kubernetes | traefik) fetch_from_conda ;;
     coredns) fetch_from_conda && fetch_with_pip ;;
-    vault) fetch_vault ;;
+    vault) conda_install vault vault vault=2.0.1 ;;
     python) fetch_with_pip ;;
     rust) fetch_from_conda && fetch_crate ;;
     patroni)

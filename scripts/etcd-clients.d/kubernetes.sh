@@ -1,5 +1,8 @@
 # shellcheck shell=bash
-# Checks Kubernetes: two API servers, with and without the watch cache, and the controller manager.
+# Runs a Kubernetes control plane with a sidecar in place of etcd: two API servers, with and without
+# the watch cache, and the controller manager. Part of scripts/etcd-clients, which kills and
+# restarts nodes between `begin_faults` and `end_faults`. fixtures/cluster.sh defines `await` and
+# `prints`.
 
 # start_api_server PORT FLAG…
 start_api_server() {
@@ -23,17 +26,19 @@ start_api_server() {
 has_lines() { [ "$("${@:2}" | wc -l)" = "$1" ]; }
 
 use_kubernetes() {
-    local number port first
+    local number port first_revision
     # Paginated lists, and a watch.
     kubectl create namespace test
     kubectl config set-context test --namespace=test
-    first=$(kubectl get namespace test -o 'jsonpath={.metadata.resourceVersion}')
-    kubectl get --raw "/api/v1/namespaces/test/configmaps?watch&resourceVersion=$first" >events &
+    first_revision=$(kubectl get namespace test -o 'jsonpath={.metadata.resourceVersion}')
+    kubectl get --raw "/api/v1/namespaces/test/configmaps?watch&resourceVersion=$first_revision" \
+        >events &
     for number in $(seq 60); do
         printf -- '---\n{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c%s"}}\n' "$number"
     done | kubectl create -f - >/dev/null
     for port in 6443 6444; do
-        has_lines 60 kubectl --kubeconfig=kubeconfig$port get -n test configmaps --chunk-size=7 -o name
+        has_lines 60 kubectl --kubeconfig=kubeconfig$port get -n test configmaps \
+            --chunk-size=7 -o name
     done
     await 30 "the watch has all events" has_lines 60 grep ADDED events
 
@@ -42,7 +47,7 @@ use_kubernetes() {
     kubectl label configmap c1 changed=yes
     prints 'the object has been modified' kubectl replace -f old.json
 
-    # A large object.
+    # A large object: 1 MiB of data, and an annotation of 250,000 digits.
     head -c 1048576 /dev/urandom >large
     kubectl create secret generic large --from-file=large
     printf '{"metadata":{"annotations":{"note":"%0250000d"}}}' 0 >patch.json
@@ -55,7 +60,7 @@ use_kubernetes() {
     await 30 "there are events" prints event/ kubectl get events -o name
     await 180 "the events have expired" has_lines 0 kubectl get events -o name
     await 180 "the history is compacted" prints 'has been compacted' \
-        etcdctl get /registry/k --rev "$first"
+        etcdctl get /registry/k --rev "$first_revision"
     kubectl delete namespace test --timeout=180s
 }
 

@@ -1,5 +1,7 @@
 # shellcheck shell=bash
-# Checks CoreDNS, Traefik, and the client libraries for Python and Rust.
+# Runs CoreDNS, Traefik, and etcd's client libraries for Python and Rust against a sidecar. Part of
+# scripts/etcd-clients, whose `under_faults FUNCTION` repeats the function while nodes are killed
+# and restarted. fixtures/cluster.sh defines `await` and `prints`.
 
 # Makes each new address and route different from the previous one.
 changes=0
@@ -11,8 +13,9 @@ resolve_a_new_address() {
 }
 
 resolve() {
-    python -c 'import dns.message as m, dns.query as q
-print(q.udp(m.make_query("web.example.test", "A"), "127.0.0.1", 10, 5353))'
+    python -c 'import dns.message, dns.query
+query = dns.message.make_query("web.example.test", "A")
+print(dns.query.udp(query, "127.0.0.1", timeout=10, port=5353))'
 }
 
 test_coredns() {

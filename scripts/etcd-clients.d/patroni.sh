@@ -1,7 +1,9 @@
 # shellcheck shell=bash
-# Checks Patroni with two PostgreSQL servers. It uses etcd's JSON gateway, with a password.
+# Runs Patroni, which manages the failover of two PostgreSQL servers, with a sidecar in place of
+# etcd. Part of scripts/etcd-clients, which kills and restarts our nodes between `begin_faults` and
+# `end_faults`. fixtures/cluster.sh defines `await` and `prints`.
 
-# start_patroni NUMBER [SETTINGS]: the settings say how it reaches etcd.
+# start_patroni NUMBER [SETTINGS]: starts server 1 or 2. SETTINGS are YAML fields for `etcd3`.
 start_patroni() {
     local etcd=${2:-"hosts: '$ENDPOINT'"}
     cat >"patroni$1.yaml" <<END
@@ -33,7 +35,7 @@ is_primary() { [ "$(sql "$1" 'select pg_is_in_recovery()' 2>/dev/null)" = f ]; }
 is_streaming() { [ "$(sql "$1" 'select status from pg_stat_wal_receiver')" = streaming ]; }
 
 # Server 1 is checked twice, so that a switchover between two queries is not a false alarm.
-look_for_two_primaries() {
+detect_two_primaries() {
     while sleep 0.2; do
         if is_primary 1 && is_primary 2 && is_primary 1; then touch two-primaries; fi
     done
@@ -48,7 +50,7 @@ test_patroni() {
     await 120 "the first server is the primary" is_primary 1
     start_patroni 2
     await 120 "the second server follows" is_streaming 2
-    look_for_two_primaries &
+    detect_two_primaries &
     sql 1 'create table kept as select 42 as answer'
     begin_faults
 

@@ -1,6 +1,8 @@
 # shellcheck shell=bash
-# Checks that the same faults fire the same alerts before and after a migration. One Prometheus
-# scrapes the clients' port throughout, with two rules on etcd's metrics and with our own rules.
+# Checks that the same faults fire the same alerts before and after a migration from etcd to our
+# cluster. One Prometheus scrapes the clients' port throughout, with two rules on etcd's metrics and
+# with our own rules. Part of scripts/etcd-move; steps.sh has the steps of the migration, and
+# `on HOST FUNCTION` runs a function in a client's network namespace.
 
 start_prometheus() {
     cat >etcd-rules.yaml <<END
@@ -46,20 +48,21 @@ lose_the_quorum() {
     kill -CONT "${@:2}"
 }
 
-put_large_value() { printf '%*s' $((QUOTA / 40)) v | app put "/much/$RANDOM"; }
+# Writes a fortieth of the store's size limit.
+put_large_value() { printf '%*s' $((QUOTA / 40)) v | as_app put "/much/$RANDOM"; }
 
 fill_the_store() {
     await_quiet
     await 120 "the store is full" prints 'database space exceeded' put_large_value
     await_alert Full
-    app del --prefix /much/ >/dev/null
+    as_app del --prefix /much/ >/dev/null
 }
 
 # Unlike our nodes, etcd accepts writes again only after these steps.
 shrink_etcd() {
-    app compact --physical "$(app get /app/0 -w json | jq .header.revision)"
-    app defrag --command-timeout 30s
-    app alarm disarm
+    as_app compact --physical "$(as_app get /app/0 -w json | jq .header.revision)"
+    as_app defrag --command-timeout 30s
+    as_app alarm disarm
 } >/dev/null
 
 check_alerts() {
@@ -67,7 +70,7 @@ check_alerts() {
     set_up "$1"
     on prometheus start_prometheus
     write_etcdctl 0 >/dev/null
-    # shellcheck disable=SC2154 # launch_etcd sets it
+    # shellcheck disable=SC2154 # launch_etcd sets `members` to the pids of etcd.
     lose_the_quorum Leaderless "${members[@]:1}"
     fill_the_store
     shrink_etcd

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Writes and checks the test data: keys that no client changes, and one key for compare-and-swap.
+# Writes and checks the test data of scripts/etcd-move: $KEYS keys that must survive each migration
+# unchanged, and one key for compare-and-swap.
 
 # This key is written first and sorts first. If a migration renumbered the revisions from 1, this
 # key would get a revision that it has had before, and a stale compare-and-swap would succeed.
@@ -8,13 +9,15 @@ readonly SWAPPED=/0-swapped
 readonly BATCH=128
 
 # Runs etcdctl as the user root.
-root() { etcdctl_as root "$PUBLIC" --command-timeout 120s "$@"; }
+as_root() { etcdctl_as root "$PUBLIC" --command-timeout 120s "$@"; }
 
-data_checksum() { root get --prefix /data/ | cksum; }
+data_checksum() { as_root get --prefix /data/ | cksum; }
 
 write_data() {
     local first n
-    root put $SWAPPED first
+    as_root put $SWAPPED first
+    # `etcdctl txn` reads the conditions, the success operations and the failure operations, each
+    # followed by an empty line.
     for ((first = 0; first < KEYS; first += BATCH)); do
         {
             echo
@@ -22,9 +25,9 @@ write_data() {
                 printf 'put /data/%d %0100d\n' $n $n
             done
             printf '\n\n'
-        } | root txn
+        } | as_root txn
     done
-    [ "$(root get --prefix /data/ --limit 1 -w json | jq .count)" = "$KEYS" ] ||
+    [ "$(as_root get --prefix /data/ --limit 1 -w json | jq .count)" = "$KEYS" ] ||
         fail "etcd does not have $KEYS keys"
     data_checksum >data.expected
     : >stale-revisions
@@ -32,7 +35,7 @@ write_data() {
 
 # swap REVISION: writes the key if it has that mod_revision, and prints SUCCESS or FAILURE.
 swap() {
-    printf 'mod("%s") = "%s"\n\nput %s after-%s\n\n\n' $SWAPPED "$1" $SWAPPED "$1" | root txn
+    printf 'mod("%s") = "%s"\n\nput %s after-%s\n\n\n' $SWAPPED "$1" $SWAPPED "$1" | as_root txn
 }
 
 # The unchanged keys must be intact, and a swap must fail on every earlier revision of $SWAPPED. A
@@ -40,7 +43,7 @@ swap() {
 check_data() {
     local current stale
     [ "$(data_checksum)" = "$(<data.expected)" ] || fail "the keys under /data/ have changed"
-    current=$(root get $SWAPPED -w json | jq '.kvs[0].mod_revision')
+    current=$(as_root get $SWAPPED -w json | jq '.kvs[0].mod_revision')
     while read -r stale; do
         prints FAILURE swap "$stale" || fail "a swap on the stale revision $stale did not fail"
         ((current > stale)) || fail "the revision of $SWAPPED fell from $stale to $current"

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Starts and stops the three members of etcd, and creates their users.
+# Starts and stops the three-member etcd cluster from which scripts/etcd-move migrates, and creates
+# its users. hosts.sh defines the addresses $NET.1 to $NET.3, and the TLS helpers.
 
 # The clients use the public port. etcd listens on the private port when they must not reach it.
 readonly PUBLIC=2379 PRIVATE=2479
@@ -7,7 +8,7 @@ readonly PUBLIC=2379 PRIVATE=2479
 # etcdctl_as USER PORT ARGUMENT…: runs etcdctl with that user's certificate.
 etcdctl_as() { with_certificate "$1" etcdctl --endpoints "$(urls "$2")" "${@:3}"; }
 
-# for_member NUMBER COMMAND…: adds the flags that etcd and etcdutl share.
+# for_member NUMBER COMMAND…: runs etcd or etcdutl with the flags that identify this member.
 for_member() {
     exec "${@:2}" --name "e$1" --data-dir "e$1.etcd" \
         --initial-advertise-peer-urls "http://$NET.$1:2380" \

@@ -1,15 +1,17 @@
 # shellcheck shell=bash
-# The client etcdctl; load.sh explains its write_, list_ and is_empty_ functions.
+# Uses etcdctl as a client that keeps working while scripts/etcd-move migrates from etcd to our
+# cluster. load.sh calls the write_, list_ and is_empty_ functions, and explains them.
 
 # Runs etcdctl as the user app.
-app() { etcdctl_as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@"; }
+as_app() { etcdctl_as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@"; }
 
-write_etcdctl() { app put "/app/$1" v; }
-list_etcdctl() { app get --prefix /app/ --keys-only | sed -n 's|^/app/||p'; }
+write_etcdctl() { as_app put "/app/$1" v; }
+list_etcdctl() { as_app get --prefix /app/ --keys-only | sed -n 's|^/app/||p'; }
 
+# Reads the first key from a member's local data (a serializable read), which needs no quorum.
 is_empty_etcdctl() {
     local found
-    found=$(app get /app/0 --consistency s) && [ -z "$found" ]
+    found=$(as_app get /app/0 --consistency s) && [ -z "$found" ]
 }
 
 check_members_and_permissions() {
@@ -17,13 +19,14 @@ check_members_and_permissions() {
     etcdctl_as root "$PUBLIC" endpoint status --cluster | tee members
     [ "$(cut -d , -f 1 members | sort | paste -sd ,)" = "$(urls "$PUBLIC")" ] ||
         fail "the list of members is wrong"
+    # In each member's line, "true" is the column IS LEADER.
     [ "$(grep -c ', true,' members)" = 1 ] || fail "there is not exactly one leader"
-    if has_tls; then prints 'permission denied' app get --prefix /vault/; fi
+    if has_tls; then prints 'permission denied' as_app get --prefix /vault/; fi
 }
 
 start_watch() {
-    app get /app/0 -w json | jq .header.revision >watch.start
-    app watch --prefix /app/ --rev "$(<watch.start)" -w json >watch.json 2>watch.log &
+    as_app get /app/0 -w json | jq .header.revision >watch.start
+    as_app watch --prefix /app/ --rev "$(<watch.start)" -w json >watch.json 2>watch.log &
 }
 
 # watch_begins_with FILE: succeeds if the watch's first events have the revisions in the file.
@@ -34,7 +37,7 @@ watch_begins_with() {
 # Each key is written only once, so the revisions of the keys are exactly the expected events.
 check_watch() {
     local sidecars
-    app get --prefix /app/ -w json |
+    as_app get --prefix /app/ -w json |
         jq "[.kvs[].mod_revision | select(. >= $(<watch.start))] | sort[]" >watch.expected
     await 30 "the watch has each event once, in order" watch_begins_with watch.expected
     sidecars=$(grep -o '"member_id":[0-9]*' watch.json | sort -u | wc -l)

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# The Go client, holder.go, which holds a lock and a watch through etcd's own client library.
-# load.sh explains its write_, list_ and is_empty_ functions.
+# Runs holder.go as a client while scripts/etcd-move migrates from etcd to our cluster. That program
+# holds a lock and a watch through etcd's Go library, and takes commands over HTTP on port 8300.
+# load.sh calls the write_, list_ and is_empty_ functions, and explains them.
 
 # Uses Go and the library from Debian's sid. Optimisation is off, to shorten the build.
 build_holder() (

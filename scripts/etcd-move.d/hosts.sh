@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# Creates the network and the TLS certificates. The three servers have the addresses $NET.1 to
-# $NET.3 on a bridge. Each client in $HOSTS gets a network namespace that reaches only that bridge.
+# Creates the network and the TLS certificates for scripts/etcd-move. The three servers (first etcd,
+# and later our sidecars) have the addresses $NET.1 to $NET.3 on a bridge. $HOSTS lists the clients.
+# Each gets a "host", a network namespace that reaches only that bridge.
 
 readonly NET=192.0.2
 

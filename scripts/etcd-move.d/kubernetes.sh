@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The Kubernetes API server as a client, with certificates from kubeadm. load.sh explains its
-# write_, list_ and is_empty_ functions.
+# Runs the Kubernetes API server as a client while scripts/etcd-move migrates from etcd to our
+# cluster. load.sh calls the write_, list_ and is_empty_ functions, and explains them.
 
 # kubeadm_config ETCD_SETTINGS: prints a configuration for kubeadm. It names a Kubernetes version,
 # because kubeadm would otherwise look for the latest one on the internet.
@@ -50,10 +50,11 @@ install_kubernetes() {
 # a revision from after the import: the one at which etcdctl's watch began.
 check_compaction() {
     await 90 "the API server has compacted the history" prints 'has been compacted' \
-        app get /app/0 --rev "$(<watch.start)"
+        as_app get /app/0 --rev "$(<watch.start)"
     ! grep -m 3 'permission denied' api.log || fail "the API server lacks a permission"
 }
 
+# api PATH CURL_FLAG…: sends a request to the API server.
 api() { http "https://$NET.11:6443/$1" --cacert pki/ca.crt --oauth2-bearer secret "${@:2}"; }
 config_maps() { api "api/v1/namespaces/default/configmaps$1" "${@:2}"; }
 

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# Keeps all clients writing, and checks their data after each stage of the migration. Each client
-# defines these functions, which run on its host:
+# Keeps all clients writing while scripts/etcd-move migrates from etcd to our cluster, and checks
+# their data after each stage. Each client has a "host", a network namespace, and `on HOST FUNCTION`
+# runs a function there. Each client defines these functions:
 #
 #     write_CLIENT NUMBER   writes the number, and succeeds if the write was acknowledged
 #     list_CLIENT           prints all numbers that the client can read back
@@ -10,20 +11,20 @@
 clients() { echo "${HOSTS/patroni/patroni postgres}"; }
 host_of() { echo "${1/postgres/patroni}"; }
 
-# http URL FLAG…
+# http URL CURL_FLAG…: sends a request with a timeout of 2 s.
 http() { curl -fsSL -m 2 -H 'Content-Type: application/json' "$@"; }
 # has_status PATTERN COMMAND…: checks the HTTP status of a command that calls `http`.
 has_status() { [[ $("${@:2}" -o /dev/null -w '%{http_code}') =~ $1 ]]; }
 
 # Records the time and the number of each acknowledged write in the file CLIENT.written.
-write_for_ever() {
+write_forever() {
     local n=0
     while sleep 0.2; do
         if "write_$1" $((++n)); then echo "${EPOCHREALTIME/,/.} $n" >>"$1.written"; fi
     done
 }
 
-read_for_ever() {
+read_forever() {
     while sleep 0.5; do
         if "is_empty_$1"; then touch "$1.empty"; fi
     done
@@ -32,8 +33,8 @@ read_for_ever() {
 start_load() {
     await 120 "$1 takes its first write" "write_$1" 0
     : >"$1.written"
-    write_for_ever "$1" >/dev/null 2>>"$1.errors" &
-    read_for_ever "$1" &>/dev/null &
+    write_forever "$1" >/dev/null 2>>"$1.errors" &
+    read_forever "$1" &>/dev/null &
 }
 
 start_clients() {
@@ -68,8 +69,12 @@ check_writes() {
 # report CLIENT SINCE: prints the longest gap between writes, and the failed writes, since then.
 report() {
     awk -v client="$1" -v since="$2" '
-        $1 > since { if ($1 - last > gap) gap = $1 - last; failed += $2 - number - 1 }
-        { last = $1; number = $2 }
+        { time = $1; number = $2 }
+        time > since {
+            if (time - last_time > gap) gap = time - last_time
+            failed += number - last_number - 1
+        }
+        { last_time = time; last_number = number }
         END { printf "%-10s %5.1f s without writes, %3d failed, %4d acknowledged so far\n",
             client, gap, failed, NR }' "$1.written"
 }
@@ -77,7 +82,7 @@ report() {
 # Prints the keys that must survive a stage: those without a lease. It omits the keys that Vault
 # deletes when its leader changes, and those under /data/, which check_data covers.
 lasting_keys() {
-    { root get ' ' /data/ -w json && root get --from-key /data0 -w json; } |
+    { as_root get ' ' /data/ -w json && as_root get --from-key /data0 -w json; } |
         jq -r '.kvs[]? | select(.lease == null) | .key | @base64d' |
         grep -v ^/vault/core/leader/ | sort
 }

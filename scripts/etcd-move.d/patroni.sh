@@ -1,6 +1,8 @@
 # shellcheck shell=bash
-# Patroni with two PostgreSQL servers, which provides two clients for load.sh. The client `patroni`
-# changes the configuration that Patroni keeps in etcd, and `postgres` inserts rows at the primary.
+# Runs Patroni with two PostgreSQL servers while scripts/etcd-move migrates from etcd to our
+# cluster. This provides two clients for load.sh: `patroni` changes the configuration that Patroni
+# keeps in etcd, and `postgres` inserts rows at the primary. The functions that start and query a
+# server are in etcd-clients.d/patroni.sh.
 
 install_patroni() {
     local etcd="hosts: '$NET.1:$PUBLIC,$NET.2:$PUBLIC,$NET.3:$PUBLIC', protocol: $SCHEME"
@@ -14,7 +16,7 @@ install_patroni() {
     start_patroni 2 "$etcd"
     await 120 "the second server follows" is_streaming 2
     sql_on_primary 'create table written (n integer)' >/dev/null
-    look_for_two_primaries &
+    detect_two_primaries &
 }
 
 write_patroni() { http 127.0.0.1:8001/config -X PATCH -d "{\"written\": {\"$1\": 1}}"; }

@@ -1,5 +1,7 @@
 # shellcheck shell=bash
-# The operator's steps in a migration, and the faults that the script injects between them.
+# The operator's steps in a migration ("move") from etcd to our cluster and back, and the faults
+# that scripts/etcd-move injects between them. Our sidecars e1 to e3 take over etcd's addresses.
+# Clients use the port $PUBLIC, and cannot reach etcd while it listens on $PRIVATE.
 
 deploy() { logged timeout 180 paxos-ctl deploy --yes; }
 

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# Vault as a client, with an active server and a standby. Its cache is off, so that every read goes
-# to the store. load.sh explains its write_, list_ and is_empty_ functions.
+# Runs Vault as a client while scripts/etcd-move migrates from etcd to our cluster. Vault has an
+# active server and a standby. Its cache is off, so that every read goes to the store. load.sh calls
+# the write_, list_ and is_empty_ functions, and explains them.
 
 start_vault() {
     cat >"vault$1.hcl" <<END

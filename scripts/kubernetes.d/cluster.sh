@@ -17,6 +17,7 @@
 # The "hub" is the set of namespaces that runs the control plane and DNS. Each Kubernetes node has
 # its own namespaces inside the hub's.
 
+# Below, $dir is DIR, $tools is DIR/tools, and $state is DIR/cluster.
 set -euo pipefail
 # shellcheck source=scripts/fixtures/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../fixtures/cluster.sh"
@@ -25,10 +26,10 @@ version=1.34.3
 # The hub's address. Node N is 10.200.0.(10+N), and its pods are in 10.244.N.0/24.
 hub=10.200.0.1
 
-# first_process PID_FILE: prints the pid of the init process of the hub or of a node. The file also
+# init_pid PID_FILE: prints the pid of the init process of the hub or of a node. The file also
 # contains a start time, so that a reused pid is never mistaken for ours.
-first_process() {
-    local pid started
+init_pid() {
+    local pid started # Field 22 of /proc/PID/stat is the start time.
     [ -f "$1" ] && read -r pid started <"$1" || return 1
     [ "$(cut -d' ' -f22 "/proc/$pid/stat" 2>/dev/null)" = "$started" ] || return 1
     pgrep -P "$pid"
@@ -47,13 +48,14 @@ spawn() {
 # daemon COMMAND…: starts the command in the background, with a log file named after it.
 daemon() { "$@" >>"$state/log/${node:+$node-}$1" 2>&1 & }
 
+# Succeeds if this process runs in the hub's namespaces.
 is_inside() { [ "${KUBECONFIG:-}" = "$state/kubeconfig" ] && [ "$(uname -n)" = hub ]; }
 
 # inside COMMAND…: runs the command in the hub's namespaces.
 inside() {
     local pid
     if is_inside; then "$@"; return; fi
-    pid=$(first_process "$state/hub.pid") || fail "no cluster runs in $dir"
+    pid=$(init_pid "$state/hub.pid") || fail "no cluster runs in $dir"
     nsenter -t "$pid" -n -m -p -u -i --wdns="$PWD" env -u http_proxy -u https_proxy -u HTTP_PROXY \
         -u HTTPS_PROXY KUBECONFIG="$state/kubeconfig" HOME="$state/home" "$@"
 }
@@ -86,6 +88,7 @@ install_tools() {
     mkdir -p "$tools/bin"
     ln -sf "$tools"/conda/bin/{kube*,helm,coredns} "$tools"/debian/usr/bin/{containerd*,ctr,etcd} \
         "$tools"/debian/usr/{bin/etcdctl,sbin/runc} "$tools/bin"
+    # The program of each pod's sandbox container, which only waits.
     [ -x "$tools/pause" ] || gcc -static -Os -s -x c -o "$tools/pause" - <<'END'
 #include <signal.h>
 #include <unistd.h>
@@ -165,7 +168,7 @@ start_store() {
 }
 
 # The hub's init process: sets up the network, and runs the control plane and DNS.
-be_hub() {
+hub_init() {
     local pki=$state/pki
     local client=(--kubeconfig "$state/kubeconfig" --leader-elect=false --secure-port 0)
     join_cgroups hub
@@ -216,18 +219,18 @@ END
 # start_node NAME: boots a node, and connects it to the hub. Runs in the hub's namespaces.
 start_node() {
     local number=${1#node} pid
-    first_process "$state/$1.pid" >/dev/null && fail "$1 runs already"
-    (join_cgroups "$1" && spawn "$1" --cgroup be-node "$dir" "$1")
-    await 20 "$1 runs" first_process "$state/$1.pid"
-    pid=$(first_process "$state/$1.pid")
+    init_pid "$state/$1.pid" >/dev/null && fail "$1 runs already"
+    (join_cgroups "$1" && spawn "$1" --cgroup node-init "$dir" "$1")
+    await 20 "$1 runs" init_pid "$state/$1.pid"
+    pid=$(init_pid "$state/$1.pid")
     ip link delete "$1" 2>/dev/null || true
     ip link add "$1" type veth peer name eth0 address "02:00:00:00:00:$((10 + number))" netns "$pid"
     ip link set "$1" master nodes up
     ip route replace "10.244.$number.0/24" via "10.200.0.$((10 + number))"
 }
 
-# be_node NAME: a node's init process. Sets up its mounts and network, and runs its kubelet.
-be_node() {
+# node_init NAME: a node's init process. Sets up its mounts and network, and runs its kubelet.
+node_init() {
     node=$1
     local number=${1#node} own=$state/$1 controller setting other file
     local address=10.200.0.$((10 + number))
@@ -394,14 +397,14 @@ END
 import_image() {
     local file pid
     for file in "$state"/node*.pid; do
-        pid=$(first_process "$file") || continue
+        pid=$(init_pid "$file") || continue
         nsenter -t "$pid" -n -m -p ctr -n k8s.io images import "$1" >/dev/null
     done
 }
 
 power_off() {
     local pid
-    pid=$(first_process "$state/$1.pid") || return 0
+    pid=$(init_pid "$state/$1.pid") || return 0
     kill -KILL "$pid" # The kernel then kills all other processes in its namespace.
     await 60 "$1 has stopped" test ! -e "/proc/$pid"
 }
@@ -411,7 +414,7 @@ up() {
     case $dir/ in
     /run/* | /var/lib/* | /var/log/* | *[[:space:]]*) fail "nodes cannot use $dir" ;;
     esac
-    first_process "$state/hub.pid" >/dev/null && fail "a cluster runs in $dir already"
+    init_pid "$state/hub.pid" >/dev/null && fail "a cluster runs in $dir already"
     down
     mkdir -p "$tools" "$state"/{log,pki,home}
     install_tools
@@ -422,7 +425,7 @@ up() {
     make_credentials
     make_image localhost/pause:1 --entrypoint /usr/bin/pause --user 65535:65535 "$tools/pause"
     make_cgroups
-    spawn hub '' be-hub "$dir"
+    spawn hub '' hub-init "$dir"
     await 200 "the control plane runs" test -e "$state/hub.ready"
     for number in $(seq "$NODES"); do inside "$SCRIPT" start-node "$dir" "node$number"; done
     volumes | inside kubectl create -f - >/dev/null
@@ -462,13 +465,13 @@ up | down)
 run) inside "$@" ;;
 image)
     make_image "$@"
-    if is_inside || first_process "$state/hub.pid" >/dev/null; then
+    if is_inside || init_pid "$state/hub.pid" >/dev/null; then
         inside "$SCRIPT" import-image "$dir" "$archive"
     fi
     ;;
 node) inside "$SCRIPT" "${1:?stop or start}-node" "$dir" "${2:?the name of a node}" ;;
 # These actions are internal: the script calls itself with them inside the namespaces.
-be-hub | be-node | start-node | stop-node | import-image)
+hub-init | node-init | start-node | stop-node | import-image)
     [ $$ = 1 ] || is_inside || fail "$action is not for use from outside"
     case $action in
     stop-node) power_off "$1" ;;

@@ -1,13 +1,17 @@
 # shellcheck shell=bash
-# The stage of scripts/kubernetes in which the chart's sidecars serve etcd's API.
+# The stage of scripts/kubernetes in which the Helm chart's sidecars serve etcd's API. It tests the
+# import from etcd, TLS, users, and the renewal of secrets. It uses these helpers: `k` is kubectl in
+# our namespace, `until_true` repeats a command until it succeeds, `refused TEXT COMMAND…` expects a
+# failure with this text, and run_*_guide runs a block of commands from the manual.
 
 readonly MEMBER_DOMAIN=paxos-etcd-headless.paxos.svc.cluster.local
 
-# certificate NAME [OPTION…]: writes NAME.crt and NAME.key. `signed` has our CA sign them.
+# certificate NAME [OPTION…]: writes NAME.key and a self-signed NAME.crt.
 certificate() {
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 \
         -subj "/CN=$1" -keyout "$1.key" -out "$1.crt" "${@:2}" 2>/dev/null
 }
+# signed NAME [OPTION…]: the same, but signed by the test's CA.
 signed() { certificate "$@" -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE; }
 server_certificate() {
     signed server -addext "subjectAltName=DNS:etcd.paxos.svc,DNS:*.$MEMBER_DOMAIN"

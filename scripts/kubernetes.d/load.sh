@@ -9,7 +9,7 @@ readonly RESUME_MS_MAX=3000
 
 k() { kubectl --namespace paxos "$@"; }
 
-# until_true CONDITION COMMAND…
+# until_true DESCRIPTION COMMAND…: repeats the command until it succeeds, or fails the script.
 until_true() { await $WAIT_SECONDS "$@"; }
 
 # Prints the objects and the end of each log, after a failure.
@@ -64,10 +64,11 @@ under_load() {
     lost=$(awk '$2 == 200 { print $1 }' "$WORK/writes" | sort | comm -23 - "$WORK/stored")
     [ -z "$lost" ] || fail "acknowledged writes were lost: $lost"
     awk -v end="$outage_end" -v limit=$RESUME_MS_MAX '
-        $2 != 200 { failed++; if (!end || resumed) { print "failed: " $0; bad = 1 }; next }
-        before && $3 - before > pause { pause = $3 - before }
-        end && $3 > end && !resumed { resumed = $3 - end }
-        { before = $3 }
+        { status = $2; time = $3 }
+        status != 200 { failed++; if (!end || resumed) { print "failed: " $0; bad = 1 }; next }
+        previous && time - previous > pause { pause = time - previous }
+        end && time > end && !resumed { resumed = time - end }
+        { previous = time }
         END {
             printf "%d writes, %d failed, none lost, longest pause %d ms\n", NR, failed, pause
             if (end) printf "writes resumed %d ms after a quorum of pods ran\n", resumed

@@ -1,12 +1,20 @@
 # shellcheck shell=bash
 # The stages of scripts/kubernetes in which a Helm rollback or a GitOps sync reduces the number of
-# pods. Deleting pods without first removing their members would lose the quorum.
+# pods. Deleting pods without first removing their members would lose the quorum. The chart's
+# optional "controller" runs a Job that adds and removes the members.
+#
+# `k` is kubectl in our namespace, `until_true` repeats a command until it succeeds, and
+# `refused TEXT COMMAND…` expects a failure with this text.
 
-# An upgrade from one node to three times out, and is rolled back after a second node has joined.
-stage_rollback() {
+install_single_node() {
     empty_namespace
     helm install paxos k8s/chart -n paxos --set controller.enabled=true,replicas=1 --wait
     k exec paxos-0 -- paxos put before-growth kept
+}
+
+# An upgrade from one node to three times out, and is rolled back after a second node has joined.
+stage_rollback() {
+    install_single_node
     ! helm upgrade paxos k8s/chart -n paxos --reuse-values --set replicas=3 --wait --timeout 1s ||
         fail "the growth did not time out"
     until_true "another node votes" has_more_voters
@@ -24,9 +32,7 @@ stage_rollback() {
 
 # A quota keeps the third pod from starting, so Helm rolls back automatically, as under Flux.
 stage_atomic() {
-    empty_namespace
-    helm install paxos k8s/chart -n paxos --set controller.enabled=true,replicas=1 --wait
-    k exec paxos-0 -- paxos put before-growth kept
+    install_single_node
     k create quota volumes --hard persistentvolumeclaims=2
     refused "rolled back" helm upgrade paxos k8s/chart -n paxos --reuse-values --set replicas=3 \
         --rollback-on-failure --timeout 45s
@@ -52,7 +58,8 @@ rendered() {
         END { flush() }'
 }
 
-has_ended() {
+# job_result JOB: prints the conditions of a Job that has ended, and fails if it is still running.
+job_result() {
     k get job "$1" --output 'jsonpath={.status.conditions[*].type}' | grep -E 'Complete|Failed'
 }
 
@@ -63,9 +70,9 @@ sync_chart() {
     hooks=$(rendered pre-upgrade "$1")
     if [ -n "$hooks" ]; then
         job=$(k apply -f - --output name <<<"$hooks" | grep '^job' | cut -d / -f 2)
-        until_true "the hook has ended" has_ended "$job"
+        until_true "the hook has ended" job_result "$job"
         k logs "job/$job"
-        [[ $(has_ended "$job") == *Complete* ]] || return 1
+        [[ $(job_result "$job") == *Complete* ]] || return 1
         k delete -f - <<<"$hooks"
     fi
     rendered none "$1" | k apply -f -

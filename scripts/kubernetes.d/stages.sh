@@ -1,5 +1,7 @@
 # shellcheck shell=bash
 # The main stages of scripts/kubernetes. The function stage_NAME implements the stage NAME.
+# load.sh defines `k` (kubectl in our namespace), `until_true` (repeats a command until it succeeds)
+# and `under_load` (runs a function while an application writes, and checks its writes).
 
 # run_manual PAGE HEADING [N]: runs the Nth block of shell commands below a heading of docs/PAGE.md.
 run_manual() {
@@ -60,13 +62,19 @@ empty_namespace() {
     kubectl label namespace paxos pod-security.kubernetes.io/enforce=restricted
 }
 
+# A Secret's data is in base64, so a readable key can only be in an annotation.
+check_no_key_in_annotations() {
+    ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
+}
+
 stage_helm() {
     empty_namespace
     run_install_guide "Install with Helm"
     run_install_guide "An application with the sidecar" 1
     run_install_guide "An application with the sidecar" 3
     run_operations_guide "Reach the cluster with paxos-ctl"
-    ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
+    check_no_key_in_annotations
+    # paxos-ctl must fetch a missing CA key from the Secret.
     rm keys/kubernetes/peer-authority
     paxos-ctl status inventory/kubernetes.yaml
     [ -s keys/kubernetes/peer-authority ] || fail "a CA's key was not taken from the Secret"
@@ -83,7 +91,7 @@ stage_kustomize() {
     run_install_guide "Probes"
     ! paxos-ctl status inventory/kubernetes.yaml | grep "lacks the features" ||
         fail "the cluster version was not raised"
-    ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
+    check_no_key_in_annotations
     run_operations_guide "Keys"
 }
 
@@ -339,5 +347,5 @@ stage_upgrade() {
     k rollout status --timeout 4m deployment/application
     under_load upgrade
     paxos-ctl k8s secret application --apply inventory/kubernetes.yaml
-    ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
+    check_no_key_in_annotations
 }

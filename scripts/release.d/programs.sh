@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Rejects binaries that would not run on the systems that their package is for. Part of
-# scripts/release.
+# scripts/release. The binaries are named paxos-linux-ARCHITECTURE, and $NATIVE is this machine's
+# architecture.
 
 declare -rA ELF_MACHINE=([x86_64]='Advanced Micro Devices X86-64' [aarch64]=AArch64)
 readonly BUILD_STATIC='scripts/release without --programs builds static ones'

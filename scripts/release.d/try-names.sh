@@ -28,8 +28,8 @@ make_credentials() {
     echo "@cert-authority *.main.paxos $(cat "$WORK/keys/ca.pub")" >"$WORK/keys/known_hosts"
 }
 
-# look_up ROOT NAME PATTERN: has `paxos` connect to NAME from inside the root file system. Its error
-# message must match the pattern.
+# look_up ROOT NAME PATTERN: makes `paxos` connect to the host NAME from inside the root file
+# system. Its error message must match the pattern.
 look_up() {
     local message status=0
     cat >"$WORK/$1/keys/ssh_config" <<END

@@ -2,6 +2,7 @@
 # Checks the permissions of Unix accounts that log in through a host's own sshd and use its node.
 # Part of scripts/testbed, which defines `quietly STATUS COMMAND…`: the command must exit with this
 # status, and its output is saved in $PLACE/operator/said. Status 77 means "permission denied".
+# `ctl` runs paxos-ctl. The hosts are h1 to h3, and `ops` is the administrator's account on each.
 
 # The permissions in the columns of tests/golden/rights.txt. The account uN gets those of column N.
 readonly ACCOUNT_RIGHTS=(read write:app/ compact backup admin)
@@ -42,12 +43,12 @@ with_accounts() {
 
 # An account that the inventory does not list may query the cluster's status, and nothing else.
 accounts_without_an_entry() {
-    local words host
+    local args host
     for host in h1 h2 h3; do expect_output 0 healthy login alice $host paxos status; done
-    for words in health members leader; do quietly 0 login alice h1 paxos $words; done
+    for args in health members leader; do quietly 0 login alice h1 paxos $args; done
     expect_output 77 'paxos_accounts: {"alice": write}' login alice h1 paxos put k v
-    for words in metrics trust 'config show' 'get k' 'lock k' 'watch k' batch 'snapshot info'; do
-        expect_output 77 '@h1 (alice) may not' login alice h1 paxos "$words" </dev/null
+    for args in metrics trust 'config show' 'get k' 'lock k' 'watch k' batch 'snapshot info'; do
+        expect_output 77 '@h1 (alice) may not' login alice h1 paxos "$args" </dev/null
     done
     expect_output 77 sudo login alice h1 paxos --socket /var/lib/paxos/testbed/paxos.sock status
     # Claiming to be another user in the environment must not add any permission.
@@ -64,12 +65,13 @@ accounts_against_the_table() {
     quietly 0 ctl deploy --yes
     quietly 0 login ops h1 sudo paxos put app/k v
     for column in "${!ACCOUNT_RIGHTS[@]}"; do
+        # `cut` keeps this account's mark and the command, which starts at character 10.
         # shellcheck disable=SC2016 # The host's shell expands them.
         grep -v '^#' tests/golden/rights.txt | cut -c "$((2 * column + 1)),10-" |
-            login "u$column" h1 'set -f; while read -r wanted words; do
-                paxos $words >/dev/null 2>&1 </dev/null
+            login "u$column" h1 'set -f; while read -r wanted args; do
+                paxos $args >/dev/null 2>&1 </dev/null
                 if [ $? = 77 ]; then got=-; else got=+; fi
-                [ $got = $wanted ] || { echo "$words: $got" >&2; exit 1; }
+                [ $got = $wanted ] || { echo "$args: $got" >&2; exit 1; }
             done' || fail "an account with ${ACCOUNT_RIGHTS[column]} differs from the table"
     done
 }

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Runs gunicorn under `paxos elect` on three hosts, with the manual's example systemd unit. Only one
 # host may serve at a time, while the unit is reloaded, stopped, and cut off from the other nodes.
-# Part of scripts/testbed, which defines `on HOST SCRIPT` to run a script as root on a host.
+# Part of scripts/testbed, which defines `on HOST SCRIPT` to run a script as root on a host,
+# `ctl` to run paxos-ctl, and `quietly STATUS COMMAND…` to require an exit status.
 
 readonly SERVICE_PORT=8000
 

@@ -4,7 +4,8 @@
 # serves etcd's API to one Unix group.
 #
 # Part of scripts/testbed, which defines `expect STATUS COMMAND…` (the command must exit with this
-# status), `at HOST COMMAND` (run as the account `ops`) and `on HOST SCRIPT` (run as root).
+# status), `at HOST COMMAND` (run as the account `ops`) and `on HOST SCRIPT` (run as root). `ctl`
+# runs paxos-ctl. `second_version` makes a newer binary; $FIRST and $SECOND are the two versions.
 
 readonly SIDECAR_UNIT=paxos-sidecar@testbed.service
 

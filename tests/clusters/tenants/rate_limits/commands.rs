@@ -160,7 +160,7 @@ impl Case {
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rate limits"]
-fn commands_with_several_requests_finish_and_single_writes_are_refused() {
+fn multi_request_commands_finish_and_single_writes_are_refused() {
     let _permit = permit::ordinary();
     let mut cases = cases();
     let limits = cases.iter().map(|case| (format!("ca:company/{}", case.id), case.rate.clone()));

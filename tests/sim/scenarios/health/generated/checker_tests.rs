@@ -111,7 +111,7 @@ pub fn truthful_reports_and_excused_alarms_pass() {
 }
 
 /// Histories of real processes lack `is_replicating`, so the checker must infer it from the plan.
-pub fn without_an_observation_the_plan_shows_whether_batches_may_be_moving() {
+pub fn the_plan_stands_in_for_a_missing_observation_of_batches() {
     let mut ready = build_history(Health::Degraded, READY, None);
     for sample in &mut ready.samples {
         sample.is_replicating = None;

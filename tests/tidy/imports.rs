@@ -3,7 +3,8 @@
 use crate::project::project_files;
 use crate::source::Source;
 use crate::{
-    ALLOWED_IMPORTS, CRATE_OWNERS, OPEN_TO_ALL, Violation, assert_no_violations, violation_lines,
+    ALLOWED_IMPORTS, ALLOWED_IN_TESTS, CRATE_OWNERS, OPEN_TO_ALL, Violation, assert_no_violations,
+    violation_lines,
 };
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ fn forbidden_imports(files: &[Source]) -> Vec<Violation> {
             let Some(target) = path.first().map(String::as_str) else { continue };
             // An exported macro is at the root of its crate, and not in a module.
             let is_macro = file.text.contains(&format!("$crate::{target}!"));
-            if is_macro || (mention.is_test && target == "internal") {
+            let is_for_tests = target == "internal" || ALLOWED_IN_TESTS.contains(&(module, target));
+            if is_macro || (mention.is_test && is_for_tests) {
                 continue;
             }
             if target == module || allowed.contains(&target) || OPEN_TO_ALL.contains(&target) {

@@ -169,7 +169,18 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ),
     (
         "internal",
-        &["api", "client", "controller", "node", "paxos", "sidecar", "store", "transport", "wire"],
+        &[
+            "api",
+            "client",
+            "controller",
+            "etcd",
+            "node",
+            "paxos",
+            "sidecar",
+            "store",
+            "transport",
+            "wire",
+        ],
     ),
     ("bin", &["cli"]),
 ];
@@ -177,6 +188,10 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
 /// Every module may import these. `advice` and `files` import no other module, and a separate rule
 /// limits the use of `released`.
 const OPEN_TO_ALL: &[&str] = &["advice", "files", "released"];
+
+/// Further imports that only a module's unit tests may use, as (module, import). The controller's
+/// tests check that a store keeps the trust bundles that a rotation relies on.
+const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("controller", "store")];
 
 /// Crates that only one top-level module may use, each with that module.
 const CRATE_OWNERS: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "transport")];

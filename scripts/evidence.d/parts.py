@@ -314,7 +314,7 @@ class Soak(Part):
     name, title = "soak", "[soak](#real-processes)"
     # In a run of ten minutes or more, scripts/soak requires that every kind of fault occurs.
     run_size = 10
-    patterns = {"faults": r"^faults: (\d+)$", "writes": r"^writes: (\d+) acknowledged",
+    patterns = {"faults": r"^faults: (\d+);", "writes": r"^writes: (\d+) acknowledged",
                 "lost": r"^lost: (\d+),", "twice": r"applied twice: (\d+)",
                 "operations": r"(\d+) operations, all linearizable"}
     summary = ("{faults:,} faults; {writes:,} acknowledged writes, {lost} lost, "

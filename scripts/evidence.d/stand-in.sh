@@ -25,7 +25,8 @@ mixed-programs*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 12 combinations" 
 mixed-controllers*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 7 deployments resumed" ;;
 cargo*) echo "learning: 600 states, 900 transitions, 9 moves deep, of 7 states of nodes" ;;
 soak*)
-    printf '%s\n' "faults: 5" "writes: 11 acknowledged (3 of them" "lost: 0, applied twice: 0," \
+    printf '%s\n' "faults: 5; hedges: 0 for 11 writes" \
+        "writes: 11 acknowledged (3 of them" "lost: 0, applied twice: 0," \
         "histories: 2 keys with 20 operations, all linearizable" "disks: 1 were full"
     ;;
 nemesis*--health*)

@@ -48,20 +48,22 @@ const HEDGES_OWED_MAX: u32 = 6;
 
 type Outcome = Result<Response, Failure>;
 
-/// Limits the hedges of one client. A *generation* is the number of a connection.
+/// Limits the hedges of one client with a budget: each hedge adds to a debt, and each response
+/// repays part of it. A *generation* is the sequence number of one of the client's connections.
 #[derive(Default)]
 pub(super) struct Hedging {
     /// The number of responses that are owed for earlier hedges.
     debt: u32,
     /// The number of hedges so far.
     pub(super) count: u64,
-    /// The newest generation on which a request has succeeded that needs a quorum.
+    /// The newest generation on which a request that needs a quorum has succeeded.
     serving: u64,
     /// The number of such successes on generations that the client had already left.
     late_successes: u64,
 }
 
 impl Hedging {
+    /// Charges one hedge to the budget. Returns false if the budget is used up.
     fn try_borrow(&mut self) -> bool {
         let may_borrow = self.debt + RESPONSES_PER_HEDGE <= HEDGES_OWED_MAX * RESPONSES_PER_HEDGE;
         self.debt += if may_borrow { RESPONSES_PER_HEDGE } else { 0 };
@@ -96,7 +98,8 @@ impl Class {
         }
     }
 
-    /// Returns the time after which an attempt is late, unless that is not before the deadline.
+    /// Returns the time after which an attempt is late, given the time `left` until the deadline.
+    /// Returns `None` if the attempt cannot become late before the deadline.
     fn late_after(self, left: Duration, nodes: usize) -> Option<Duration> {
         // A renewal is worth a new connection even if there is only one node.
         let shares = nodes.clamp(1 + usize::from(self == Class::Renewal), SHARES_MAX) as u32;
@@ -161,6 +164,7 @@ impl<N: Opens> Task<'_, N> {
         };
         let mut left = left_until(deadline);
         let mut late_after = class.late_after(left, cluster.node_count());
+        // Use the separate channel for renewals if it opens in time, and the main one otherwise.
         if class == Class::Renewal {
             let (primary, limit) = ((&client, connection.as_ref()), late_after.unwrap_or(left));
             client =
@@ -198,8 +202,9 @@ impl<N: Opens> Task<'_, N> {
         Some(result)
     }
 
-    /// Hedges are limited, unless the attempt's node is silent, or serves nothing while a later
-    /// node does. Neither happens if the cluster is only overloaded. Renewals are always hedged.
+    /// Waits until the budget allows a hedge. The budget protects an overloaded cluster, so it is
+    /// bypassed if the fault lies with the attempt's node: that node is silent, or completes no
+    /// requests while a node that was tried later does. Renewals are always hedged.
     async fn until_hedge_allowed(&self, attempt: &Attempt) {
         let link = &self.cluster.link;
         while self.class != Class::Renewal && !link.current().hedging.try_borrow() {
@@ -246,6 +251,7 @@ pub(super) struct Attempts<'a, N> {
 struct Results {
     /// The late attempts that are still alive, each with the client's cluster when it became late.
     late: Vec<(Attempt, Option<ClusterId>)>,
+    /// Whether an earlier attempt may have applied the write.
     may_be_applied: bool,
     last: Option<RetryReason>,
     /// An error that a retry would get too. A late attempt may still succeed.
@@ -315,6 +321,7 @@ impl Results {
             let polled = self.late[index].0.call.poll_response(&task.call.request, context);
             let Poll::Ready(mut result) = polled else { continue };
             let (attempt, expected) = self.late.remove(index);
+            // The client may have failed over to a different cluster since the attempt became late.
             if ![expected, attempt.call.client().cluster_id()].contains(&task.cluster.id()) {
                 result = Err(RpcError::Lost("the response came from another cluster".to_owned()));
             }

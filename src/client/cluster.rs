@@ -144,6 +144,7 @@ impl Link {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the current channel if it is still open.
     fn open(&self) -> Option<Channel> {
         let current = self.current();
         let open = current.open.as_ref().filter(|open| open.client.is_open())?;

@@ -47,6 +47,8 @@ impl<N: Opens> Cluster<N> {
                 return Err(AskError::Unsendable(message));
             };
             let opened = tokio::time::timeout_at(deadline.into(), connection.stream(line)).await;
+            // `None` if the node refused the command, which makes it safe to try another
+            // connection.
             let broken = match opened {
                 Ok(Ok(channel)) => return Ok(Command { channel, connection, generation }),
                 Ok(Err(error @ ChannelError::Refused { .. })) => {

@@ -227,6 +227,7 @@ pub fn claim_login(name: LoginName) {
     LOGIN.get_or_init(|| name);
 }
 
+/// Connects to a local socket, and sends the user's login name if `claim_login` has set one.
 async fn open_socket(path: &Path) -> Result<UnixStream, AskError> {
     let mut stream = connect(path).await?;
     let Some(name) = LOGIN.get().map(|login| login.as_str().as_bytes()) else { return Ok(stream) };
@@ -243,6 +244,7 @@ async fn open_socket(path: &Path) -> Result<UnixStream, AskError> {
 
 async fn connect(path: &Path) -> Result<UnixStream, AskError> {
     let unreachable = |error: io::Error| {
+        // A process that is not listening yet may have left a file that says what it waits for.
         if let Some(why) = waiting::read(path) {
             return AskError::Unreachable(why);
         }

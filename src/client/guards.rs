@@ -24,7 +24,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 #[derive(Debug)]
 pub struct Lease {
     held_lease: Arc<HeldLease>,
+    /// Receives the reason when the lease is lost.
     lost: watch::Receiver<Option<Failure>>,
+    /// Dropping this guard makes `task` stop renewing the lease and revoke it.
     stop: DropGuard,
     task: JoinHandle<Result<(), Failure>>,
 }
@@ -191,6 +193,7 @@ impl Client {
         let key = crate::wire::words::operands::parse_key(key.as_ref())?;
         let mut registrar =
             Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
+        // Retry while a new cluster is still being deployed. Any other failure is returned.
         let mut deployment = DeploymentWait::default();
         while let Err(failure) = registrar.put(&Paced::new(self)).await {
             deployment.retry_after(self, failure).await?;
@@ -293,6 +296,7 @@ impl Client {
             Ok((held_lease, key, token)) => {
                 Ok(Lock { lease: Lease { held_lease, lost, stop, task }, key, token })
             }
+            // The task exited without acquiring the lock, and its result holds the reason.
             Err(_ended) => {
                 Err(task.await.ok().and_then(Result::err).map_or_else(mismatch, Error::from))
             }

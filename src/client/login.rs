@@ -15,10 +15,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A login that times out or cannot connect says nothing about the host key. It ends a series of
-/// failed verifications only if the last of them is this old. Otherwise, an occasional timeout on a
-/// slow link would keep the client from ever reporting the untrusted key. The value exceeds two
-/// login timeouts through a bastion.
+/// How long a series of failed host key verifications is remembered after its last failure.
+///
+/// A login that times out or cannot connect says nothing about the host key, so it does not end the
+/// series earlier. Otherwise, an occasional timeout on a slow link would keep the client from ever
+/// reporting the untrusted key. The value exceeds two login timeouts through a bastion.
 const UNTRUSTED_GAP_MAX: Duration = Duration::from_secs(60);
 
 /// A node's endpoint and the result of the last login there.
@@ -158,6 +159,8 @@ impl Opens for NodeConnector {
         let is_untrusted = opened.as_ref().is_err_and(|login| login.is_untrusted);
         let mut since = self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_untrusted.store(is_untrusted, Ordering::Relaxed);
+        // The host key is verified before the client's key is offered, so a rejected login also
+        // shows that the host is trusted.
         let is_verified = opened.is_ok() || refused;
         *since = update_series(since.filter(|_| !is_verified), is_untrusted, Instant::now());
         opened.map_err(|login| login.error.to_string())

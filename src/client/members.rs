@@ -112,6 +112,7 @@ impl Cluster<NodeConnector> {
     pub(super) fn set_members(&self, members: &[Member]) {
         let Some(template) = self.template() else { return };
         let mut members: Vec<&Member> = members.iter().filter(|it| !it.roles.is_empty()).collect();
+        // Prefer the members with the most roles, because only `DISCOVERED_MAX` are used.
         members.sort_by_key(|member| std::cmp::Reverse(member.roles.len()));
         let peers = members.into_iter().filter_map(|it| template.peer(&it.name, &it.address));
         let peers = peers.map(|peer| self.with_own_revocations(peer));

@@ -34,7 +34,9 @@ struct State {
 
 #[derive(Debug)]
 struct Open {
+    /// The random number that identifies the session.
     nonce: u128,
+    /// The last sequence number that was assigned.
     last: u64,
     /// The sequence numbers of the writes in flight. The write with number 0 opens the session. No
     /// other number is assigned until that write has succeeded.
@@ -72,6 +74,7 @@ impl Session {
         let numbers = match &mut state.open {
             Some(open) => {
                 let oldest = open.in_flight.first().copied().unwrap_or(open.last + 1);
+                // The write that opens the session is still in flight, or the window is full.
                 if oldest == 0 || open.last + 1 - oldest >= SPAN_MAX {
                     return None;
                 }
@@ -121,6 +124,7 @@ impl SequencedWrite<'_> {
 
 impl Drop for SequencedWrite<'_> {
     fn drop(&mut self) {
+        // If the first write did not succeed, the cluster may never have opened the session.
         if self.numbers.sequence == 0 && !self.has_succeeded {
             return self.end_session();
         }

@@ -68,6 +68,8 @@ impl View {
     /// [`Error::Denied`] without permission to read the prefix.
     pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
+            // Count the time spent in cancelled calls. Otherwise a caller that cancels often would
+            // restart the poll each time, and never see a response.
             self.mirror.wait = POLL_WAIT.saturating_sub(self.waited);
             let next = Box::pin(self.mirror.next(&self.client));
             let left = SILENCE_MAX.saturating_sub(self.waited);
@@ -80,6 +82,7 @@ impl View {
             };
             self.waited = Duration::ZERO;
             let has_changed = result?;
+            // A disconnected view counts as reconnected only once it has finished loading.
             if (!self.mirror.is_loading() && std::mem::take(&mut self.is_cut_off)) || has_changed {
                 return Ok(());
             }

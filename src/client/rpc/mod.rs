@@ -112,10 +112,13 @@ pub(crate) type RpcResult = Result<Response, RpcError>;
 struct PendingCall {
     /// The call's timeout and the resulting deadline.
     limit: (Duration, Instant),
-    /// When the call counts as late, unless its bytes are still moving. It is cleared at that time.
+    /// When the call becomes *late*, so that the caller may try another node. The time is postponed
+    /// while the link is busy with this call's bytes or earlier ones. `None` once the call is late.
     late_at: Option<Instant>,
+    /// Whether the call has become late, and the caller has not been told yet.
     is_late: bool,
-    /// The response that was being received when the call was first due to be late, or 0.
+    /// The id of the response that was arriving when `late_at` first passed, or 0 if none was. This
+    /// call's response may be queued behind it. `None` until `late_at` has passed.
     ahead: Option<u64>,
     reply: Option<RpcResult>,
     caller: Option<Waker>,
@@ -153,6 +156,7 @@ struct RpcState {
 }
 
 impl RpcState {
+    /// Fails the calls that have timed out, marks those that are late, and sets the next alarm.
     fn expire(&mut self, now: Instant) {
         let mut next = self.watches.expire(now, &mut self.waiting);
         for (id, call) in self.waiting.iter_mut().filter(|(_, call)| call.reply.is_none()) {
@@ -176,6 +180,7 @@ impl RpcState {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<RpcState>,
+    /// Writes directly to the SSH library's send queue. `None` for other transports.
     shortcut: Option<Shortcut>,
     alarm_moved: Notify,
     /// The newest cluster version that the server supports, once its greeting has arrived.
@@ -229,7 +234,8 @@ impl Shared {
         state.watches.poll(id, poll, timeout, &mut state.waiting)
     }
 
-    /// Returns `None` once if the call has become late.
+    /// Polls for the result of the call `id`. Returns `Ready(None)` once, when the call becomes
+    /// late.
     fn poll_reply(
         &self,
         id: u64,
@@ -246,10 +252,12 @@ impl Shared {
                 Poll::Pending
             };
         };
+        // If this page has made the watch busy, schedule the check that forgets unused watches.
         if matches!(request, Request::Watch(poll) if state.watches.note(poll, &reply)) {
             self.set_alarm(&mut state, Instant::now() + UNUSED_MAX);
         }
         Poll::Ready(Some(match reply {
+            // A request that is still in `overflow` has never left this process.
             Err(RpcError::Lost(reason)) if state.overflow.remove(&id).is_some() => {
                 Err(RpcError::NotSent(reason))
             }
@@ -316,6 +324,7 @@ impl Shared {
 pub struct RpcClient {
     shared: Arc<Shared>,
     queue: mpsc::Sender<RequestFrame>,
+    /// The version of the RPC protocol that the server speaks.
     dialect: Dialect,
     delegation: Option<Arc<str>>,
     _open: Arc<DropGuard>,
@@ -464,11 +473,14 @@ impl<C: Borrow<RpcClient>> InFlight<C> {
         late_after: Option<Duration>,
     ) -> Result<InFlight<C>, RpcError> {
         let (client, request, mut call) = (owner.borrow(), &call.request, Cow::Borrowed(call));
+        // A server that speaks only version 1 of the RPC protocol cannot decode a lease's note.
         if client.dialect == Dialect::First && !call.request.note().is_empty() {
             call.to_mut().request.drop_note();
         }
         let mut unknown = too_new(&call.request).filter(|_| client.dialect == Dialect::First);
         let version = call.request.properties().cluster_version;
+        // `version` is the cluster version that the request needs. Every server that sends a
+        // greeting supports `EMPTY_GREETING_VERSION`, so only newer requests wait for the greeting.
         if version > rpc::EMPTY_GREETING_VERSION
             && !Box::pin(client.supports_version(version, late_after.unwrap_or(timeout))).await?
         {
@@ -482,6 +494,7 @@ impl<C: Borrow<RpcClient>> InFlight<C> {
         let (id, is_alone) = client.shared.enter(timeout, late_after)?;
         let in_flight = InFlight { client: owner, id };
         let RpcClient { shared, queue, .. } = in_flight.client();
+        // A watch poll needs no request if the node already pushes that watch's pages.
         let Source::Request(credit) = shared.source(id, request, timeout) else {
             return Ok(in_flight);
         };

@@ -52,10 +52,12 @@ struct Watch {
     caller: Option<u64>,
     /// The responses that no caller has taken, and their sizes.
     unread: VecDeque<(RpcResult, usize)>,
+    /// When the watch became busy, or a caller last received one of its pages.
     used: Instant,
 }
 
 impl Watch {
+    /// Returns the call that is waiting for this watch's next page, if any.
     fn waiter<'a>(&self, waiting: &'a mut Waiting) -> Option<&'a mut PendingCall> {
         waiting.get_mut(&self.caller?).filter(|call| call.reply.is_none())
     }

@@ -40,6 +40,8 @@ pub(super) async fn write(
             if out.is_empty() {
                 continue;
             }
+            // Keep callers from writing directly during this write, and complete any partial direct
+            // write first, so that frames are not interleaved.
             if let Some(shortcut) = &shared.shortcut {
                 shortcut.hold(1);
                 shortcut.finish().await;

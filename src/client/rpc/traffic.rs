@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The calls that wonder whether a node is silent share at most one ping in this time.
+/// The minimum time between pings. Calls that check whether the node is silent share one ping.
 const PING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What has recently moved on a channel.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
+    /// The progress of the bytes that the connection is sending.
     pub(super) upload: Upload,
     /// Increases whenever bytes arrive.
     arrivals: u64,
@@ -40,9 +41,10 @@ impl Traffic {
         self.arriving.filter(|(_, at)| now < *at + GRACE).map(|(id, _)| id)
     }
 
-    /// Returns whether the link is busy with the bytes of the call `id`, or with bytes ahead of
-    /// them. Of the responses to later calls, only `ahead` counts, because a stalled node still
-    /// serves local reads.
+    /// Returns whether a slow link explains why the call `id` has no response yet: its response or
+    /// an earlier one is arriving, or its request may still be uploading. Responses to later calls
+    /// do not count, because a stalled node still serves local reads. The exception is `ahead`, the
+    /// response that was already arriving when the call was first due.
     pub(super) fn delays(&self, id: u64, ahead: u64, now: Instant) -> bool {
         self.arriving(now).is_some_and(|arriving| arriving <= id || arriving == ahead)
             || (self.newest_answered < id && self.upload.has_advanced_within(GRACE))

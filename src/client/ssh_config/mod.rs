@@ -136,6 +136,7 @@ impl Files {
     /// Loads the primary identity and the fallback identities. Fails only if no key is usable.
     fn identities(&self) -> Result<(ClientIdentity, Vec<ClientIdentity>), CredentialsError> {
         let agent = self.agent.as_deref();
+        // If the only credential is a certificate, report an error in it instead of skipping it.
         if let ([], [only]) = (&self.keys[..], &self.certificates[..]) {
             load_certificate(only)?;
         }
@@ -150,6 +151,7 @@ impl Files {
         if !self.keys.is_empty() && !self.identities_only && all.iter().any(Result::is_ok) {
             all.extend(load(None));
         }
+        // Put the usable identities first, so that an error is returned only if there are none.
         all.sort_by_key(Result::is_err);
         let mut all = all.into_iter();
         let first = all.next().unwrap_or(Err(CredentialsError::NoKey))?;
@@ -480,6 +482,7 @@ impl HostBlock {
             "certificatefile" => self.certificate_files.push(one),
             "identitiesonly" => _ = self.identities_only.get_or_insert(is("yes") || is("true")),
             "identityagent" => _ = self.identity_agent.get_or_insert(one),
+            // As in OpenSSH, whichever of `ProxyJump` and `ProxyCommand` comes first wins.
             "proxyjump" if self.jumps.is_none() && self.proxy_command.is_none() => {
                 let hops = if is("none") { Vec::new() } else { proxy_jump::hops(&one)? };
                 self.jumps = Some((line, hops));
@@ -557,6 +560,7 @@ impl HostBlock {
             'h' | 'p' => None,
             letter => self.token(letter).map(|value| escape_tokens(&value)),
         };
+        // Double each `%%`, so that it survives this expansion and is left for the later one.
         let command = expand_tokens(&command.replace("%%", "%%%%"), token);
         let is_plain = !command.contains(|c| "|&;<>()$`\\*?[]#~{}!".contains(c));
         match shell_words::split(&command) {

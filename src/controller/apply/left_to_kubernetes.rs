@@ -36,6 +36,7 @@ pub(crate) fn reject_for_pods(
         let claims: Vec<String> = pods.map(|pod| format!("data-{}", pod.name)).collect();
         let volumes = pod.command(&format!("delete pvc {}", claims.join(" ")));
         let keys = cluster.keys_dir.display();
+        // Advise deleting the credentials only if this inventory describes their cluster.
         let keys = match check_destroy_target(cluster, "") {
             Ok(_) => {
                 let secret = secret_of(&cluster.keys_dir).map(|(_, name)| name);

@@ -53,6 +53,7 @@ pub(crate) fn destroy_and_report(
     on_step: StepCallback<'_>,
 ) -> Result<NotRemoved, Failure> {
     let name = &cluster.topology.cluster;
+    // `confirm` is `NAME` or `NAME:MARK`. The module `destroy_check` explains the mark.
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
     if confirmed != name {
         let message = format!("--confirm {confirm} does not match the cluster name, {name}");

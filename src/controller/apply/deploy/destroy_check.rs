@@ -35,6 +35,7 @@ pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
     let strays = in_parallel(&members, |one| stray(cluster, &one.name, Some(&one.address)));
     let mut strays: Vec<Stray> = strays.into_iter().flatten().collect();
+    // Nodes that have a record in the keys directory but are not members are former members.
     let mut others = recorded_nodes(cluster);
     others.retain(|name| members.iter().all(|member| member.name != *name));
     let mut former: Vec<Stray> =
@@ -76,6 +77,7 @@ fn must_have_same_identities(
         if is_same(member) || remembered.iter().any(is_same) {
             return None;
         }
+        // A mismatch matters only if the directory holds a node that `destroy` would delete.
         let found = cluster.inspect(node).ok()?;
         (found.log || found.running.is_some()).then(|| {
             let KnownMember { name, id, address, .. } = member;

@@ -87,6 +87,7 @@ fn is_retryable(failure: &Failure, waited: Duration) -> bool {
 struct LearnerShortage {
     /// The highest slot that any node has truncated from its log.
     dropped: u64,
+    /// The number of learners that have durably applied the slot `dropped`.
     holding: usize,
     needed: usize,
     /// A value that changes whenever a learner makes progress. It is used to detect a stall. The
@@ -240,6 +241,7 @@ impl NodeManager<'_> {
             self.must_spare(&node.name, Disruption::Demote(wanted))?;
             self.change(MemberChange::Demote { name: name(), to: wanted })
         };
+        // `has.with(wanted)` is the union of the two sets of roles.
         if self.roles_of(&node.name).is_ok_and(|has| has != wanted && has.with(wanted) == has) {
             // This change only removes roles, so there is no need to wait for the node. It may even
             // be down.
@@ -247,6 +249,7 @@ impl NodeManager<'_> {
         }
         self.wait_responsive(&[node])?;
         let mut has = self.roles_of(&node.name)?;
+        // A member without roles receives no log, so it must become a learner to catch up.
         if has == RoleSet::default() && wanted != has {
             self.promote(node, LEARNER)?;
             has = LEARNER;
@@ -323,7 +326,9 @@ impl NodeManager<'_> {
             };
             match poll_unless_stopped(STOP_GRACE, STALL_TIMEOUT, POLL_INTERVAL, poll)? {
                 Some(true) => return Ok(()),
+                // The node has made progress, so restart the stall timeout.
                 Some(false) => {}
+                // The first round only recorded a status to compare with.
                 None if before.is_none() && reached.is_some() => {}
                 None => break,
             }
@@ -336,7 +341,7 @@ impl NodeManager<'_> {
     }
 
     /// Queries the members and returns the shortage of learners that removing `leaving` would
-    /// cause.
+    /// cause, or `None` if there is none. An unknown membership counts as a shortage.
     fn learner_shortage(&self, leaving: &str) -> Option<LearnerShortage> {
         match self.query_members() {
             Ok((Some(members), responses)) => learner_shortage(&members, &responses, leaving),

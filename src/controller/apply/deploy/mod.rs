@@ -167,6 +167,8 @@ impl<'a> Deployer<'a> {
     ) -> Result<PathBuf, Failure> {
         let (steps, of_sidecars) =
             all_steps.split_at(all_steps.partition_point(|it| it.of_sidecar().is_none()));
+        // `exclusive` and `unprepared` are each taken once, to run a preparation before the first
+        // step that needs it. `unprepared` stands for sending the nodes their peers' addresses.
         let mut unprepared = Some(steps);
         for step in steps {
             let failed: Vec<&String> = self.failed.keys().collect();
@@ -273,6 +275,7 @@ impl<'a> Deployer<'a> {
                 outcomes.extend(nodes.iter().map(|node| manager.reload_settings(node)));
             }
             Action::Wait => self.wait(&nodes)?,
+            // Moving these nodes to their new addresses has already restarted them.
             Action::Restart if step.nodes.iter().all(|node| self.moved.contains(node)) => {}
             Action::Restart => {
                 let manager = self.manager()?;
@@ -368,6 +371,7 @@ impl<'a> Deployer<'a> {
         Ok(nodes.iter().map(unread).collect())
     }
 
+    /// Saves the state file of a new cluster, from which the nodes' genesis files are generated.
     fn form(&mut self) -> Result<(), Failure> {
         let id = self.issuer.keys().cluster_id();
         let mut random = rand::rng();
@@ -377,6 +381,7 @@ impl<'a> Deployer<'a> {
         if state.backup.is_some() && can_jump_revision(self.cluster) {
             state.revision = Some(next_revision(self.revision, 0, SystemTime::now())?);
         }
+        // Check that a valid genesis can be built before the state is saved.
         state.genesis()?;
         state.save(&self.cluster.keys_dir)?;
         self.state = Some(state);
@@ -411,6 +416,7 @@ impl<'a> Deployer<'a> {
     fn grant(&mut self, node: &NodeSpec, access: &Access) -> Result<(), Failure> {
         self.check_lists(node)?;
         let mut lists = access.lists.clone();
+        // Some accounts are given by name, so look up their numeric IDs on the node's host.
         if access.has_names {
             let named = Vec::from_iter(lists.accounts().map(|(who, _)| who));
             let numbers = look_up(&*self.cluster.host, &NodePaths::of(node), &named, &[])?;
@@ -428,6 +434,7 @@ impl<'a> Deployer<'a> {
         KeyManager::of(self.cluster).install(node, &files)
     }
 
+    /// Sends a node of a new cluster its genesis file, preceded by the backup in a restore.
     fn send_genesis(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let Some(state) = &mut self.state else {
             let message = "cannot send a genesis file before the cluster is created";

@@ -31,6 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// the errors. A caller may ignore the error for an unreachable host, because any later deployment
 /// step on that host reports the problem.
 pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<HostError> {
+    // The file has a line `ID HOST:PORT` for each node, and a line `name ID NAME` for each node
+    // that has a role.
     let lines =
         cluster.topology.nodes.iter().map(|node| format!("{} {}\n", node.id.0, node.address()));
     let with_role = cluster.topology.nodes.iter().filter(|node| !node.roles().is_empty());
@@ -126,6 +128,7 @@ impl Deployer<'_> {
             // A later step starts this node with an empty log, so there is nothing to restart.
             return self.manager()?.change(change).map(|_restart| ());
         }
+        // The cluster's faults before the restart, if there is a restart.
         let mut before = None;
         if found.restarts_to_move() && !self.moved.contains(&node.name) {
             let manager = self.manager()?;

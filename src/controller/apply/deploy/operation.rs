@@ -104,6 +104,8 @@ impl Operation {
         let (revision, other_args) = from_args(&run.words);
         match run.verb.as_str() {
             "deploy" => Ok(Operation::Deploy(DeployOptions::resumed(&run.words))),
+            // If the journal lacks the binary's path, fall back to a deployment, which installs the
+            // binary that the state file records.
             "upgrade" => match binary {
                 Some(binary) => Ok(Operation::Upgrade { program, binary }),
                 None => Ok(Operation::Deploy(DeployOptions::resumed(&[]))),

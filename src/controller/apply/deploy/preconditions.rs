@@ -32,6 +32,8 @@ impl Deployer<'_> {
     pub(super) fn check_plan(&self, steps: &[Step]) -> Result<(), Failure> {
         let now = of_nodes(self.cluster, self.facts.options.clone())?;
         if let Some(catch_up) = &now.catch_up {
+            // The hosts must not have a newer trust bundle than this run, and a conflict between
+            // bundles (`stuck`) must not have appeared or disappeared.
             let is_same = catch_up.keys.trust_bundle() == self.issuer.keys().trust_bundle();
             let was_stuck = self.facts.catch_up.iter().any(|it| it.stuck.is_some());
             unchanged(
@@ -200,6 +202,7 @@ fn compare_members(planned: &Facts, now: &Facts, steps: &[Step]) -> Result<(), F
     Ok(())
 }
 
+/// Fails if a sidecar's installed certificate has changed.
 fn compare_certificate(
     host: &str,
     planned: &SidecarState,
@@ -208,6 +211,7 @@ fn compare_certificate(
     unchanged(host, "certificate", &planned.files.get(CERTIFICATE), &now.files.get(CERTIFICATE))
 }
 
+/// Fails if a sidecar's users, group, settings, or TLS or password files have changed.
 fn compare_setup(host: &str, planned: &SidecarState, now: &SidecarState) -> Result<(), Failure> {
     unchanged(host, "users", &planned.users, &now.users)?;
     unchanged(host, "Unix group", &planned.group(), &now.group())?;

@@ -58,6 +58,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
                     ctl_hint!("if the nodes hang or keep crashing, stop them first: {}", "stop");
                 return Err(Failure::new(Code::NoQuorum, message, hint));
             }
+            // The version file was read. It consists of two big-endian bytes.
             Ok((_, Some(&[high, low]))) => _ = stored.insert(name, u16::from_be_bytes([high, low])),
             Ok(_) => {
                 message += &format!("\n  {name}: its binary cannot read the version from disk")
@@ -92,6 +93,7 @@ pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure>
     let _exclusive = ClusterLock::of_all(cluster, "raise the cluster version")?;
     NodeManager::of(cluster)?.raise(next)?;
     let mut state = cluster.deployed_state()?;
+    // If this completes a new cluster's pending automatic raise, record that in the state file.
     if state.clear_reached_raise(Some(next)) {
         // Opening the keys directory locks it, so that no other controller can write the state file
         // at the same time.

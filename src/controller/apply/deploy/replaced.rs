@@ -64,6 +64,7 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
 /// the nodes have a third binary. On fewer nodes, a third binary probably indicates a damaged file
 /// or an unfinished upgrade.
 pub(super) fn download_sources<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
+    // If an upgrade has recorded its target in `state.program`, that binary is already saved.
     let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
         return Vec::new();
     };
@@ -118,6 +119,7 @@ impl FetchedBinary {
         nodes.sort_by_key(|(node, found)| {
             (node.connection.login().is_some(), found.running.is_none())
         });
+        // `first` is the first successful download, or the latest error if there is none yet.
         let (mut first, mut architectures) = (Err("no host has one".to_owned()), BTreeSet::new());
         for (node, found) in nodes {
             let paths = NodePaths::of(node);

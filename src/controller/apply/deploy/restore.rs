@@ -26,8 +26,9 @@ use std::path::Path;
 /// Chunk size for uploading a backup, well below the maximum message size.
 const CHUNK_BYTES: u64 = 4 << 20;
 
-/// Makes the next deployment create the cluster from `backup`. Fails if the cluster exists, unless
-/// a restore of the same backup is unfinished.
+/// Makes the next deployment create the cluster from `backup`. This only sets a field of `cluster`,
+/// and writes nothing. Fails if the cluster exists, unless a restore of the same backup is
+/// unfinished.
 pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
     if let Some(state) = cluster.state()? {
         let is_same = state.backup.as_ref().is_some_and(|before| before.holds == backup.holds);
@@ -87,7 +88,7 @@ pub(crate) fn can_jump_revision(cluster: &Cluster) -> bool {
     programs.collect::<BTreeSet<_>>().iter().all(|program| supports_version_4(cluster, program))
 }
 
-/// Returns whether a binary supports cluster version 4.
+/// Returns whether a binary supports cluster version 4, the first that can skip revision numbers.
 pub(crate) fn supports_version_4(cluster: &Cluster, program: &Path) -> bool {
     let build = || Build::of(&bounded::read_executable(program).ok()?);
     program == cluster.own_binary || build().is_some_and(|build| build.runs(COORDINATION_VERSION))

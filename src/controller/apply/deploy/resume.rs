@@ -99,6 +99,7 @@ fn last_resumable(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     })
 }
 
+/// Finds the unfinished key rotations, and the members that the inventory does not list.
 fn leftovers(cluster: &Cluster) -> Result<Leftovers, Failure> {
     let mut left = Leftovers::default();
     if let Some(keys) = cluster.open_keys()? {

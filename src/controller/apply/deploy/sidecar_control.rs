@@ -89,6 +89,8 @@ pub(crate) fn start(
             continue;
         }
         let ports = PortSettings::parse(&found.settings.unwrap_or_default()).etcd_listen;
+        // Pause between restarts of sidecars that serve etcd clients, so that those clients can
+        // reconnect. `pause` is zero before the first restart.
         if restarts && ports.is_some() {
             std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
         }

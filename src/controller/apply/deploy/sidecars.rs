@@ -45,6 +45,7 @@ impl Deployer<'_> {
         // failed.
         let is_urgent =
             |step: &Step| matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))));
+        // Each chunk holds consecutive steps of one sidecar that are all urgent or all not urgent.
         for steps in
             steps.chunk_by(|one, next| one.nodes == next.nodes && is_urgent(one) == is_urgent(next))
         {
@@ -64,6 +65,8 @@ impl Deployer<'_> {
                     self.faults.push(Failure::new(Code::Internal, message, hint));
                     continue;
                 }
+                // A sidecar with a TLS certificate serves remote clients. `pause` is zero before
+                // the first such restart.
                 if setup.copies.contains_key(CERT) {
                     std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
                 }
@@ -84,6 +87,7 @@ impl Deployer<'_> {
                     _ => break,
                 }
             }
+            // An unchanged number of faults means that all of this sidecar's steps succeeded.
             if faults == self.faults.len() && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
                 // Delete the revoked certificate from the keys directory. As long as it is there,
                 // the planner refuses to deploy a new sidecar to this host.
@@ -104,6 +108,8 @@ impl Deployer<'_> {
         for one in self.facts.sidecars.iter().flatten() {
             let SidecarFacts { sidecar, found: Ok(found), .. } = one else { continue };
             if sidecar.wanted.iter().any(|host| host.directory == sidecar.paths.directory) {
+                // Fill in whether the sidecar has copies of TLS or password files. Records of
+                // release 0.3.0 lack that field.
                 let known = Some(true).filter(|_| found.is_current && !found.copies.is_empty());
                 sidecar.clone().save(self.cluster, self.issuer.keys(), |it| {
                     it.has_copies = known.or(it.has_copies)
@@ -240,6 +246,7 @@ pub(super) fn remove_from_host(
     keys: Option<&ClusterKeys>,
 ) -> Result<Vec<String>, Failure> {
     let mut found = sidecar.execute(cluster, keys, Task::Remove)?;
+    // The removal is carried out by the binary on the host, so send that binary first.
     if found.lacks_program {
         let program = program(cluster, sidecar, found.architecture)?;
         cluster.host.receive_for_sidecar(&sidecar.connection, &sidecar.paths, &program)?;

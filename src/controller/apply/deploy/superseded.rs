@@ -101,6 +101,8 @@ fn supersedes(
     match (earlier_work, later_work) {
         _ if earlier_work == later_work => true,
         (Work::Deployment(options), Work::Deployment(later_options)) => {
+            // A member that `earlier` was to remove is still a member, and `later` does not remove
+            // it either.
             let is_left = |name: &String| {
                 left.unlisted_members.contains(name) && !later_options.members.remove.contains(name)
             };

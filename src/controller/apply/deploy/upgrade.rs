@@ -97,6 +97,7 @@ impl ProgramChange {
         let now = cluster.deployed_state()?;
         let state =
             facts.state.as_mut().filter(|it| **it == now).ok_or_else(super::stale_plan_error)?;
+        // The target is already recorded, as in a repeated command, so keep `previous` as it is.
         if state.program.as_ref() == Some(program) {
             return program.store_copy(file, keys_dir);
         }
@@ -132,6 +133,7 @@ impl ProgramChange {
 /// the same binary, so a second rollback never undoes the first.
 pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let state = cluster.deployed_state()?;
+    // `is_back` means that the last change was a rollback, whose target is in `program`.
     let previous = if state.is_back { state.program } else { state.previous };
     let previous = previous.ok_or_else(|| {
         let name = &cluster.topology.cluster;

@@ -75,6 +75,7 @@ fn as_stored(object: &Value) -> Value {
     for (name, text) in files.iter().filter_map(Value::as_object).flatten() {
         stored["data"][name] = BASE64_STANDARD.encode(text.as_str().unwrap_or_default()).into();
     }
+    // Erase any copy of the Secret that a client-side apply has left in this annotation.
     stored["metadata"]["annotations"][LAST_APPLIED] = "".into();
     stored
 }

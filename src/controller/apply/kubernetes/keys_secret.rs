@@ -114,6 +114,8 @@ impl KeysSecret {
         Ok(Some(secret))
     }
 
+    /// Updates the keys directory from the Secret. `saved` records the last synchronization, if
+    /// there was one. If `may_create` is set, the Secret may be missing, and `save` creates it.
     fn update(&self, saved: Option<Origin>, may_create: bool) -> Result<(), Failure> {
         let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, directory) = (origin.name.clone(), self.directory.display());
@@ -156,7 +158,10 @@ impl KeysSecret {
                 lacking.retain(|name, _| CA_KEYS.contains(&&**name) && !here.contains_key(name));
                 replace(&self.directory, &Files::new(), &lacking)?;
             }
+            // Another run has changed the Secret, so its files replace the local ones.
             Some(saved) if saved.uid == now.uid => replace(&self.directory, &here, &there)?,
+            // The directory is not a copy of this Secret yet. Adopt it only if no file would be
+            // lost.
             _ if here.is_empty() || here == there => replace(&self.directory, &here, &there)?,
             _ => return Err(mismatch()),
         }
@@ -204,6 +209,7 @@ impl KeysSecret {
 }
 
 impl Origin {
+    /// Returns the origin after a synchronization with the Secret `stored`, which holds `files`.
     fn of(&self, stored: &Value, files: &Files) -> Origin {
         let field = |name: &str| stored["metadata"][name].as_str().unwrap_or_default().to_owned();
         let (uid, version) = (field("uid"), field("resourceVersion"));
@@ -219,6 +225,7 @@ impl Origin {
 impl Host for KeysSecret {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
         use Call::{Find, LogTail, Probe, Release, Renew, Status};
+        // Save the keys before any call that may deliver credentials or otherwise change a pod.
         if !matches!(call, Find { .. } | LogTail(..) | Probe(_) | Release(_) | Renew(_) | Status(_))
         {
             let (ref paths, what) = call.subject();
@@ -288,6 +295,7 @@ fn read(directory: &Path) -> Result<Files, Failure> {
     Ok(files)
 }
 
+/// Changes the files in `directory` from `old` to `new`. Never deletes a CA's private key.
 fn replace(directory: &Path, old: &Files, new: &Files) -> Result<(), Failure> {
     make_directory(directory)?;
     for (name, text) in new.iter().filter(|(name, text)| old.get(*name) != Some(text)) {

@@ -89,6 +89,7 @@ impl ClusterLock {
         Ok(exclusive)
     }
 
+    /// Creates the guard for the reachable hosts that satisfy `wanted`, without locking them yet.
     fn claim(cluster: &Cluster, what: &str, wanted: fn(&HostState) -> bool) -> ClusterLock {
         let nodes = &cluster.topology.nodes;
         let reached = in_parallel(nodes, |node| cluster.inspect(node).is_ok_and(|f| wanted(&f)));

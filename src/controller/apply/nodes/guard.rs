@@ -112,6 +112,7 @@ pub(crate) fn sort_for_rolling(nodes: &mut [&NodeSpec], found: Option<&ClusterFa
     nodes.sort_by_key(|node| rolling_order(&node.name, &faulty, found.leader.as_deref()));
 }
 
+/// Returns whether the cluster, with the faults `found`, could serve requests after the disruption.
 fn keeps_serving(found: &ClusterFaults, node: &str, disruption: Disruption) -> bool {
     let now = found.availability();
     let Disruption::Demote(roles) = disruption else { return now.can_spare(node) };
@@ -127,6 +128,7 @@ fn keeps_serving(found: &ClusterFaults, node: &str, disruption: Disruption) -> b
     after.configured_margin() < 0 || after.serves(now.estimate_without(node))
 }
 
+/// Builds the error for a disruption that would cause an outage.
 fn refusal(found: &ClusterFaults, node: &str, disruption: Disruption) -> Failure {
     let faults = || found.faults.iter().filter(|fault| fault.node != node);
     let why = Vec::from_iter(faults().map(MemberFault::to_string)).join("; ");

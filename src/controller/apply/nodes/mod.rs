@@ -73,6 +73,8 @@ pub(crate) fn rolling_restart(
     must_be_here(cluster, &nodes)?;
     let keys = cluster.existing_keys()?;
     let all = cluster.named_nodes(&[])?;
+    // `strangers` has an error for each host that belongs to a different cluster. Those nodes are
+    // skipped, and the first error is returned after the others have been restarted.
     let mut strangers = cluster.with_hosts(&all, |hosts| must_be_one_cluster(&keys, hosts))?;
     strangers.retain(|name, _| nodes.iter().any(|node| node.name == *name));
     nodes.retain(|node| !strangers.contains_key(&node.name));
@@ -237,11 +239,13 @@ impl<'a> NodeManager<'a> {
                 let by_way_of = Some(login.loopback_proxy_command(&paths.listen));
                 contacts.push(Contact { proxy: by_way_of, ..direct.clone() });
             }
+            // An outbound-only node accepts no direct connections.
             contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
         }
         let (mut responses, notes) = self.client.query_with_info(&contacts, QUERY_TIMEOUT);
         let membership =
             Membership::reported(&responses).or_else(|| state.as_ref().map(Into::into));
+        // The responses may list members that this machine does not know yet. Query them too.
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
         let unlisted = members.filter(|member| !known(&member.name));

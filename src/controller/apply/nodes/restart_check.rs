@@ -62,6 +62,7 @@ impl NodeManager<'_> {
     /// controller. The current version can start without writing its pid file, whereas older
     /// versions cannot.
     fn disk_problem(&self, paths: &NodePaths, pid: u32) -> Option<String> {
+        // The test is skipped for a node in a container image.
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
         let found =
@@ -94,9 +95,11 @@ impl NodeManager<'_> {
         let path = NodePaths::of(node).path(names::SETTINGS);
         let settings = match Loaded::parse(found.files.last()?.as_ref()?, &Environment::default()) {
             Ok(loaded) => loaded.settings,
+            // The node accepts the file, so it only has settings that this controller lacks.
             Err(_) if output["ok"] == true => return None,
             Err(problems) => return Some(SettingsError::Mistakes { path, problems }.to_string()),
         };
+        // Valid settings must also keep the node's identity and its directories.
         let is_same = [
             ("cluster", settings.cluster == self.cluster.topology.cluster),
             ("node", settings.node == node.name),

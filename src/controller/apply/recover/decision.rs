@@ -58,6 +58,8 @@ impl<'a> Recovery<'a> {
         mut from: &'a NodeSpec,
         on_step: StepCallback<'_>,
     ) -> Result<Option<PreparedRecovery<'a>>, Failure> {
+        // `open` is the unfinished recovery that this run continues, if any. `waits` is the
+        // configuration number in a recovery file that `from` has not applied yet.
         let open = begun.filter(|begun| begun.is_continued).map(|begun| &begun.recovery);
         let waits = self.waiting_recovery(from)?;
         if open.is_some_and(|open| waits == Some(open.configuration)) {
@@ -65,6 +67,8 @@ impl<'a> Recovery<'a> {
             halt(self.cluster, &[from], Halt::Gently)?;
             return Ok(None);
         }
+        // Try the decision on the estimated logs first, so that a hopeless recovery fails before
+        // any survivor is stopped.
         let is_checked = seen.unresponsive.is_empty() && open.is_none();
         if is_checked {
             decide(&seen.state, &seen.held, &seen.extents, &from.name, self.lost)?;
@@ -96,6 +100,7 @@ impl<'a> Recovery<'a> {
         }
         let last = decision.recovery.last.0;
         list_removed(&mut decision, &state, &held, stored);
+        // Append a chosen entry that makes the store jump to the new revision.
         if let Some(revision) = revision {
             let recovery = &mut decision.recovery;
             let entry =
@@ -106,6 +111,7 @@ impl<'a> Recovery<'a> {
         Ok(Some(PreparedRecovery { from, decision, grants, last }))
     }
 
+    /// Stops the survivors, and returns a summary of each one's log.
     fn stop_and_read(
         &self,
         nodes: &[&NodeSpec],
@@ -188,6 +194,8 @@ impl<'a> Recovery<'a> {
     ) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let program = cluster.executable(Some(&self.state), node);
+        // The promotion needs a binary that supports cluster version 4, and a cluster version that
+        // allows membership changes (`SNAPSHOTS_VERSION`).
         if !supports_version_4(cluster, &program)
             || stored.is_some_and(|s| s.version < SNAPSHOTS_VERSION)
         {

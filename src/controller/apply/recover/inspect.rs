@@ -35,6 +35,7 @@ pub(crate) struct Survivors<'a> {
     /// estimated from its status report. The estimate assumes that the node's log has not been
     /// wiped or replaced since the node became a voter.
     pub(super) held: BTreeMap<String, Remains>,
+    /// The range of slots in each survivor's log.
     pub(super) extents: BTreeMap<String, LogExtent>,
     /// The status of the running nodes.
     pub(super) responses: BTreeMap<String, NodeResponse>,
@@ -71,6 +72,7 @@ pub(crate) fn inspect_survivors(
     let state = &seen.state;
     let mut names = by_progress(state, &seen.held);
     let mut grants = RoleGrants::default();
+    // An unfinished recovery (`open`) must continue from the same survivor, so list it first.
     if let Some(open) = open.as_ref().filter(|open| names.contains(&open.from)) {
         names.sort_by_key(|name| *name != open.from);
     } else if seen.unresponsive.is_empty() {
@@ -250,6 +252,8 @@ impl<'a> Recovery<'a> {
             // queried at different times.
             let chosen = report
                 .map_or(0, |report| report.leader.as_ref().map_or(report.chosen_slot, |_| led_to));
+            // Count a node that has lost its vote as *fenced* (barred from voting) only if the
+            // cluster has no working quorum.
             let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
             let remains = Remains { fenced, ..estimated_log(&known, &node.name, chosen) };
             extents.insert(

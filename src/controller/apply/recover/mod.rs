@@ -86,6 +86,7 @@ pub(crate) struct Survivor {
     pub written_seconds: Option<u64>,
 }
 
+/// The result of a completed recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Recovered {
     pub from: String,
@@ -184,6 +185,7 @@ impl<'a> Recovery<'a> {
         let begun = begun(&mut self.state, &from.name, lost)?;
         let seen = self.inspect()?;
         self.must_help(&seen)?;
+        // `None` if an earlier run has already delivered the recovery file.
         let decided = self.decision(begun.as_ref(), &seen, from, on_step)?;
         let from = decided.as_ref().map_or(from, |decided| decided.from);
         if let Some(PreparedRecovery { decision, .. }) = &decided {
@@ -224,6 +226,7 @@ impl<'a> Recovery<'a> {
         })
     }
 
+    /// Reads a summary of a stopped node's log.
     fn survey(&self, node: &NodeSpec) -> Result<Remains, Failure> {
         Ok(self.cluster.host.survey(&NodePaths::of(node))?)
     }
@@ -315,6 +318,7 @@ impl<'a> Recovery<'a> {
         }
         let responses = manager.client.query(&order, QUERY_TIMEOUT);
         let stores = responses.values().flatten();
+        // Only clusters at `COORDINATION_VERSION` or later can skip revisions.
         let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
         let revision = jumped.filter_map(|status| status.revision).max();
         // Verify that the new configuration contains only survivors.
@@ -351,6 +355,7 @@ fn begun(
         return Ok(None);
     };
     let recovery = open.clone();
+    // Whether more nodes are lost than when that recovery started.
     let more = lost.iter().any(|name| !open.lost.contains(name));
     if open.from == from && !more {
         return Ok(Some(UnfinishedRecovery { recovery, is_continued: true }));
@@ -407,6 +412,7 @@ fn record_recovery(
     state.record_members(configuration.into());
 }
 
+/// Builds the error for survivors' logs from which no recovery can be planned.
 fn undecided(why: String) -> Failure {
     let preview = ctl_hint!("{} without --confirm shows what each survivor holds", "recover");
     let hint = ctl_hint!("{preview}; {} starts the stopped survivors unchanged", "deploy");

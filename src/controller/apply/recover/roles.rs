@@ -29,6 +29,7 @@ pub(super) struct LogExtent {
 impl LogExtent {
     /// Returns the extent from `remains`, the summary of the log on a node's disk.
     pub(super) fn of_log(remains: &Remains) -> LogExtent {
+        // `members` is encoded as a vote, whose slot is the first slot of the log.
         let vote =
             remains.members.as_ref().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)));
         let first = vote.and_then(Result::ok).map_or(0, |vote| vote.slot.0);
@@ -69,6 +70,7 @@ pub(super) fn able_to_serve(
     let mut logs: Vec<LogExtent> = extents.values().copied().collect();
     logs.sort_by_key(|log| log.first);
     let newest = logs.iter().map(|log| log.chosen).max().unwrap_or(0);
+    // Starting at the slot `chosen`, follow the logs for as long as they leave no gap.
     let catches_up = |chosen: u64| {
         let further = |reached: u64, log: &LogExtent| {
             if log.first <= reached.saturating_add(1) { reached.max(log.chosen) } else { reached }
@@ -111,6 +113,7 @@ impl RoleGrants {
     ) -> RoleGrants {
         let mut grants = RoleGrants::default();
         let Some(base) = held.get(from) else { return grants };
+        // `from` must become an acceptor unless some voter has at least its chosen entries.
         let is_as_far =
             |(name, log): (&String, &Remains)| votes(state, name, log) && log.chosen >= base.chosen;
         if !held.iter().any(is_as_far) {

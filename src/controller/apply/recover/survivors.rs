@@ -86,6 +86,7 @@ pub(super) fn by_progress(
 /// Returns whether a survivor can still vote: it is an acceptor, is not fenced, and still has its
 /// original log.
 pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
+    // `due` becomes the voter generation (the ID of the log) that the membership expects.
     let due = state.acceptors().find(|founder| founder.name == name);
     let due = due.and_then(|founder| founder.voter().ok().flatten());
     let is_ours = remains.cluster_id.as_ref() == Some(&state.cluster_id);
@@ -111,6 +112,8 @@ pub(crate) fn decide_with(
     // the source node a new voter, the node discards its own votes, so all votes must be copied.
     let own = votes_of(base)?.filter(|_| !grants.is_new_voter);
     let own: BTreeMap<Slot, Ballot> = own.map(|vote| (vote.slot, vote.ballot)).collect();
+    // The merged votes beyond the source node's chosen prefix. `learned` tests for a slot in that
+    // range whose chosen entry the source node already has.
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
     let learned = |slot: u64| base.learned.contains(&slot);
     let is_chosen = |vote: &&Vote<Bytes>| learned(vote.slot.0) || is_known_chosen(vote);
@@ -228,6 +231,7 @@ fn best_votes(
         let votes =
             votes_of(remains).map_err(|why| format!("cannot read the votes of {name}: {why}"))?;
         for vote in votes {
+            // `planted!` is false except in tests that enable this deliberate bug.
             if is_known_chosen(&vote) && planted!(LearnedNotCarried) {
                 continue;
             }

@@ -1,4 +1,6 @@
-//! Brings the keys directory up to date with the hosts, before a command signs or delivers.
+//! Brings the keys directory up to date with the hosts, before a command signs or delivers
+//! anything. Each operator may have a separate copy of that directory, so the hosts may hold a
+//! newer *trust bundle* (the signed list of CAs and revocations) than this copy.
 //!
 //! This needs no lock on the hosts. If another operator signs a bundle in the meantime, the nodes
 //! refuse whichever bundle lacks a revocation, and the next command merges the two.
@@ -67,7 +69,8 @@ impl KeyManager<'_> {
         report.catch_up.stuck.as_ref().map(|stuck| stuck.to_failure()).map_or(Ok(report), Err)
     }
 
-    /// Like [`KeyManager::catch_up`], but leaves a conflict to the caller.
+    /// Like [`KeyManager::catch_up`], but does not fail on a conflict between the bundles. The
+    /// caller finds the conflict in the report's `catch_up.stuck`.
     pub(super) fn try_to_catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
@@ -82,7 +85,8 @@ impl KeyManager<'_> {
         })
     }
 
-    /// Returns the statuses of the running nodes, and the bundles from the log that they refused.
+    /// Returns the statuses of the running nodes. Also returns, by node name, each trust bundle
+    /// that the node found in the replicated log but refused to use.
     fn query_nodes(&self, hosts: &Hosts<'_>) -> (Vec<StatusReport>, BTreeMap<String, String>) {
         let texts = in_parallel(hosts, |(node, found)| {
             found.running.and_then(|_| self.cluster.host.status_json(&NodePaths::of(node)).ok())

@@ -76,6 +76,8 @@ impl KeyManager<'_> {
         let now = seconds(SystemTime::now());
         let text = file_in(&found, HOST_CERTIFICATE).and_then(|file| str::from_utf8(file).ok());
         let on_host = text.and_then(|text| Certificate::from_openssh(text.trim()).ok());
+        // Find the expiry time of the certificate that the node uses. If the file on the host is
+        // another certificate, look the serial number up among the issued ones.
         let ends = match on_host.filter(|certificate| certificate.serial() == used.serial.0) {
             Some(certificate) => i64::try_from(certificate.valid_before()).ok()?,
             None => {

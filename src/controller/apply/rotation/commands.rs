@@ -120,6 +120,7 @@ impl Issuer {
             self.signers.passphrase(role, self.keys.signing_key(role)?)?;
         }
         self.load_signers(&signing.cas())?;
+        // Every other command also renews the operator's own certificate when it is due.
         if matches!(signing, Signing::Bundle) || self.keys.operator_is_current(SystemTime::now())? {
             return Ok(());
         }

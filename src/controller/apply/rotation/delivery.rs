@@ -135,6 +135,7 @@ impl<'a> KeyManager<'a> {
             missed.push(Missed { why: Failure::new(Code::Internal, why, hint), name: stray.name });
         }
         self.publish(keys, &delivered, on_step)?;
+        // A member that the inventory does not list cannot be reached, so it counts as missed.
         let state = self.cluster.state()?;
         let members = state.iter().flat_map(|state| state.known().members);
         let members = members.map(|member| member.name);

@@ -36,7 +36,7 @@ impl KeyManager<'_> {
     }
 
     /// Like [`KeyManager::key_of`], but fails unless some copy of the keys directory has certified
-    /// that key. A compromised host could otherwise report a new key, and outlive its revocation.
+    /// that key. A compromised host could otherwise evade its revocation by reporting a new key.
     pub(super) fn certified_key_of(
         &self,
         keys: &ClusterKeys,
@@ -133,6 +133,7 @@ impl KeyManager<'_> {
         let error = |reason: String, hint: &str| {
             HostError::new(&paths, "activate the newest keys", reason, hint)
         };
+        // Why the node did not count as updated at the last poll, for the timeout error.
         let mut last = String::new();
         let mut is_active = || match host.status(&paths) {
             Ok(status) => {
@@ -164,8 +165,9 @@ impl KeyManager<'_> {
     }
 }
 
-/// Checks that a host holds this cluster and, if it gets the bundle, that it loses nothing by it.
-/// The host may have been unreachable while the keys directory caught up.
+/// Checks that a host belongs to this cluster. If `gets_bundle` is set, also checks that our trust
+/// bundle may replace the host's, and contains all of its revocations. The host may have a newer
+/// bundle if it was unreachable when this command read the hosts' bundles.
 fn must_be_replaceable(
     keys: &ClusterKeys,
     node: &NodeSpec,
@@ -205,8 +207,8 @@ struct ExpectedKeys {
 }
 
 impl ExpectedKeys {
-    /// Returns whether `status` shows the expected credentials. Fails if waiting longer cannot
-    /// help.
+    /// Returns whether `status` shows the expected credentials. Fails with a reason and a hint if
+    /// waiting longer cannot help.
     fn is_met(self, status: &StatusReport) -> Result<bool, (String, &'static str)> {
         let Some(bundle) = &status.bundle else {
             let why =

@@ -63,8 +63,8 @@ impl KeyOperation {
         }
     }
 
-    /// Returns the arguments to store in the journal. `epoch` is that of the bundle after catching
-    /// up.
+    /// Returns the arguments to store in the journal. `epoch` is that of the newest trust bundle
+    /// when the run starts.
     pub(crate) fn args(&self, epoch: u64) -> Vec<String> {
         let epoch = epoch.to_string();
         match self {

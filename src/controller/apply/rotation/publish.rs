@@ -50,9 +50,9 @@ impl KeyManager<'_> {
     /// Asks the leader first. If that fails, all other nodes are asked at once, and forward the
     /// command.
     fn publish_by(&self, keys: &ClusterKeys, nodes: &[&NodeSpec]) -> Result<(), String> {
-        // A revoked node may be the only one that serves, if it leads and a follower has not got
-        // the bundle. Logging in to it gives it nothing, but its word that it has published is not
-        // enough.
+        // Trust revoked nodes too. A revoked leader may be the only node that can serve the
+        // command, and logging in to it gives it no access. Its claim to have published the bundle
+        // is not enough, however, so it is never the only node that is asked.
         let client = NodeClient::new(keys, &self.cluster.topology.cluster);
         let client = client.map_err(|failure| failure.message)?.trusting(keys.host_ca_keys());
         let leader = leader(&client.query(nodes, QUERY_TIMEOUT)).ok_or("no leader is known")?;

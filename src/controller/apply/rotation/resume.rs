@@ -20,6 +20,8 @@ impl KeyManager<'_> {
         issuer.merge()?;
         issuer.prepare_to_resume()?;
         let _exclusive = self.lock_hosts("keys resume", take_over)?;
+        // A rotation that another copy of the keys directory started cannot be continued here,
+        // because this copy lacks the new CA's private key.
         let is_foreign = |(role, _): &(_, _)| report.catch_up.foreign_rotation == Some(*role);
         let (rotated, delivered) = match issuer.keys().rotating()?.filter(|it| !is_foreign(it)) {
             Some((role, _)) => {
@@ -40,6 +42,7 @@ impl KeyManager<'_> {
         // Resume node key rotations last, so that a stuck rotation on one node cannot delay the
         // delivery of the bundle and certificates to the other nodes.
         let replaced = self.resume_node_rotations(&mut issuer, on_step)?;
+        // Each node key rotation delivers again, so report the outcome of the last delivery.
         Ok((rotated, replaced.into_iter().next_back().map_or(delivered, |last| last.delivered)))
     }
 }

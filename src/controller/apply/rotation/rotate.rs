@@ -106,6 +106,7 @@ fn stage(
         }
         Phase::DroppingOld | Phase::DroppingNew => (vec![CaAction::Settle(role)], None),
     };
+    // Every stage certifies and delivers first. Its last steps, `change`, start the next stage.
     let mut steps = vec![CaAction::Certify.into()];
     if phase.closes_connections(role) {
         steps.extend(nodes.iter().map(|node| Step::of(CaAction::Drop(role), node)));
@@ -122,7 +123,10 @@ fn stage(
 /// command is to continue the unfinished rotation until `goal`.
 fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal) -> bool {
     match role {
+        // A rotation of the same CA is continued, unless it is being undone. A rollback in its last
+        // stage blocks nothing, because it is finished first.
         Some(role) => phase != Phase::DroppingNew && (other != role || phase == Phase::Returning),
+        // It is too late for a rollback once the nodes are dropping the old CA.
         None => phase == Phase::DroppingOld && goal == Goal::Undone,
     }
 }
@@ -180,6 +184,7 @@ impl KeyManager<'_> {
             return Ok(Vec::new());
         }
         let mut all = under_way.map_or_else(Vec::new, |(role, phase)| part(role, phase));
+        // A new rotation follows only if none is under way, or the last one is being rolled back.
         if under_way.is_none_or(|(_, phase)| phase == Phase::DroppingNew) {
             all.extend(role.into_iter().flat_map(|role| part(role, Phase::Settled)));
         }

@@ -109,6 +109,7 @@ impl KeyManager<'_> {
         })
     }
 
+    /// Runs steps 2 to 5 of the rotation, which are listed in the module comment.
     fn replace_node_key(
         &self,
         issuer: &mut Issuer,
@@ -120,6 +121,7 @@ impl KeyManager<'_> {
         let mut line = self.installed_key(node)?;
         let mut key = parse_public(&record, &line)?;
         let old = issuer.keys().replaced(name)?;
+        // The node still uses the old key. Otherwise an earlier run has already switched it.
         if old.is_some_and(|old| old.key_data() == key.key_data()) {
             on_step(&format!("{name}: make another key on its host"))?;
             line = host.next_node_key(&paths, name)?;

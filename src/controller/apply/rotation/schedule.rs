@@ -42,6 +42,7 @@ struct Job<'a> {
     description: &'a str,
     /// The `OnCalendar` expression; see systemd.time(7).
     calendar: &'a str,
+    /// The maximum random delay that is added to each start.
     delay: Duration,
 }
 

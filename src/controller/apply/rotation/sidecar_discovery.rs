@@ -35,6 +35,7 @@ pub(super) fn discover(cluster: &Cluster, issuer: &Issuer, left_out: &[String]) 
     unknown.into_iter().zip(states).filter_map(warning).collect()
 }
 
+/// Saves the certificate that was `found` on a sidecar's host, and a record of the sidecar.
 fn record(
     cluster: &Cluster,
     issuer: &Issuer,

@@ -88,6 +88,7 @@ pub(crate) fn renew(
         }
     }
     result.missed.extend(deliver(cluster, issuer, &[], on_step)?);
+    // Finally, refresh every sidecar's copies of its TLS and password files.
     let all = certified(cluster, keys, &mut Vec::new());
     let copied = in_parallel(&all, |(sidecar, _)| refresh(cluster, keys, sidecar));
     for ((sidecar, _), copied) in all.iter().zip(copied) {
@@ -132,8 +133,9 @@ fn warn_about_revoked(
     Ok(())
 }
 
-/// A sidecar has a record but no key on its host if its removal was interrupted, or if its host was
-/// reinstalled. It then has no use for credentials, and must not block a renewal or a rotation.
+/// Returns the warning for a sidecar that has a record but no key on its host. That happens if its
+/// removal was interrupted, or if its host was reinstalled. The sidecar then has no use for
+/// credentials, and must not block a renewal or a rotation.
 fn not_installed_warning(sidecar: &Sidecar) -> String {
     let name = sidecar.name();
     ctl_hint!(
@@ -188,6 +190,7 @@ fn current_permissions(
 ) -> Result<Option<Rights>, Failure> {
     let grant_of = |certificate: &Certificate| PersonGrant::of(certificate, &sidecar.paths.cluster);
     let Some(ours) = grant_of(local) else { return Ok(None) };
+    // If the host still has what this keys directory delivered, nobody else has changed it.
     let on_host = certificate_in(installed).filter(|_| !is_as_delivered(sidecar, installed));
     let Some((theirs, on_host)) = on_host.as_ref().and_then(grant_of).zip(on_host) else {
         return Ok(Some(ours.rights));
@@ -195,6 +198,7 @@ fn current_permissions(
     if ours.rights.covers(&theirs.rights) {
         return Ok(Some(theirs.rights));
     }
+    // A key ID that this keys directory never issued shows that another copy issued it.
     let is_successor = sidecar.installed_successor(keys, installed).is_some()
         && on_host.public_key() == local.public_key()
         && keys.issued()?.iter().all(|issued| issued.key_id != on_host.key_id());
@@ -389,6 +393,7 @@ fn refresh(
     match sidecar.record.as_ref().and_then(|record| record.has_copies) {
         Some(true) => sidecar.execute(cluster, Some(keys), task),
         Some(false) => Ok(SidecarState::default()),
+        // An old record does not say whether there are copies. Try anyway, and ignore a failure.
         None => Ok(sidecar.execute(cluster, Some(keys), task).unwrap_or_default()),
     }
 }

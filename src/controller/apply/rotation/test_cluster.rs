@@ -171,6 +171,7 @@ pub(crate) struct TestCluster {
     hosts: std::sync::Arc<TestHosts>,
 }
 
+/// A step callback that prints nothing.
 pub(crate) fn silent(_: &str) -> Result<(), Failure> {
     Ok(())
 }

@@ -44,6 +44,7 @@ pub(super) fn run<T: Serialize>(args: &[OsString], read: fn(&Path, &LogOwner) ->
     }
 }
 
+/// Returns a summary of the log in the data directory `data`, for a recovery from quorum loss.
 pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
     let directory = data.join("log");
     let recovered = survey(&directory, owner)?;
@@ -67,12 +68,14 @@ pub(super) fn cluster_version(data: &Path, owner: &LogOwner) -> Outcome<u16> {
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
     let first = match files.map(|file| file.path()).filter(is_snapshot).max() {
         Some(newest) => head_of(&newest).ok_or("its newest snapshot is damaged")?.cluster_version,
+        // Without a snapshot, an untruncated log holds every change since cluster version 1.
         None if recovered.truncation_point <= Slot(1) => 1,
         None => return Err("its snapshot is missing".into()),
     };
     Ok(first.max(logged.unwrap_or_default()))
 }
 
+/// If `record` holds an entry that raises the cluster version, returns the new version.
 fn version_in(record: &Record<Bytes>) -> Option<u16> {
     let (Record::Accepted(Vote { entry, .. }) | Record::Learned { entry, .. }) = record else {
         return None;

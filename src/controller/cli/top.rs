@@ -40,6 +40,7 @@ const TOO_OLD: Code = Code::ConditionFailed;
 /// The available nodes and the current connection.
 struct Nodes {
     endpoints: Vec<NodeEndpoint>,
+    /// The index of the current endpoint, and its connection if one is open.
     current: Mutex<(usize, Option<OpenEndpoint>)>,
     /// The total timeout for fetching a report, including failover.
     timeout: Duration,
@@ -88,6 +89,7 @@ impl Nodes {
         Err(last)
     }
 
+    /// Connects to the first reachable endpoint, starting at `index`. Also returns its index.
     async fn open_from(&self, index: usize) -> Result<(usize, OpenEndpoint), Failure> {
         let at = |offset: usize| (index + offset) % self.endpoints.len();
         let rotated = (0..self.endpoints.len()).map(|offset| &self.endpoints[at(offset)]);
@@ -150,6 +152,7 @@ async fn collect(mut next: impl AsyncFnMut() -> ChannelEvent) -> Result<Vec<u8>,
     Err("its response is too long".to_owned())
 }
 
+/// Parses a node's response, which is either a report or an error.
 fn read(node: &str, response: &[u8]) -> Result<Report, Failure> {
     #[derive(serde::Deserialize)]
     struct Failed {

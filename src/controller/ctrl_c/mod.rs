@@ -57,6 +57,7 @@ pub(crate) fn die_if_pressed() {
         return;
     };
     let was_missed = WAS_MISSED.load(Ordering::Relaxed);
+    // The terminal did not signal our process group, which may include the calling shell.
     if was_missed {
         let _we_are_in_it = kill_current_process_group(Signal::INT);
     }

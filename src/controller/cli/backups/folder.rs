@@ -28,6 +28,7 @@ fn is_our_name(name: &str) -> bool {
     time.is_some_and(|time| shape(time) == "00000000T000000Z")
 }
 
+/// Reads the header of the backup at `path`, or returns `None` if it has no valid header.
 pub(in crate::cli) fn head_of(path: &Path) -> Option<FileHead> {
     let mut start = Vec::new();
     File::open(path).ok()?.take(HEAD_BYTES_MAX).read_to_end(&mut start).ok()?;
@@ -60,6 +61,7 @@ pub(super) fn prune(
         older.extend(is_ours.then(|| entry.path()));
     }
     older.sort();
+    // `newest` counts as the first backup to keep. Damaged backups are kept but not counted.
     let mut kept = 1;
     while kept < keep
         && let Some(path) = older.pop()

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 /// A schedule requested with `paxos-ctl backup --schedule`.
 pub(crate) struct Schedule<'a> {
+    /// The systemd calendar expression, such as `daily`.
     pub(crate) times: &'a str,
     /// The absolute path of the backup folder, with a trailing slash.
     pub(crate) folder: String,
@@ -39,6 +40,7 @@ impl Schedule<'_> {
         let [_, first] = self.named(cluster, "");
         let stem = first.name.trim_end_matches("timer");
         let others = existing(&directories, stem);
+        // The calendar expression of the first schedule, if it exists and differs from this one.
         let times = others.iter().find(|unit| unit.name == first.name);
         let times =
             times.and_then(|unit| value(unit, "OnCalendar=")).filter(|it| *it != self.times);
@@ -65,6 +67,7 @@ impl Schedule<'_> {
         (self.named(cluster, &suffix), notes)
     }
 
+    /// Returns this schedule's service and timer, with `suffix` appended to their names.
     fn named(&self, cluster: &Cluster, suffix: &str) -> [Unit; 2] {
         let keep = self.keep.map(|keep| format!("--keep={keep}"));
         let args: Vec<String> = keep.into_iter().chain([self.folder.clone()]).collect();

@@ -149,6 +149,7 @@ fn unpack(path: &Path, packed: File, program: &str) -> Result<File, Failure> {
     Err(Failure::new(Code::Corrupt, message, "use another backup"))
 }
 
+/// Copies `source` to an unnamed temporary file. `path` is used only in error messages.
 fn spool(path: &Path, mut source: impl Read) -> Result<File, Failure> {
     let mut copy = temporary()?;
     io::copy(&mut source, &mut copy).map_err(|error| {

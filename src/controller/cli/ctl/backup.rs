@@ -43,6 +43,8 @@ pub(super) const LOCKS_UNKNOWN: &str =
 /// reuse the revision numbers that the original cluster issued after the backup.
 const CANNOT_JUMP: &str = "the version in paxos_binary is too old to skip revisions";
 
+// The positional arguments: the backup file and, optionally, the inventory. They are accepted in
+// either order.
 /// A backup's file, and the inventory unless it is given otherwise.
 #[derive(Args)]
 pub(crate) struct BackupFileArgs {
@@ -54,6 +56,7 @@ pub(crate) struct BackupFileArgs {
     second: Option<String>,
 }
 
+// The command-line arguments of `paxos-ctl backup`. `words` holds the positional ones.
 /// The words of `backup`.
 #[derive(Args)]
 pub(crate) struct BackupArgs {
@@ -77,6 +80,7 @@ pub(crate) struct BackupArgs {
     replace: bool,
 }
 
+// The command-line arguments of `paxos-ctl restore`. `words` holds the positional ones.
 /// The words of `restore`.
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -142,6 +146,7 @@ pub(crate) fn backup(
     })?;
     let saved = destination.finish(&node.name)?;
     if saved.is_stored && !args.local {
+        // Tell the nodes that a backup was saved, so that they update their last-backup metric.
         confirm_at(cluster);
     }
     if saved.took_stdout {
@@ -151,6 +156,7 @@ pub(crate) fn backup(
     Ok(Reply { exit: exit::DONE, text: saved.text, json: saved.json })
 }
 
+/// Prints or installs the systemd units that take a backup on the schedule `times`.
 fn schedule(cluster: &Cluster, args: &BackupArgs, times: &str) -> Result<Reply, Failure> {
     cluster.existing_keys()?;
     let folder = args.words.file()?;
@@ -191,7 +197,8 @@ fn is_calendar(text: &str) -> bool {
     !text.trim().is_empty() && text.chars().all(is_plain) && analyzed()
 }
 
-/// Forms a cluster from a backup. A dry run only shows the plan.
+/// Creates a cluster from a backup. `typed` is the backup's path as the user typed it, and `given`
+/// holds the other options of the command. A dry run only shows the plan.
 pub(super) fn restore(
     cluster: &mut Cluster,
     typed: &Path,
@@ -199,6 +206,7 @@ pub(super) fn restore(
     is_dry_run: bool,
 ) -> Result<Reply, Failure> {
     let mut checked = check(typed)?;
+    // `stored` is the store's revision in the backup.
     let Some(stored) = checked.report.revision else {
         let message =
             format!("{} has no data: it comes from a node that is not a learner", typed.display());
@@ -211,12 +219,14 @@ pub(super) fn restore(
         None => fs::canonicalize(typed).unwrap_or_else(|_| typed.to_owned()),
     };
     let backup = Backup { file: file.clone(), holds: checked.restored.clone() };
+    // This only selects the backup for the deployment below, so it is safe in a dry run.
     form_from(cluster, backup).map_err(|failure| {
         let message = format!("{}. The backup {} is valid", failure.message, typed.display());
         failure.with_message(message)
     })?;
     let jumps = can_jump_revision(cluster);
     if jumps && !is_begun(cluster)? {
+        // Only validate the revision here. The deployment computes it again.
         next_revision(given.revision, stored, SystemTime::now())?;
     } else if !jumps && given.revision.is_some() {
         let hint = "restore without --revision, or without paxos_binary";
@@ -270,12 +280,14 @@ fn inherit_revocations(
     if plan.steps.iter().all(|step| step.action != Action::Form) {
         return;
     }
+    // `chains` counts the unrelated root keys that have signed the backup's trust bundles.
     let (mut revoked, chains) = revoked_in_backup(backup.cluster, &backup.bundles);
     if chains > 1 {
         let warning = "warning: unrelated root keys have signed the backup's trust bundles, so a \
             compromised node may have forged some of its revocations";
         plan.notes.push(warning.to_owned());
     }
+    // The old cluster's keys directory may still exist next to this one, and know more revocations.
     let usual = default_directory(&cluster.file, &cluster.topology.cluster);
     for folder in [&cluster.keys_dir, &usual].into_iter().filter_map(|it| it.parent()) {
         revoked.extend(revoked_in_folder(backup.cluster, folder));

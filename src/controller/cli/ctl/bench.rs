@@ -138,6 +138,7 @@ pub(super) fn bench(
         bench::run(cluster, names, &options, interrupt::stop_requested, on_step)
     };
     let report = with_progress(cluster, &mut reporter, None, again, |_step| {}, bench)?;
+    // `report.left` is set if the benchmark's keys could not be deleted.
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),
         (false, Some(_)) => Code::Internal.exit(),

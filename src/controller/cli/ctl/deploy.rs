@@ -96,6 +96,7 @@ fn change_program(
     given: Invocation<'_>,
     mut change: ProgramChange,
 ) -> Result<Reply, Failure> {
+    // Plan as if the new binary were already selected. `commit` selects it after confirmation.
     cluster.binary = Some(change.binary.clone());
     let make = || make_plan(cluster, given.desired, &DeployOptions::default());
     let (mut plan, mut facts, _) = plan_with_repair(cluster, given, make)?;
@@ -127,6 +128,7 @@ pub(super) fn raise(
     let version = match to {
         Some(version) => version,
         None => match version(cluster)? {
+            // `true` means that no node supports a newer version.
             (version, true) => {
                 let text = format!(
                     "the cluster is at version {version}, the newest that its nodes support; \
@@ -217,6 +219,7 @@ pub(super) fn execute_plan(
     if changed {
         text.push_str(&format!("cluster {name} is running\n"));
     }
+    // There was no state file only if this run has created the cluster.
     let warnings = if facts.state.is_none() { link_warnings(cluster) } else { Vec::new() };
     if facts.state.is_none() && given.format == Format::Table {
         // The deployment has succeeded, so if the status query fails, just omit the table.

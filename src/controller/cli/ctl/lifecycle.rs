@@ -201,6 +201,7 @@ pub(super) fn destroy(
         return Err(Failure::usage(message, format!("to proceed, add --confirm {name}")));
     };
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
+    // Read the revocations before the keys are deleted, so that they can be listed afterwards.
     let keys = cluster.current_keys(&cluster.named_nodes(&[])?).ok();
     let revoked = keys.and_then(|keys| keys.revoked_user_keys().ok()).unwrap_or_default();
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");

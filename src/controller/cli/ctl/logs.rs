@@ -66,6 +66,7 @@ pub(crate) fn logs(
     }
 }
 
+/// Returns the last lines of each node's log file.
 fn files(cluster: &Cluster, names: &[String], query: &LogQuery) -> Result<Reply, Failure> {
     // With `--grep`, read the whole log, because a match may be older than the last `query.lines`
     // lines.
@@ -125,6 +126,7 @@ fn followed(
 ) -> Result<Reply, Failure> {
     let style = LineStyle::new(cluster, format);
     let mut failed = false;
+    // Returns false to stop following, once standard output accepts no more lines.
     let mut show = |shown: Shown| match shown {
         Shown::ConnectError(text) => {
             output::stderr(format!("paxos-ctl: {text}\n").as_bytes());
@@ -173,6 +175,7 @@ fn events(
         let message = "the output of some nodes is incomplete";
         return Err(Failure::new(Code::Interrupted, message, "try again"));
     }
+    // Keep only the last `query.lines` lines of each node.
     let mut left: BTreeMap<String, usize> = BTreeMap::new();
     for line in &lines {
         *left.entry(line.node.clone()).or_default() += 1;

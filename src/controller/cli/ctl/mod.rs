@@ -79,6 +79,7 @@ pub use arguments::grammar;
 /// Runs `paxos-ctl` and returns its exit status.
 pub fn run(args: Vec<OsString>) -> u8 {
     let format = wanted_format(&args);
+    // If `paxos-ctl` was started by its path, the commands in hints use that path too.
     let path = args.first().map(|name| name.to_string_lossy()).filter(|name| name.contains('/'));
     let path = path.map(|path| shell_words::quote(&path).into_owned());
     with_invocation(|invocation| invocation.ctl_path = path);
@@ -87,6 +88,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
             Ok(reply) => print(&reply, format),
             Err(failure) => fail(&failure, format),
         },
+        // clap reports `--help` and `--version` as errors.
         Err(error) if !error.use_stderr() => {
             output::stdout(error.render().to_string().as_bytes());
             exit::DONE
@@ -139,6 +141,7 @@ fn run_on_cluster(
         }
         _ => execute(cluster, verb, names, given),
     };
+    // Save the keys to their Kubernetes Secret even if the command failed.
     let saved = secret.map_or(Ok(()), |secret| secret.save());
     reply.and_then(|reply| saved.map(|()| reply))
 }

@@ -49,6 +49,7 @@ pub(super) fn split(
     }
 }
 
+/// Loads the inventory `file`. Returns the cluster's handle, and its desired state.
 pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired), Failure> {
     let sources =
         files::gather(file).map_err(|problem| InventoryError { problems: vec![*problem] })?;

@@ -21,6 +21,7 @@ use clap::Args;
 use serde_json::json;
 use std::path::Path;
 
+// The command-line arguments of `paxos-ctl recover`. `words` holds the positional ones.
 /// The words of `recover`.
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
@@ -87,6 +88,7 @@ pub(super) fn execute(
     Ok(report(cluster, lost, &recovered))
 }
 
+/// Builds the reply without `--confirm`: the survivors, and the command that would recover.
 fn preview(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &SurvivorReport) -> Reply {
     let name = &cluster.topology.cluster;
     let lost = found.lost.join(",");
@@ -140,6 +142,7 @@ fn what_is_lost(nothing: bool) -> &'static str {
     }
 }
 
+/// Builds the reply after a completed recovery.
 fn report(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
     let name = &cluster.topology.cluster;
     let (from, number) = (&recovered.from, recovered.configuration);

@@ -21,6 +21,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let nodes: BTreeSet<String> =
         cluster.named_nodes(names)?.into_iter().map(|node| node.name.clone()).collect();
     let facts = of_nodes(cluster, Default::default())?;
+    // Plan a deployment of these nodes. Only its `Start` and `Wait` steps are kept below.
     let mut plan = plan_nodes(&cluster.topology, &facts).limited(Some(&nodes));
     let is_new = |step: &Step| matches!(step.action, Action::Form | Action::GiveGenesis);
     if plan.fatal_blocker().is_none() && plan.steps.iter().any(is_new) {

@@ -71,6 +71,7 @@ pub(super) async fn check_leases(
     ))
 }
 
+/// An import in progress.
 struct Addition<'a> {
     cluster: &'a dyn KvClient,
     keys: KeyRange,
@@ -83,6 +84,8 @@ struct Addition<'a> {
 }
 
 impl Addition<'_> {
+    /// Raises the store's revision above etcd's, and creates `leases` with their etcd IDs and TTLs.
+    /// Returns the store's new revision.
     async fn adopt(&mut self, leases: Vec<(LeaseId, u64)>) -> Result<u64, Failure> {
         let step = ImportStep::Adopt { revision: self.revision, leases: leases.clone() };
         let revision = write(self.cluster, Request::ImportStep(step)).await?;
@@ -90,6 +93,7 @@ impl Addition<'_> {
         Ok(revision)
     }
 
+    /// Writes one batch of keys, after renewing or creating their leases.
     async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
         let (known, new): (Vec<_>, Vec<_>) =
             leases.into_iter().partition(|(id, _)| self.leases.contains(id));
@@ -143,6 +147,7 @@ impl Addition<'_> {
         write(self.cluster, Request::ImportStep(begin)).await?;
         let raised = self.adopt(Vec::new()).await?;
         let mut parts = Parts::new(source, self.revision, TXN_OPERATIONS_MAX);
+        // The keys of clients that hold or await a lock. They are written last; see below.
         let mut contenders = Vec::new();
         while let Some(mut part) = parts.next(source).await? {
             let is_contender = |it: &mut Item| it.lease.is_some() && lock_of(&it.key).is_some();

@@ -52,6 +52,7 @@ impl InitialImport<'_> {
             }
         }
         self.write(last).await?;
+        // If nothing was imported, this raises the store's revision from 0 to 1, where etcd starts.
         let revision = write(self.cluster, Request::Begin).await?;
         let (theirs, ours) = ((&*source, self.revision), (self.cluster, KeyRange::prefix("")));
         let is_copy = |item: &Item| item.revision <= self.revision;

@@ -21,10 +21,13 @@ use tokio::time::timeout;
 /// The timeout for each probe. etcd serves these requests from memory.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// What is known about the etcd cluster's configuration.
 pub(super) struct Installation {
     pub(super) list: MemberListResponse,
     pub(super) users: Users,
+    /// Whether etcd's user authentication is enabled.
     pub(super) checks_users: bool,
+    /// Whether etcd requires client certificates. Also true if that is unknown.
     pub(super) needs_certificates: bool,
     /// True if neither the probes nor the flags reveal whether a TLS port requires client
     /// certificates.
@@ -82,6 +85,7 @@ impl Installation {
             _ => None,
         };
         let alarms = source.request::<AlarmResponse>(Method::Alarm.grpc_path(), &Empty {}).await;
+        // If a request fails without our client certificate, etcd requires certificates.
         let nameless = TlsFiles { identity: None, ..files.clone() };
         let mut found = Installation {
             list: reach::members(source).await,
@@ -101,6 +105,7 @@ impl Installation {
         };
         found.is_tls_unknown &= found.flag("trusted-ca-file").is_none();
         found.needs_certificates |= found.is_tls_unknown || found.flag("trusted-ca-file").is_some();
+        // If a boolean flag has no value, `flag` returns the next argument, or "" at the end.
         let is_on = |value: &str| matches!(value, "" | "true") || value.starts_with('-');
         found.trusts_names |=
             found.needs_certificates && found.flag("client-cert-auth").is_some_and(is_on);

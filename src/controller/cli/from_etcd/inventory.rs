@@ -74,12 +74,14 @@ fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
         return known;
     }
     let mut all: Vec<_> = urls(member).iter().map(|url| url.port).collect();
+    // If this member uses the same port as the connected one, assume that it is configured alike.
     let is_alike = |it: &Listen| {
         it.is_external() && known.iter().any(|other| other.address.port() == it.address.port())
     };
     if all.iter().any(is_alike) {
         all.extend(known.iter().filter(|it| !it.is_external() || it.address.ip().is_unspecified()));
     }
+    // Put wildcard addresses first, and drop the addresses that overlap an earlier one.
     all.sort_by_key(|it| !it.address.ip().is_unspecified());
     let mut ports: Vec<Listen> = Vec::new();
     for port in all {
@@ -101,10 +103,12 @@ fn is_plain_name(name: &str) -> bool {
         && name.chars().all(is_plain)
 }
 
+/// Formats one `paxos_sidecar_etcd_*` variable as a line of YAML.
 fn variable(name: &str, value: impl Into<Value>) -> String {
     format!("paxos_sidecar_etcd_{name}: {}", value.into())
 }
 
+/// Returns the inventory lines for the sidecars' TLS files.
 fn tls(etcd: &Installation) -> Vec<String> {
     let files = [
         ("cert", "cert-file", true),
@@ -131,6 +135,7 @@ fn tls(etcd: &Installation) -> Vec<String> {
     lines
 }
 
+/// Returns the inventory lines for the sidecars' users.
 fn users(etcd: &Installation) -> Vec<String> {
     let none = if etcd.users.permissions.is_empty() { " {}" } else { "" };
     let mut lines = vec![format!("paxos_sidecar_users:{none}")];
@@ -147,6 +152,7 @@ fn users(etcd: &Installation) -> Vec<String> {
     lines
 }
 
+/// Returns the variables that all sidecars share.
 fn shared(etcd: &Installation) -> Vec<String> {
     let mut lines = vec![
         "paxos_sidecar_rights: write,compact".to_owned(),
@@ -168,6 +174,7 @@ fn shared(etcd: &Installation) -> Vec<String> {
     lines
 }
 
+/// Returns the lines of the whole host group.
 pub(super) fn lines(etcd: &Installation) -> Vec<String> {
     let head = ["# Add this group to the inventory.", "paxos_sidecars:", "  vars:"];
     let mut lines = Vec::from(head.map(String::from));

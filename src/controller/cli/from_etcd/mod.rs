@@ -67,6 +67,7 @@ async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
     while let Some(item) = source.next(&mut reader).await? {
         survey.size.add(&item, item.lease.is_some_and(|id| survey.leases.insert(id)));
         let start = printable(&item.key);
+        // Build a request with just this key, only to check it against the store's limits.
         let part = Imported::new(0, false, Vec::new(), vec![item]);
         ClientRequest::from(Request::Import(part.into())).check().map_err(|failure| {
             let message = format!("nothing was written: \"{start}\": {}", failure.message);
@@ -92,6 +93,7 @@ async fn count_keys(cluster: &dyn KvClient, keys: KeyRange) -> Result<u64, Failu
     }
 }
 
+/// Fails unless the store is empty. With `--add`, only the imported prefix must be empty.
 async fn check_empty(cluster: &dyn KvClient, plan: &EtcdSource) -> Result<(), Failure> {
     let (what, prefix, hint) = if plan.adds {
         let hint = "if an interrupted import left them, and no client uses them";
@@ -172,6 +174,8 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 /// wait for this record if they run with `--etcd-await-import`.
 async fn record(cluster: &dyn KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
     let (prefix, (addrs, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
+    // From `IMPORT_SOURCES_VERSION` on, the record includes the addresses at which etcd still
+    // serves. Sidecars use them to recognise a *rehearsal*: a trial import while etcd is in use.
     let (step, sidecars) = match version {
         IMPORT_SOURCES_VERSION.. => (
             ImportStep::CompleteFrom { prefix, source: addrs.into() },
@@ -194,6 +198,7 @@ async fn record(cluster: &dyn KvClient, source: &Source<'_>, version: u16) -> Re
     Ok(())
 }
 
+/// Runs `import --from-etcd`.
 pub(crate) async fn import(
     cluster: &dyn KvClient,
     plan: &EtcdSource,

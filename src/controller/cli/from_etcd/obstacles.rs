@@ -43,6 +43,8 @@ const UNSEEN: &str = "not checked: etcd's environment and configuration file, an
     --client-crl-file and --client-cert-allowed-hostname";
 
 impl Installation {
+    /// Returns a message for each obstacle. `version` is the cluster version, or `None` if the
+    /// cluster is too old to record imports.
     fn obstacles(&self, version: Option<u16>) -> Vec<String> {
         let different = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
         let external: Vec<_> =

@@ -58,6 +58,7 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     // advertises its port, even if all probes failed. A probe can fail while etcd is serving, for
     // example if we lack a certificate for the URL or can reach etcd only through a tunnel.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
+    // The first entry is not an address, but an ID that identifies this import.
     let mut entries = vec![new_id()];
     entries.extend(own.iter().chain(&live).copied().map(format_entry));
     // If one member responds on a port, assume that all members that advertise this port are still

@@ -58,6 +58,7 @@ pub(super) struct Reader {
     /// The request for the next page, or `None` after the last page.
     next: Option<RangeRequest>,
     page: VecDeque<KeyValue>,
+    /// The revision being read. 0 means the latest, and is replaced once a page has been read.
     pub(super) revision: i64,
 }
 
@@ -163,6 +164,7 @@ impl Source<'_> {
         Ok(())
     }
 
+    /// Makes a single call with a timeout, without retries.
     async fn once<A: Message>(&self, path: &str, request: &impl Message) -> Result<A, Status> {
         let client = self.client().await;
         timeout(CALL_MAX, client.call_at(path, request)).await.unwrap_or(Err(Status::TIMED_OUT))
@@ -203,6 +205,7 @@ impl Source<'_> {
         Reader { next: Some(next), page: VecDeque::new(), revision }
     }
 
+    /// Returns the reader's next key, fetching another page if necessary.
     pub(super) async fn next(&self, reader: &mut Reader) -> Result<Option<Item>, Failure> {
         if let Some(request) = reader.next.take_if(|_| reader.page.is_empty()) {
             let request = RangeRequest { revision: reader.revision, ..request };

@@ -117,7 +117,8 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
     }
     if let Some(item) = largest.filter(|item| item.bytes() > BATCH_BYTES) {
         let (key, bytes) = (printable(&item.key), item.value.len());
-        // A transaction without comparisons never runs its `failure` branch.
+        // Test the size with a request that writes nothing: the put goes into the `failure` branch,
+        // which a transaction without comparisons never runs.
         let failure = batches([item].into_iter()).remove(0).success;
         let trial = TxnRequest { failure, ..TxnRequest::default() };
         etcd.request::<Done>(Method::Txn.grpc_path(), &trial).await.map_err(|status| {
@@ -140,6 +141,7 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
             let message = format!("nothing was written: {needs}, but its quota is {}", size(quota));
             return Err(Failure::new(Code::NoSpace, message, format!("raise etcd's {hint}")));
         }
+        // etcd did not report its quota.
         Ok(0) if needed > QUOTA_DEFAULT => {
             cluster.warn(&format!("{needs}, which is more than the default of its {hint}")).await;
         }
@@ -154,6 +156,7 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
 async fn check_history(cluster: &dyn KvClient, etcd: &Source<'_>, revision: u64, newest: u64) {
     let key = [&etcd.plan.prefix[..], &[0]].concat().into();
     let next = RangeRequest { key, revision: (revision + 1).cast_signed(), ..Default::default() };
+    // The read succeeds only if etcd still has its history at that revision.
     if etcd.request::<Done>(Method::Range.grpc_path(), &next).await.is_ok() {
         let command = etcdctl(etcd.plan, &["compact", &newest.to_string()]);
         let warning = format!(
@@ -252,6 +255,7 @@ async fn check_unchanged(
     revision: u64,
     exported: u64,
 ) -> Result<(), Failure> {
+    // An empty transaction only returns the store's current revision.
     if txn(cluster, Txn::default()).await?.revision == revision {
         return Ok(());
     }

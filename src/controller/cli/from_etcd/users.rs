@@ -39,6 +39,7 @@ fn convert_permission(Permission { kind, key, range_end }: &Permission) -> Resul
         READ_WRITE => "write",
         _ => return Err(left_out("write-only permissions are not supported")),
     };
+    // This range is etcd's notation for all keys.
     if matches!((&key[..], &range_end[..]), ([] | [0], [0])) {
         return Ok(verb.to_owned());
     }
@@ -52,6 +53,8 @@ fn convert_permission(Permission { kind, key, range_end }: &Permission) -> Resul
     grant.ok_or_else(|| left_out("a permission's prefix must be text without spaces or commas"))
 }
 
+/// Returns whether the key range of `outer` contains that of `inner`. In etcd, an empty `range_end`
+/// means a single key, and a `range_end` of one zero byte means no upper bound.
 fn includes(outer: &Permission, inner: &Permission) -> bool {
     let is_endless = |it: &Permission| *it.range_end == [0];
     (outer.key <= inner.key || *outer.key == [0])
@@ -83,6 +86,7 @@ pub(super) struct Users {
     pub(super) is_partial: bool,
 }
 
+/// Reads etcd's users and their roles, and converts them.
 async fn list(source: &Source<'_>) -> Result<Users, Status> {
     let users: NameList = source.request("/etcdserverpb.Auth/UserList", &Empty {}).await?;
     let (mut lines, [name_max, rights_max]) = (Vec::new(), USER_BYTES_MAX);
@@ -154,6 +158,7 @@ pub(super) fn check_certificates(plan: &EtcdSource) -> Result<String, Failure> {
     let (mut lines, mut faults) = (String::new(), Vec::new());
     for certificate in &all {
         let Some(facts) = CertFields::of(certificate) else { continue };
+        // Skip CA certificates, recognised by having issued another certificate in the file.
         if all.iter().filter_map(|other| CertFields::of(other)).any(|it| facts.is_issuer_of(&it)) {
             continue;
         }

@@ -191,7 +191,8 @@ impl KeysVerb {
         }
     }
 
-    /// Fails if the inventory stands in the place of the subcommand's first argument.
+    /// Fails if the user omitted the subcommand's first argument, so that the inventory took its
+    /// place.
     pub(super) fn check_first_argument(&self) -> Result<(), Failure> {
         let (given, usage) = match self {
             KeysVerb::Issue(it) => {
@@ -275,13 +276,15 @@ pub(super) struct KeysCommand<'a> {
 }
 
 impl KeysCommand<'_> {
+    /// Runs `work` as a journaled operation, and then delivers any changed credentials to the
+    /// sidecars.
     pub(super) fn run<T>(
         self,
         operation: &KeyOperation,
         work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let args = operation.args(match operation {
-            // These show no plan, and report how they catch up among their steps.
+            // These operations show no plan, and do not record the trust bundle's epoch.
             KeyOperation::Revoke { .. } | KeyOperation::Renew(_) => 0,
             _ => self.show_plan(operation)?,
         });
@@ -371,6 +374,7 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let private = public_key.as_deref().and_then(private_half);
     let (ssh_config, edited) =
         issuer.replace_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+    // Older certificates of this person that allow more than the new one stay valid, so warn.
     let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
     let replaces_key = line.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys);
     let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;

@@ -1,4 +1,7 @@
 //! `paxos-ctl keys revoke`: works out what its argument stands for, and reports the result.
+//!
+//! In this file, `listed` holds the public keys that the inventory lists in `paxos_people`. Their
+//! owners log in without a certificate.
 
 use super::{KeysCommand, delivered_reply};
 use crate::apply::rotation::operation::KeyOperation;
@@ -48,7 +51,8 @@ fn target(what: &str, cluster: &str) -> Target {
     }
 }
 
-/// Refuses the user names of the history that do not belong to a certificate of the cluster.
+/// Rejects user names with the prefix `ca:` or `unix:`, which an operator may have copied from
+/// `paxos history`. The cluster issues no certificates to such users, so it cannot revoke the name.
 fn must_be_revocable(what: &str) -> Result<(), Failure> {
     let (kind, hint) = match what.split_once(':') {
         _ if Path::new(what).is_file() => return Ok(()),
@@ -68,8 +72,9 @@ fn must_be_revocable(what: &str) -> Result<(), Failure> {
     Err(Failure::usage(format!("{what} is {kind}, and cannot be revoked by name"), hint))
 }
 
-/// Interprets a word that is the name of a file, and may also be that of a person or a node. It
-/// stands for the file only if revoking the file's key ends all access of that name.
+/// Resolves an argument that is the name of a file, and may also be the name of a person or a node.
+/// It means the file if no such name is known, or if the file holds the only key that the name
+/// uses. It means the name if the file holds no key. Otherwise it is ambiguous, which is an error.
 fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Target, Failure> {
     let (keys, now) = (cluster.existing_keys()?, SystemTime::now());
     let node_key = keys.node_path(word, NODE_KEY);
@@ -80,6 +85,8 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     let mut in_use: BTreeSet<String> =
         plain.chain(read_key(&node_key)?).map(|it| fingerprint(&it)).collect();
     let valid = issued.iter().filter(|it| it.revoked_by.is_none() && it.valid_before > now);
+    // Include the last certificate even if it has expired or is revoked, so that the name still
+    // counts as known.
     in_use.extend(valid.chain(issued.last()).map(|it| it.key.clone()));
     if in_use.is_empty() {
         return Ok(Target::File(word.into()));
@@ -147,6 +154,7 @@ fn revocation_text(revocation: &Revocation) -> String {
 
 impl KeysCommand<'_> {
     /// Runs `keys revoke`. `resumed` identifies the interrupted command to continue, if any.
+    /// `take_over` takes the host locks from a hung `paxos-ctl`.
     pub(super) fn revoke(
         self,
         what: &str,
@@ -160,6 +168,7 @@ impl KeysCommand<'_> {
             Target::File(_) if is_person_name(what) => name_or_file(self.cluster, listed, what)?,
             target => target,
         };
+        // A resumed command reuses this ID, which lets it find the revocation that it has signed.
         let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
         let cause = RevocationCause { reason, request: Some(&request) };
         let operation = KeyOperation::Revoke {

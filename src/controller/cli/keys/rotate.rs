@@ -119,8 +119,9 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(String::new(), json!({}), &delivered))
     }
 
-    /// Catches up with the hosts, and prints the planned steps unless the output format is JSON.
-    /// Returns the epoch of the bundle that the operation starts from.
+    /// Updates the keys directory from the hosts, and prints the planned steps unless the output
+    /// format is JSON. Returns the epoch (version) of the trust bundle that the operation starts
+    /// from.
     pub(super) fn show_plan(self, operation: &KeyOperation) -> Result<u64, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
         // The operation repeats this step, and then reports any error and records it in the
@@ -195,7 +196,8 @@ impl KeysCommand<'_> {
     }
 }
 
-/// Resumes an unfinished `paxos-ctl keys` operation.
+/// Resumes an unfinished `paxos-ctl keys` operation. `listed` holds the public keys that the
+/// inventory lists in `paxos_people`.
 pub(crate) fn resume(
     cluster: &Cluster,
     listed: &[PlainKey],

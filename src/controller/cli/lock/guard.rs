@@ -135,6 +135,7 @@ async fn serve(name: &OsStr) -> io::Result<()> {
     let lines = BufReader::new(spawn::for_runtime(spawn::ready()?)?).lines();
     let mut state = GuardState { lines, outer, inners };
     let first = state.lines.next_line().await.ok().flatten().and_then(|it| Orders::parse(&it));
+    // If `paxos` sent no orders, it never let the command start.
     let is_all_gone = match first {
         Some(orders) => state.enforce_deadline(orders).await,
         None => true,
@@ -151,6 +152,7 @@ async fn serve(name: &OsStr) -> io::Result<()> {
 struct GuardState {
     /// The messages from `paxos`.
     lines: Lines<BufReader<UnixStream>>,
+    /// The connection to the guard of the enclosing `paxos lock`, if there is one.
     outer: Option<OuterGuard>,
     inners: InnerGuards,
 }
@@ -158,6 +160,8 @@ struct GuardState {
 impl GuardState {
     /// Enforces the deadline, and returns whether the group and all inner groups have exited.
     async fn enforce_deadline(&mut self, mut orders: Orders) -> bool {
+        // `is_orphan`: the connection from `paxos` has closed. `was_killed`: SIGKILL was sent to
+        // the command's process group. `has_gone`: that group has exited.
         let (mut is_orphan, mut was_killed, mut has_gone) = (false, false, false);
         loop {
             let outer = self.outer.as_ref().map_or(orders.deadline, |outer| outer.deadline);

@@ -44,12 +44,14 @@ pub(super) struct Job {
     group: Pid,
     guard: Guard,
     lease: Arc<HeldLease>,
+    /// Changes whenever the lease is renewed.
     renewals: watch::Receiver<Moment>,
     signals: Signals,
     /// Whether to forward every signal to the whole group instead of only to the command.
     signals_group: bool,
     /// Whether SIGTERM or SIGINT has already been forwarded to the command.
     stop_forwarded: bool,
+    /// Whether the command's process group has exited. Its ID must then not be signalled.
     has_group_gone: bool,
     terminal: Option<Terminal>,
     monitor: Option<SignalMonitor>,
@@ -90,6 +92,7 @@ impl Job {
         gate.env(crate::ctrl_c::LOCK_PID, std::process::id().to_string());
         let command = reaper.spawn(&mut gate)?;
         let group = command.pid;
+        // Wait until the gate has suspended itself.
         if !waitpid(Some(group), WaitOptions::UNTRACED)?.is_some_and(|(_, it)| it.stopped()) {
             return Err(io::Error::other("its process exited during startup"));
         }
@@ -112,11 +115,13 @@ impl Job {
         Ok(job)
     }
 
+    /// Starts the monitor, gives the guard its orders, and then lets the gate execute the command.
     async fn begin(&mut self) -> io::Result<()> {
         if self.terminal.is_some() {
             self.monitor = Some(SignalMonitor::start(self.group).await?);
         }
         self.guard.send_orders(self.orders())?;
+        // If the lease is about to expire, leave the gate suspended, so the command never starts.
         if !self.lease.stop_at().left().is_zero() {
             self.offer_terminal();
             self.signal(Signal::CONT);
@@ -223,6 +228,7 @@ impl Job {
     }
 
     fn forward(&mut self, signal: Signal, sender: Sender) {
+        // A second SIGTERM or SIGINT goes to the whole group, and not only to the command.
         let is_second = matches!(signal, Signal::TERM | Signal::INT)
             && std::mem::replace(&mut self.stop_forwarded, true);
         let is_of_terminal = sender == Sender::Terminal

@@ -48,6 +48,7 @@ pub(super) async fn run(client: &dyn KvClient, plan: &HoldPlan) -> Result<u8, Fa
     let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));
     let acquired = HeldLock::acquire(client, &plan.lock, plan.ttl_seconds, &note, stop).await?;
     let Some(mut holder) = acquired else { return Ok(status) };
+    // `at_least` is the minimum time for which the lock is held, even if the command exits sooner.
     let (ended, at_least) = match Job::start(&holder, plan, reaper, signals).await {
         Ok(mut job) => {
             let ended = supervise(client, &mut holder, &mut job).await;
@@ -78,6 +79,8 @@ pub(super) async fn run(client: &dyn KvClient, plan: &HoldPlan) -> Result<u8, Fa
 async fn cancel_signal(signals: &mut Signals, plan: &HoldPlan) -> Signal {
     loop {
         match signals.next_with_sender().await {
+            // With `ignores_reload`, SIGHUP counts as a request to reload, unless the terminal has
+            // hung up.
             (Signal::HUP, sender) if plan.ignores_reload && sender != Sender::Terminal => {}
             (signal, _) if RELOADING.contains(&signal) && !plan.ignores_reload => return signal,
             (signal, _) if TERMINATING.contains(&signal) => return signal,

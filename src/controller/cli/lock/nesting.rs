@@ -96,6 +96,7 @@ impl OuterGuard {
 pub(super) struct InnerGuards {
     listener: Option<UnixListener>,
     deadline: watch::Sender<Moment>,
+    /// One task per inner guard. Its result is whether that guard confirmed its group's exit.
     links: JoinSet<bool>,
     /// Whether an inner guard disconnected without confirming that its group had exited.
     pub(super) has_lost_one: bool,

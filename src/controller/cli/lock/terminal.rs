@@ -14,11 +14,13 @@ use std::io::{self, IsTerminal};
 /// is harmless if it reaches another program.
 pub(super) const FOREGROUND_REQUEST: Signal = Signal::URG;
 
+/// The controlling terminal of `paxos lock`.
 pub(super) struct Terminal {
     file: File,
     own_group: Pid,
     /// Whether the command should be in the foreground.
     pub(super) is_wanted: bool,
+    /// Whether the command has ever been moved to the foreground.
     pub(super) was_lent: bool,
 }
 
@@ -46,6 +48,7 @@ impl Terminal {
     pub(super) fn offer(&mut self, group: Pid) -> bool {
         let has_passed = self.is_wanted && self.pass(self.own_group, group);
         self.was_lent |= has_passed;
+        // If an enclosing `paxos lock` still has the terminal, ask it to pass the terminal on.
         let lacks_it = self.is_wanted && !self.was_lent;
         if let Some(lock) = crate::ctrl_c::enclosing_lock().filter(|_| lacks_it) {
             let _may_have_ended = kill_process(lock, FOREGROUND_REQUEST);
@@ -64,6 +67,7 @@ impl Terminal {
         }
     }
 
+    /// Makes `to` the foreground group if `from` is that group now. Returns whether it did.
     fn pass(&self, from: Pid, to: Pid) -> bool {
         if tcgetpgrp(&self.file) != Ok(from) {
             return false;

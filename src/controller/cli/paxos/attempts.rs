@@ -29,6 +29,7 @@ const JSON_FAILURE: &[u8] = b"{\"ok\":false";
 
 /// The reason why a node was skipped.
 pub(super) enum SkipReason {
+    /// The node did not accept the command, or the connection failed.
     Closed(AskError),
     /// The node has no quorum, so the request would only wait for a leader until its deadline.
     NoQuorum,
@@ -50,6 +51,7 @@ pub(super) async fn send_command(
         opened.ask(&[IF_QUORUM, command].concat(), limit).await.map_err(SkipReason::Closed)?;
     let broken = |reason| SkipReason::Closed(AskError::Broken(reason));
     let late = |_| broken(format!("the node did not accept the command within {}", rounded(limit)));
+    // A node that has a quorum writes `HAS_QUORUM` to standard error before any other output.
     let mut is_first = true;
     let status = loop {
         match tokio::time::timeout_at(deadline, stream.output.next()).await.map_err(late)? {
@@ -145,6 +147,7 @@ pub(super) struct Printer {
 }
 
 impl Printer {
+    /// Creates a printer for the output of `request`. It buffers only if `keeps_refusal` is set.
     pub(super) fn new(request: &ParsedCommand, keeps_refusal: bool) -> Printer {
         let hint = match (&request.verb, request.format) {
             (Verb::Status, Some(Format::Json)) => HintAt::StatusField,

@@ -31,6 +31,7 @@ pub(super) fn save(nodes: &[NodeEndpoint], to: &SaveTo, format: Format) -> Resul
     let source = runtime.block_on(copying)?;
     let saved = destination.finish(&nodes[source].name())?;
     if saved.is_stored && to.consistency == Consistency::Linearizable {
+        // Tell the nodes that a backup was saved, so that they update their last-backup metric.
         runtime.block_on(confirm(nodes));
     }
     if saved.took_stdout {

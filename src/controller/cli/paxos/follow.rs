@@ -79,6 +79,8 @@ pub(super) async fn run(cluster: &dyn KvClient, plan: &FollowPlan) -> Result<u8,
     ended
 }
 
+/// Runs the command after each change, one run at a time. `running` holds the current run, so that
+/// the caller can forward signals to it.
 async fn follow(
     cluster: &dyn KvClient,
     plan: &FollowPlan,
@@ -86,6 +88,8 @@ async fn follow(
     running: &RefCell<Option<Child>>,
 ) -> Result<u8, Failure> {
     let (mut mirror, mut left) = (Mirror::new(plan.keys.clone()), plan.limit.unwrap_or(u64::MAX));
+    // `due` is when the next run is wanted, if one is. `pause` is the next retry delay, and
+    // `not_before` enforces the minimum interval between runs.
     let (mut due, mut pause, mut has_run) = (None, PAUSES.0, false);
     let mut not_before = Instant::now();
     while left > 0 {

@@ -181,6 +181,7 @@ fn run_locally(verb: &Verb) -> Result<Option<CommandResult>, Failure> {
             let text = settings::check(&path).map_err(|error| Failure::from(&error))?;
             return Ok(Some(CommandResult::Text { name: "checked", text }));
         }
+        // Only check that standard output can take a backup, and restrict its permissions.
         Verb::Snapshot(SnapshotCommand::Save { .. }) => drop(private_stdout()?),
         _ => {}
     }
@@ -209,6 +210,8 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
                 let own = if it.name == "elect" { 2 } else { it.operands.0 };
                 it.operands.1 == usize::MAX && operands > own
             };
+            // Stop looking for connection flags at `--`, at an unknown verb, or at the program's
+            // name.
             let is_last = arg == b"--" || verb.is_none_or(|it| !has_dashes && is_program(it));
             rest.push(arg);
             if is_last {
@@ -216,6 +219,7 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
             }
             continue;
         }
+        // `glued` is the value in `--flag=value`.
         let (name, glued) = match arg.iter().position(|&byte| byte == b'=') {
             Some(at) => (arg[..at].to_vec(), Some(arg[at + 1..].to_vec())),
             None => (arg.clone(), None),
@@ -224,7 +228,8 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
             verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS).find(|it| {
                 it.long.as_bytes() == name || it.short.is_some_and(|short| short.as_bytes() == name)
             });
-        // In `leader transfer --to NODE`, the user means the next leader, so let the parser refuse.
+        // In `leader transfer --to NODE`, the user means the next leader. Do not take that for the
+        // connection flag, but leave it for the parser to reject.
         let is_ours = matches!(&name[..], b"-F" | b"--socket" | b"--cluster")
             || (name == b"--to" && verb.is_none_or(|verb| verb.name != "leader"));
         if of_verb.is_some() || !is_ours {

@@ -29,6 +29,7 @@ use tokio::sync::{Mutex, mpsc};
 /// when it ends.
 struct RetryingClient {
     client: Client,
+    /// Whether an outage has been reported, and has not ended yet.
     is_waiting: AtomicBool,
     /// Whether the client had rejected every node's host key as of the last retry. Unlike an
     /// outage, this needs action by the user. A message is therefore printed when the flag becomes

@@ -51,7 +51,8 @@ impl Drop for Check {
     }
 }
 
-/// Runs the health check once. The error describes how the check failed.
+/// Runs the health check once. `line` is its shell command, and `pause` is the check interval. The
+/// error describes how the check failed.
 async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
     let (mut shell, limit) = (Command::new("/bin/sh"), CHECK_TIME.max(*pause));
     shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
@@ -150,6 +151,7 @@ async fn withdraw(cluster: &dyn KvClient, registrar: &mut Registrar) {
     }
 }
 
+/// Keeps the key registered while the health check, if any, succeeds. Never returns.
 async fn keep(
     cluster: &dyn KvClient,
     plan: &RegisterPlan,

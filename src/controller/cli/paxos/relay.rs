@@ -214,6 +214,7 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Connects to the next endpoint. Returns `None` if the search has given up or was interrupted.
     async fn next(
         &mut self,
         verb: &Verb,
@@ -334,6 +335,7 @@ struct AttemptErrors {
 }
 
 impl AttemptErrors {
+    /// Records an endpoint's error. Fails if the command must not be tried on another endpoint.
     fn record(
         &mut self,
         endpoint: &NodeEndpoint,
@@ -377,6 +379,8 @@ impl AttemptErrors {
         }
     }
 
+    /// Ends a search in which no node ran the command. Prints a node's own "no quorum" error if
+    /// there is one, unless the write may have been applied.
     fn into_result(mut self, endpoints: &[NodeEndpoint], tried: Duration) -> Result<u8, Failure> {
         match self.refusal.take().filter(|_| !self.may_be_applied) {
             Some(mut response) => {
@@ -422,6 +426,7 @@ impl AttemptErrors {
     }
 }
 
+/// Builds the error for a connection that was lost after the command had been sent.
 fn lost(reason: &str, is_write: bool) -> Failure {
     if is_write {
         Failure::new(
@@ -451,6 +456,7 @@ async fn relay_streams(
     let mut feeding = std::pin::pin!(feed(input, given, &interrupted));
     let mut fed = false;
     let mut give_up = std::pin::pin!(tokio::time::sleep(limit.unwrap_or(Duration::MAX)));
+    // Set by the first Ctrl-C, which asks the node to cancel. A second one exits at once.
     let mut is_stopping = false;
     loop {
         tokio::select! {

@@ -53,7 +53,8 @@ pub(super) fn exit_on_sigterm_as_init() {
     }
 }
 
-/// A set of signals for which handlers are installed.
+/// A set of signals for which handlers are installed. Signals that a terminal can send also have an
+/// `Interrupts`, which records their senders.
 pub(crate) struct Signals(Vec<(Signal, unix::Signal, Option<Interrupts>)>);
 
 impl Signals {
@@ -110,6 +111,7 @@ impl Signals {
         let (signal, _, senders) = &mut self.0[at];
         let last = senders.as_mut().and_then(|it| it.pending().last());
         let sender = match last.map(|origin| origin.process) {
+            // A signal without a sending process comes from the kernel, on behalf of the terminal.
             Some(None) => Sender::Terminal,
             Some(Some(from)) if enclosing_lock().is_some_and(|it| it.as_raw_pid() == from.pid) => {
                 Sender::EnclosingLock

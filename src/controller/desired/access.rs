@@ -173,6 +173,7 @@ impl Checker {
         Login { host: address, port, user, key, arguments, becomes_root }
     }
 
+    /// Returns the extra arguments for `ssh`.
     fn arguments(&mut self, host: &Host, is_paramiko: bool) -> Vec<String> {
         let mut args = Vec::new();
         if is_paramiko && let Some((command, _)) = self.text_option(host, &PARAMIKO_PROXY) {
@@ -191,6 +192,7 @@ impl Checker {
         args
     }
 
+    /// Returns whether `ansible_become` is true. Only `sudo` to root is supported.
     fn becomes_root(&mut self, host: &Host) -> bool {
         let Some(OptionValue { name, scalar, at }) = self.option(host, &BECOME) else {
             return false;

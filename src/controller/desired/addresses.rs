@@ -47,6 +47,8 @@ impl Checker {
         (bare, Some(at))
     }
 
+    /// Returns the addresses from `paxos_listen`. By default, a local node listens on its own
+    /// `address`, and any other node on all interfaces.
     pub(super) fn listen(
         &mut self,
         host: &Host,
@@ -118,6 +120,7 @@ impl Checker {
     }
 }
 
+/// Parses `IP:PORT`, or an IP address to which the default `port` is added.
 fn listen_address(text: &str, port: u16) -> Option<String> {
     if let Ok(address) = text.parse::<std::net::SocketAddr>() {
         return Some(address.to_string());

@@ -63,6 +63,7 @@ const DEPENDENCIES: [(&str, &str); 9] = [
     (USERS, ETCD_PORT),
 ];
 
+/// The configuration of one sidecar's etcd API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct EtcdPort {
     /// The paths of the TLS files, by the name of the corresponding sidecar setting.
@@ -101,6 +102,8 @@ fn absolute(text: &str) -> Option<PathBuf> {
 }
 
 impl Checker {
+    /// Reads a sidecar's etcd variables. `number` is the port from `paxos_sidecar_etcd_port`, and
+    /// `is_open` means that `paxos_sidecar_etcd_auth` is `none`.
     pub(super) fn etcd_port(
         &mut self,
         host: &Host,
@@ -138,6 +141,7 @@ impl Checker {
         let is_for_all = |it: &Listen| it.is_external() && it.is_tls && !has(CLIENT_CA);
         if is_open && (has(USERS) || port.ports.iter().any(is_for_all)) {
             let wanted = "unset, because etcd users and remote clients must authenticate";
+            // A parser that accepts nothing reports the variable as invalid if it is set.
             self.parsed(host, ETCD_AUTH, wanted, |_text| None::<()>);
         }
         port
@@ -151,6 +155,8 @@ impl Checker {
         Some((self.joined_text(&at, variable, &setting.value), at))
     }
 
+    /// Sets the addresses to listen on, either from `LISTEN`, or from `ADDRESS` and the port
+    /// `number`.
     fn listeners(&mut self, host: &Host, number: Option<u16>, port: &mut EtcdPort) {
         let is_tls = !port.tls.is_empty();
         let Some((text, at)) = self.list_variable(host, LISTEN) else {
@@ -251,6 +257,7 @@ impl Checker {
             let users = users.clone().map(|all| {
                 all.into_iter().map(|(name, (rights, file))| (name, rights, file.is_some()))
             });
+            // What clients can do at this sidecar. It must equal that of the first sidecar.
             let offer = (spec.rights.clone(), users.map(Vec::from_iter));
             let (other, expected) = first.get_or_insert_with(|| (&host.name, offer.clone()));
             if offer != *expected {

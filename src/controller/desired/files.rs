@@ -79,6 +79,8 @@ fn read_variable_files(
     Ok(files)
 }
 
+/// Returns the variable files of the group or host `name`. A name that would lead outside `folder`
+/// has none.
 fn paths(folder: &Path, name: &str) -> Result<Vec<PathBuf>, Box<Problem>> {
     let is_inside =
         |name: &str| Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));

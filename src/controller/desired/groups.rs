@@ -91,6 +91,8 @@ pub struct Tree {
 struct VariableScope {
     line: u64,
     variables: Variables,
+    /// The variables from `group_vars/` or `host_vars/`. `variables` holds those from the inventory
+    /// file itself.
     from_files: Variables,
     encrypted: Vec<PathBuf>,
 }
@@ -383,6 +385,7 @@ impl Reader {
         (Tree { hosts, groups: lines.collect(), given: self.given }, self.problems)
     }
 
+    /// Resolves a host's variables in the order of precedence that the module comment lists.
     fn host(&self, name: &str, membership: &HostGroups) -> Host {
         let groups = membership.groups(name);
         let names = std::iter::once(ALL).chain(groups.iter().map(String::as_str));

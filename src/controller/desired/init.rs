@@ -87,6 +87,7 @@ fn write(cluster: &str, targets: &[HostArgument]) -> String {
         if let Some(port) = port {
             text.push_str(&format!("      ansible_port: {port}\n"));
         }
+        // Each earlier node at the same address moves this node's port up by one.
         let before = targets[..index].iter().filter(|other| is_at(other, host)).count();
         if let Some(port) = u16::try_from(before).ok().filter(|before| *before > 0) {
             text.push_str(&format!(
@@ -103,6 +104,7 @@ fn is_at(target: &HostArgument, host: &str) -> bool {
     target.host.eq_ignore_ascii_case(host)
 }
 
+/// Returns whether YAML reads `arg` as that same string when it is not quoted.
 fn is_plain_text(arg: &str) -> bool {
     let scalar = Scalar { text: arg.to_owned(), form: Form::Plain };
     scalar.to_text().as_deref() == Some(arg)

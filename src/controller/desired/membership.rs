@@ -50,6 +50,7 @@ impl HostGroups {
             }
         }
         let mut order = GroupHierarchy::new(groups)?;
+        // The groups that become children of `ungrouped`.
         let mut adopted = Vec::new();
         for host in hosts {
             let Some(direct) = direct.get_mut(host.as_str()) else { continue };
@@ -100,6 +101,7 @@ struct GroupHierarchy {
 
 impl GroupHierarchy {
     fn new(groups: &BTreeMap<String, Group>) -> Result<GroupHierarchy, HierarchyError> {
+        // For each group that has not been visited, the number of its unvisited parents.
         let mut parents: BTreeMap<&str, usize> = groups.keys().map(|name| (&**name, 0)).collect();
         for child in groups.values().flat_map(|group| &group.children) {
             *parents.entry(child.as_str()).or_default() += 1;

@@ -261,6 +261,9 @@ struct LocatedNode {
     directory_at: FileLine,
 }
 
+/// Reads the variables of an inventory, and collects all problems instead of stopping at the first.
+/// A method returns `None` for a value that is unset or invalid. Parameters named `ours` hold the
+/// hosts that are nodes, and those named `wanted` describe the valid values for an error message.
 pub(super) struct Checker {
     file: PathBuf,
     problems: Vec<Problem>,
@@ -281,6 +284,7 @@ impl Checker {
     fn cluster(&mut self, tree: &Tree) -> Option<Desired> {
         let ours: Vec<&Host> = tree.hosts.iter().filter(|host| is_node(host)).collect();
         let cluster = self.cluster_name(tree, &ours)?;
+        // If the inventory has no role groups, every node has all three roles.
         let by_groups = tree.groups.keys().any(|group| GROUPS.contains(&group.as_str()));
         let mut located = Vec::new();
         for host in &ours {
@@ -308,6 +312,7 @@ impl Checker {
         Some(Desired { topology, sidecars: specs, logins, people })
     }
 
+    /// Returns `paxos_cluster`, and checks that it is the same on all nodes.
     fn cluster_name(&mut self, tree: &Tree, ours: &[&Host]) -> Option<String> {
         let mut first: Option<(String, &str)> = None;
         for host in ours {
@@ -336,6 +341,7 @@ impl Checker {
             }
         }
         if ours.is_empty() {
+            // A common cause is a missing `all:`, which makes these keys look like group names.
             let misplaced = ["hosts", "vars", "children"].into_iter().find_map(|section| {
                 let line = tree.groups.get(section).filter(|line| **line > 0)?;
                 Some((*line, Fault::NotInGroup(section)))
@@ -419,6 +425,9 @@ impl Checker {
         }
     }
 
+    /// Returns the host's proposer ID, which defaults to its node ID, and the location of
+    /// `paxos_proposer_id` if that is set. The variable is validated even if the host is not a
+    /// proposer.
     fn proposer(
         &mut self,
         host: &Host,

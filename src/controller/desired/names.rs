@@ -42,6 +42,7 @@ pub fn nearest(name: &str, known: &[&str]) -> Option<String> {
         .then(|| (*best).to_string())
 }
 
+/// Normalises a name to lower-case ASCII, with underscores for dashes and without spaces.
 fn folded(name: &str) -> String {
     let plain = |c: char| match c {
         '-' | '\u{2010}'..='\u{2015}' => Some('_'),

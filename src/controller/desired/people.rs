@@ -67,6 +67,7 @@ impl Checker {
             );
             return Vec::new();
         };
+        // `holders` maps each public key to the first name that uses it.
         let (mut people, mut holders) = (Vec::new(), BTreeMap::new());
         for entry in self.entries((file.clone(), line), PEOPLE, &value) {
             let Some(person) = self.person(&file, entry) else { continue };

@@ -113,6 +113,7 @@ impl Checker {
         let unix_group = if directory.is_some() {
             let wanted =
                 "unset, because a sidecar installed without root serves only the login user";
+            // Reject every value.
             self.parsed(host, GROUP, wanted, |_text| None)
         } else {
             self.parsed(host, GROUP, "the name of a group on the host", |text| {
@@ -155,6 +156,7 @@ impl Checker {
             self.invalid(here, "paxos_cluster", cluster.to_owned(), wanted);
         }
         let wanted = "the cluster of this inventory's nodes";
+        // Called only to record an error if the host names a different cluster.
         self.parsed(host, "paxos_cluster", wanted, |text| (text == cluster).then_some(()));
     }
 
@@ -261,6 +263,7 @@ fn extra_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, 
         }
         settings.insert(key, scalar.text.clone());
     }
+    // Check the settings as a whole too.
     values.without_etcd().map_err(|it| wrong(line, &format!("{}; {}", it.message, it.hint)))?;
     Ok(settings)
 }

@@ -35,7 +35,8 @@ impl Checker {
         }
     }
 
-    /// Warns about a group such as `acceptors` whose nodes do not get that role from a group.
+    /// Warns about a group such as `acceptors`, which lacks the prefix `paxos_`, unless its nodes
+    /// are in the real role group too.
     pub(super) fn warn_about_plain_groups(&mut self, tree: &Tree, ours: &[&Host]) {
         for group in [PROPOSERS, ACCEPTORS, LEARNERS] {
             let plain = group.trim_start_matches(PAXOS_PREFIX);

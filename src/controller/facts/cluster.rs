@@ -38,7 +38,8 @@ pub(crate) struct Cluster {
     pub host: Arc<dyn Host>,
     /// Prompts for the passphrase of a CA's private key.
     pub prompt: AskPassphrase,
-    /// The inventory's plain keys. A revocation of a name leaves these keys alone.
+    /// The public keys listed in `paxos_people`. Revoking a user by name does not revoke these
+    /// keys.
     pub plain_keys: Vec<PublicKey>,
     /// Whether to take a node out of service even if that makes the cluster unavailable
     /// (`--force`).
@@ -188,7 +189,8 @@ impl Cluster {
     /// This first connects to the SSH hosts, because a connection to a node may also be tunnelled
     /// through its host. An unreachable host is reported later, when its node is queried.
     pub(crate) fn node_client(&self) -> Result<NodeClient, Failure> {
-        // A pod is reached only by its name, so a response from it proves which cluster it holds.
+        // Skip the check for pods. A pod is reached only by its name, so its response already
+        // proves which cluster it holds.
         let mut nodes = self.named_nodes(&[])?;
         nodes.retain(|node| node.connection.pod().is_none());
         NodeClient::new(&self.current_keys(&nodes)?, &self.topology.cluster)

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The observed state of one node and its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct NodeFacts {
+    /// Whether the node has a write-ahead log.
     pub log: bool,
     /// Whether the node has a genesis file that it has not consumed yet.
     pub genesis_waiting: bool,
@@ -35,6 +36,7 @@ pub(crate) struct NodeFacts {
     pub executable: FileState,
     /// The version that the node reports, if it responds.
     pub version: Option<String>,
+    /// How the installed settings file compares with `settings_text`.
     pub settings: FileState,
     /// The desired contents of the settings file, limited to the settings that the node's version
     /// supports.
@@ -145,7 +147,8 @@ pub(crate) struct Facts {
     pub state: Option<ClusterState>,
     /// Whether the cluster's keys exist.
     pub keys: bool,
-    /// How the keys directory catches up with the hosts. The other facts assume that it has.
+    /// The result of updating the controller's trust bundle, in memory, from the bundles on the
+    /// hosts. The other facts are based on the updated bundle.
     pub catch_up: Option<CatchUp>,
     /// Who may use each running node.
     pub access: BTreeMap<String, AccessReport>,
@@ -216,6 +219,7 @@ impl Facts {
     pub(crate) fn needs_join(&self, node: &str, found: &NodeFacts) -> bool {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
+        // Whether the node is an initial member that has yet to receive its genesis file.
         let is_founded = founder.is_some_and(|founder| founder.genesis == GenesisDelivery::Pending);
         // An initial member creates its log from the genesis file, so having that file is enough. A
         // node that joined later must already have a log.
@@ -233,6 +237,8 @@ impl Facts {
         let Some(members) = self.members() else { return false };
         let Some(member) = members.member(node) else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
+        // Only initial members have a record of their first start. Assume that a later member has
+        // had a log if it is an acceptor or is running.
         let joined = member.has("acceptor") || found.running.is_some();
         let had_log = founder.map_or(joined, |founder| founder.genesis == GenesisDelivery::Given);
         had_log && !found.log && !found.genesis_waiting

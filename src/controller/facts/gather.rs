@@ -78,6 +78,8 @@ pub(crate) fn gather(
     Ok(facts)
 }
 
+/// Returns the DNS error if the node has a new address that the controller must connect to
+/// directly, but cannot resolve.
 fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
     let (address, (sender, response)) = (node.address(), std::sync::mpsc::sync_channel(1));
     let is_known = members.member(&node.name).is_some_and(|member| member.address == address);
@@ -92,7 +94,8 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
 /// account lookups and address resolution.
 pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let facts = with_bundles_from_log(cluster, options, &BTreeMap::new())?;
-    // Only the running nodes know of a bundle in the log that they have refused.
+    // A node may have refused a trust bundle from the replicated log. Only its status response
+    // reveals such a bundle, so collect the facts again with these bundles included.
     let unmerged =
         |(node, it): (&String, &AccessReport)| Some((node.clone(), it.unmerged_bundle.clone()?));
     let from_log: BTreeMap<String, String> = facts.access.iter().filter_map(unmerged).collect();
@@ -102,6 +105,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     with_bundles_from_log(cluster, facts.options, &from_log)
 }
 
+/// Does the work of `of_nodes`. `from_log` maps each node to the trust bundle that it has refused.
 fn with_bundles_from_log(
     cluster: &Cluster,
     options: MemberOptions,
@@ -162,12 +166,14 @@ fn of_node(
     node: &NodeSpec,
     found: &HostState,
 ) -> Result<NodeFacts, Failure> {
+    // `accepted` is `node` without the settings that its binary may not support yet.
     let accepted = without_deferred(cluster, state, node, found);
     let settings = settings(cluster, state, &accepted)?;
     must_be_accepted(node, &settings)?;
     check_http_port(node, &cluster.topology.nodes)?;
     let mut of_node = with_keys(keys, node, found)?;
     of_node.settings_deferred = accepted != *node;
+    // The last of the files is the installed settings file.
     let there = found.files.last().and_then(Option::as_deref);
     of_node.occupant = SettingsOwner::other_than(&node.name, there);
     of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());
@@ -268,6 +274,7 @@ fn inspect_leaving(
         Connection::Kubectl(_) => Err("Kubernetes would restart its pod".to_owned()),
         _ => match owner(cluster, paths).map_err(|error| error.to_string())? {
             (found, Owner::ThisNode) => Ok(found),
+            // Another node has taken over the directory, so nothing is left to stop or delete.
             (_, Owner::OtherNode(_)) => Ok(HostState::default()),
             (_, Owner::OtherCluster(_) | Owner::OtherRoot(_)) => {
                 Err(format!("{} holds a node of another cluster", paths.directory.display()))

@@ -77,6 +77,7 @@ pub struct Journal {
     pub id: String,
     file: File,
     begun: Instant,
+    /// When the current step started, if a step is in progress.
     step: Option<Instant>,
 }
 

@@ -70,6 +70,7 @@ fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
 /// reload the file before the planned restart, and would reject the file.
 fn accepts_new_tenant_names(found: &HostState) -> bool {
     let has_such_name = || {
+        // The last of the inspected files is the installed settings file.
         let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
         Loaded::parse(file, &Environment::default()).is_ok_and(|loaded| {
             loaded.settings.tenants.rates.keys().any(|name| tenant_name::needs_capability(name))

@@ -108,7 +108,8 @@ impl Sidecar {
         })
     }
 
-    /// Returns whether the sidecar's newest certificate is revoked, here and on its host.
+    /// Returns whether the sidecar's newest certificate is revoked, and its host has no valid
+    /// replacement.
     pub(crate) fn has_lost_access(&self, keys: &ClusterKeys, installed: &Files) -> bool {
         let newest = self.certificate(keys).ok().flatten().or_else(|| certificate_in(installed));
         newest.is_some_and(|it| is_revoked(keys, &it))
@@ -162,6 +163,7 @@ impl Sidecar {
     }
 }
 
+/// Generates a sidecar's settings file, and lists the other files that its host must provide.
 pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     let needs_token = spec.etcd.listen.is_some()
         && !spec.is_open
@@ -242,9 +244,11 @@ fn sources(port: &EtcdPort) -> (BTreeMap<String, PathBuf>, Option<String>) {
 #[derive(Debug, Clone)]
 pub(crate) struct SidecarFacts {
     pub sidecar: Sidecar,
+    /// The path of the sidecar's installation record in the keys directory.
     pub record: PathBuf,
     /// The sidecar's newest certificate in the keys directory.
     pub newest_certificate: Option<Certificate>,
+    /// The state of the sidecar's host, or the reason why it could not be inspected.
     pub found: Result<SidecarState, Failure>,
     /// The path and description of the binary that the sidecar should run.
     pub program: (PathBuf, Result<Program, Failure>),
@@ -253,7 +257,7 @@ pub(crate) struct SidecarFacts {
     /// Whether the newest certificate matches the key on the host and does not need renewal.
     pub is_certified: bool,
     pub is_revoked: bool,
-    /// Whether the certificate on the host is revoked too, or cannot take the newest one's place.
+    /// Whether the newest certificate is revoked, and the host has no valid replacement.
     pub has_lost_access: bool,
     /// Whether the sidecar is being removed but still has a certificate that nodes may accept.
     pub needs_revocation: bool,
@@ -354,6 +358,8 @@ pub(crate) fn inspect(
         let grant = issued.and_then(|(_, one)| PersonGrant::of(one, &cluster.topology.cluster));
         let files = issued.map(|(keys, _)| sidecar.files(cluster, keys)).transpose()?;
         let (name, leaves) = (Target::Name(sidecar.key_name()), sidecar.wanted.is_none());
+        // For a sidecar that is being removed: whether revoking its name would change the trust
+        // bundle.
         let valid = keys
             .as_ref()
             .filter(|_| leaves)

@@ -46,6 +46,7 @@ pub(crate) struct Sidecar {
     pub(crate) connection: Connection,
     /// The locations of the sidecar's files. The record takes precedence over the inventory.
     pub(crate) paths: SidecarPaths,
+    /// The sidecar's entry in the inventory, or `None` if the inventory does not list it.
     pub(crate) wanted: Option<SidecarHost>,
     pub(crate) record: Option<Record>,
 }
@@ -169,6 +170,7 @@ impl Sidecar {
         action: Task,
     ) -> Result<SidecarState, Failure> {
         let recorded = self.record.as_ref().map(|record| record.owner.clone());
+        // The host may hold either the `owner` file for the current keys or the recorded one.
         let owners = keys.map(|keys| self.owner(keys)).into_iter().chain(recorded).collect();
         let (connection, paths) = (self.connection.clone(), self.paths.clone());
         let call = Call::Sidecar(SidecarCall { connection, paths, owners, action }.into());

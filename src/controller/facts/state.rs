@@ -362,7 +362,8 @@ impl ClusterState {
         self.recoveries.iter().find(|recovery| recovery.lost.iter().any(|lost| lost == name))
     }
 
-    /// Returns the founding nodes that no recovery has declared lost.
+    /// Returns the founding nodes that no recovery has declared lost. For the current members, use
+    /// `known`.
     pub fn members(&self) -> impl Iterator<Item = &Founder> {
         self.nodes.iter().filter(|node| self.lost(&node.name).is_none())
     }
@@ -403,6 +404,7 @@ impl ClusterState {
     /// Returns a copy of the state in which the members of `configuration` replace the founding
     /// nodes in `nodes`. The copy keeps only the recoveries that are newer than `configuration`.
     pub(crate) fn with_members(&self, configuration: &Configuration) -> ClusterState {
+        // An acceptor's role holds its voter generation (`life`).
         let node = |(id, member): (&NodeId, &Member)| Founder {
             name: member.name.clone(),
             id: id.0,
@@ -414,6 +416,8 @@ impl ClusterState {
         };
         let KnownMembers { phase1, phase2, members } = KnownMembers::from(configuration);
         let voters = members.iter().filter(|m| m.roles.iter().any(|role| role == "acceptor"));
+        // Add a placeholder recovery, without lost nodes, so that the last entry of `recoveries`
+        // always holds the number, acceptors and quorum sizes of the newest configuration.
         let last = RecoveryRecord {
             configuration: configuration.number.0,
             from: String::new(),
@@ -454,6 +458,7 @@ impl ClusterState {
                 address: member.address,
             }
         };
+        // The proposer IDs are unknown too, so each member's position stands in for its ID.
         let nodes = (0..).zip(members).map(node).collect();
         let (recoveries, changed) = (Vec::new(), None);
         ClusterState { phase1, phase2, nodes, recoveries, changed, ..self.clone() }
@@ -466,8 +471,11 @@ impl ClusterState {
             let is_gone = |name: &String| members.members.iter().all(|it| it.name != *name);
             self.last_removed = names.filter(is_gone).collect();
         }
+        // `removed` gains the IDs of the previous members, and loses those of the current members.
         self.removed.extend(self.known().members.iter().map(|member| member.id));
         self.removed.retain(|id| members.members.iter().all(|member| member.id != *id));
+        // Store the membership only if it differs from `base_members`. The last line assigns
+        // `self.changed`, and compares its old value with the new one.
         let changed = (members != self.base_members()).then_some(members);
         std::mem::replace(&mut self.changed, changed) != self.changed
     }

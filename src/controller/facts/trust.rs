@@ -1,5 +1,7 @@
-//! Compares the hosts with the keys directory: whether they belong to one cluster, and which trust
-//! bundle the directory must continue with.
+//! Compares the hosts with the controller's keys directory, and checks that they belong to the same
+//! cluster. Operators may have separate copies of that directory, so the hosts may have a newer
+//! trust bundle (the signed list of CAs and revocations). The directory then *catches up*: it
+//! adopts that bundle, or merges it with its own.
 //!
 //! A compromised host can claim anything. A bundle therefore counts only if it is signed, and a
 //! claim to hold another cluster or another root key stops a command only if most hosts make it.
@@ -32,7 +34,7 @@ pub(crate) const IF_KEYS_ARE_LOST: &str =
 /// The hosts that were reached, each inspected for [`names::of_trust`].
 pub(crate) type Hosts<'a> = [(&'a NodeSpec, &'a HostState)];
 
-/// Whose node a host holds.
+/// The cluster that the node on a host belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Identity {
     /// The host holds a node of this cluster, or none.
@@ -91,8 +93,8 @@ impl Cluster {
     }
 }
 
-/// Checks that the hosts and the keys directory belong to one cluster. Returns an error for each
-/// host that holds another cluster, or fails if most of them do.
+/// Checks that the hosts and the keys directory belong to one cluster. Fails if most hosts hold
+/// another cluster. Otherwise returns an error for each such host, by node name.
 pub(crate) fn must_be_one_cluster(
     keys: &ClusterKeys,
     hosts: &Hosts<'_>,
@@ -127,6 +129,7 @@ pub(crate) fn other_cluster(keys: &ClusterKeys, nodes: &str, id: u128) -> Failur
 pub(crate) enum Stuck {
     /// Most hosts have an unknown root key. This names one of their nodes.
     UnknownRoot(String),
+    /// The local trust bundle and those of the hosts cannot be merged.
     Conflict(Conflict),
 }
 
@@ -167,6 +170,7 @@ impl Stuck {
 pub(crate) struct CatchUp {
     /// The keys with the bundle to continue with. They are unchanged if `stuck` is set.
     pub(crate) keys: ClusterKeys,
+    /// Whether the bundle in `keys` differs from the one in the keys directory.
     pub(crate) is_changed: bool,
     pub(crate) stuck: Option<Stuck>,
     /// The error for each node whose host holds another cluster.
@@ -177,8 +181,8 @@ pub(crate) struct CatchUp {
     pub(crate) notes: Vec<String>,
 }
 
-/// Works out how `keys` catches up, and changes nothing. `from_log` has, by node, the bundle that
-/// the node has found in the log and refused.
+/// Computes the result of catching up with the hosts, without writing anything. `from_log` maps
+/// each node to the bundle that it has found in the replicated log and refused.
 pub(crate) fn compare(
     keys: &ClusterKeys,
     hosts: &Hosts<'_>,
@@ -194,6 +198,7 @@ pub(crate) fn compare(
     let owned: Vec<BTreeSet<String>> = ours.iter().map(offered).collect();
     let texts: Vec<BTreeSet<&str>> =
         owned.iter().map(|texts| texts.iter().map(String::as_str).collect()).collect();
+    // `texts` has the bundles of each host, and `verified` those with a valid signature.
     let verified = keys.verify_all(&texts);
     let has_no_root = verified.is_none();
     let verified = verified.unwrap_or_default();
@@ -215,8 +220,9 @@ pub(crate) fn compare(
     } else {
         keys.caught_up(&texts, &verified)?.map_err(Stuck::Conflict)
     };
-    // A host with an unknown root key may be the only sign that the local root key was retired. The
-    // thief of that key could sign any CAs, so a change of CAs then needs most hosts.
+    // A host with an unknown root key may be the only sign that the local root key was retired.
+    // Someone who stole that key could sign a bundle with any CAs. So if there is such a host, a
+    // change of CAs is accepted only if most hosts have it.
     let is_vouched_for = |after: &ClusterKeys| {
         let cas = &after.trust_bundle().ca_keys;
         let lists = |text: &&str| verified.get(text).is_some_and(|it| it.ca_keys == *cas);

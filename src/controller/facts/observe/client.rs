@@ -45,6 +45,9 @@ pub struct Contact {
 }
 
 impl Contact {
+    /// Returns the contact for a node of the inventory. A node with `paxos_dials_out` may accept no
+    /// inbound connections, so it is reached through an SSH login to its host, if the host allows
+    /// port forwarding.
     pub fn of(node: &NodeSpec) -> Contact {
         let login = node.connection.login().filter(|_| node.dials_out());
         let proxy = match login.filter(|login| !login.forbids_forwarding(node.port)) {
@@ -274,6 +277,7 @@ fn read_status(output: CommandOutput) -> NodeResponse {
 
 /// Returns the current leader according to the nodes' responses.
 pub fn leader(responses: &BTreeMap<String, NodeResponse>) -> Option<String> {
+    // For each leader, the number of nodes that report it, and their highest ballot.
     let mut votes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
     for status in responses.values().flatten() {
         if let Some(leader) = &status.leader {

@@ -12,6 +12,7 @@ pub(crate) struct Difference {
     in_inventory: Option<String>,
 }
 
+/// Compares the members of the running cluster with those of the inventory, `wanted`.
 pub(crate) fn between(running: &Membership, wanted: &Membership) -> Vec<Difference> {
     let text = |member: &MemberRoles| format!("{} at {}", member.roles_text(","), member.address);
     let difference = |(wanted, running): (Option<&MemberRoles>, Option<&MemberRoles>)| {

@@ -16,10 +16,10 @@ pub(crate) struct ClusterFaults {
     pub(crate) faults: BTreeSet<MemberFault>,
 }
 
-/// Returns whether a node is a member that knows a leader and can reach a learner.
-///
-/// Such a node still reports `no_quorum` while its reads fail. Guards and recovery advice must not
-/// depend on that, because a restart or a recovery could then destroy a quorum that exists.
+/// Returns whether a node's status shows that the cluster has a quorum. A node also reports
+/// `no_quorum` while its reads fail, so that report is ignored if the node is a member that knows a
+/// leader and can reach a learner. Trusting the report could lead to a restart or a recovery that
+/// destroys an existing quorum.
 pub(crate) fn has_quorum(status: &StatusReport) -> bool {
     let may_serve = |member: &MemberReport| {
         member.roles.iter().any(|role| role == "learner")
@@ -63,10 +63,13 @@ impl ClusterFaults {
             let lost = status.members.iter().filter(|it| matches!(&*it.state, "down" | "suspect"));
             let lost = lost.map(|it| Cause::LinkDown { peer: it.name.clone() });
             faults.extend(lost.map(|cause| MemberFault::new(name, cause)));
+            // Add the faults that the node reports. Whether a member is unreachable is decided
+            // above, from the responses of all nodes.
             let own = margins.get(name).map(|margin| margin.faults.clone());
             let own = own.unwrap_or_else(|| faults_of_older_version(status, &names));
             faults.extend(own.into_iter().filter(|fault| fault.cause != Cause::Unreachable));
         }
+        // If a member is unreachable, drop its other faults and those of the links to it.
         let is_present =
             |name: &&str| !faults.contains(&MemberFault::new(name, Cause::Unreachable));
         let present: Vec<&str> = names.into_iter().filter(is_present).collect();

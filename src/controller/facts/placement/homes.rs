@@ -74,6 +74,8 @@ pub(crate) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> R
     must_be_found(cluster, nodes, |found| found.other_user.is_none())
 }
 
+/// Fails if a local node is at an unexpected location. Skips the nodes for whose state `counts`
+/// returns false.
 fn must_be_found(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
@@ -111,6 +113,7 @@ pub(crate) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> 
     all
 }
 
+/// Returns the node's unexpected location, or `None` if this machine shows no sign of one.
 fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Location> {
     if let Some(user) = &found.other_user {
         return Some(Location::User(user.clone()));
@@ -217,6 +220,7 @@ fn above(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
 /// Returns the `HOME` or `XDG_STATE_HOME` assignment that makes the controller use the directory
 /// `at` instead of `expected`.
 fn environment(at: &Path, expected: &Path) -> Option<String> {
+    // Both paths must end in the same `paxos/CLUSTER`. What precedes it is the state directory.
     let tail = |path: &Path| -> Option<PathBuf> {
         let cluster = path.file_name()?;
         let above = path.parent()?;

@@ -59,6 +59,7 @@ pub(crate) fn record_hosts(cluster: &Cluster) {
     }
 }
 
+/// Writes the node's record to `path` if it has changed and `is_there` returns true.
 fn record(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool) {
     let Ok(text) = serde_saphyr::to_string(&HostRecord::of(node)) else { return };
     if fs::read_to_string(path).ok().as_ref() != Some(&text) && is_there() {

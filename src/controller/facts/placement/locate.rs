@@ -150,6 +150,9 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
     {
         return None;
     }
+    // `here` is the node's state at its inventory location, if it exists there. `there` is its
+    // state at the recorded location: `None` without a record, `Some(Err(_))` if that host cannot
+    // be inspected, and `Some(Ok(None))` if the node is not on it.
     let here = named.and_then(|paths| node_at(cluster, &paths).ok().flatten());
     let there = recorded.as_ref().map(|paths| node_at(cluster, paths));
     let at_address = address.map(|address| format!("at {address}"));
@@ -169,6 +172,7 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
             stray(Evidence::Runs, at_address?)
         }
         (Some(Ok(None)), None) => None,
+        // There is no record, and the inventory has the member's address, so nothing has moved.
         (None, None) if node.is_some_and(|node| Some(&*node.address()) == address) => None,
         (Some(Err(_)) | None, None) => stray(Evidence::Unknown, location),
     }

@@ -29,8 +29,10 @@ const AGE_SECONDS_MIN: i64 = 3;
 /// The metadata that shows whether a file has been modified or replaced.
 #[derive(Clone, Copy, PartialEq)]
 struct Stamp {
+    /// The device and inode numbers.
     inode: (u64, u64),
     length: u64,
+    /// The file's `ctime`, as seconds and nanoseconds.
     changed: (i64, i64),
 }
 
@@ -53,6 +55,7 @@ impl HashedFile {
     /// Returns whether `other` has the same contents as this file had when it was hashed. `stamp`
     /// is the metadata of `other`.
     fn equals(&self, other: &File, stamp: Stamp) -> io::Result<bool> {
+        // Avoid reading if it is the same, unchanged file, or if the lengths differ.
         if stamp == self.stamp || stamp.length != self.stamp.length {
             return Ok(stamp == self.stamp);
         }
@@ -66,6 +69,7 @@ impl HashedFile {
                 return Ok(false);
             }
         }
+        // The comparison counts only if this file has not changed since it was hashed.
         Ok(Stamp::of(&file)? == self.stamp)
     }
 }

@@ -20,6 +20,7 @@ pub struct Examined {
     pub probed: Probed,
     /// When the request was sent, in microseconds since the Unix epoch.
     pub asked: i64,
+    /// When the response was received, in the same unit.
     pub answered: i64,
 }
 

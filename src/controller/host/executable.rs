@@ -99,6 +99,7 @@ pub(crate) fn arch_mismatch(header: &[u8; ELF_HEADER_BYTES], architecture: &str)
         return Some("is not a Linux binary".to_owned());
     }
     let (_, wanted) = MACHINES.iter().find(|(name, _)| *name == architecture)?;
+    // Byte 5 of the header gives the byte order, and bytes 18 and 19 hold `e_machine`.
     let number = match header[5] {
         // The file is big-endian.
         2 => u16::from_be_bytes([header[18], header[19]]),

@@ -87,6 +87,7 @@ struct Content {
 }
 
 impl Content {
+    /// Returns the current holder, or else the previous one.
     fn last(&self) -> Option<&LockOwner> {
         self.line.as_ref().map(|line| &line.holder).or(self.last.as_ref())
     }
@@ -127,8 +128,10 @@ impl Process {
     fn is_gone(&self) -> bool {
         let (Some(namespace), Some(boot)) = (namespace(), boot()) else { return false };
         match (self.boot == boot, self.namespace == namespace) {
+            // The host has rebooted since.
             (false, _) => true,
             (true, true) => began(self.pid) != Some(self.began),
+            // A pid from another namespace cannot be checked.
             (true, false) => false,
         }
     }
@@ -151,10 +154,11 @@ fn began(pid: u32) -> Option<u64> {
     // Treat a zombie as exited.
     let mut fields = rest.split_ascii_whitespace();
     fields.next().filter(|state| *state != "Z")?;
+    // The state was field 3, so the iterator is at field 4.
     fields.nth(22 - 4)?.parse().ok()
 }
 
-/// Returns whether a living run holds the lock at `path`.
+/// Returns whether the lock at `path` is held, and has not expired.
 pub(crate) fn is_held(path: &Path) -> bool {
     locked(path, false).is_ok_and(|mut file| {
         read(&mut file).line.is_some_and(|line| !line.process.is_some_and(|it| it.is_gone()))
@@ -276,6 +280,7 @@ impl Drop for HostLock {
     }
 }
 
+/// Opens the lock file and takes its `flock`, which is held until the file is dropped.
 fn locked(path: &Path, create: bool) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)

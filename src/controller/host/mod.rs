@@ -123,7 +123,8 @@ pub mod names {
         KEY_FILES.into_iter().chain(LOGIN_FILES)
     }
 
-    /// Returns the paths of the delivered files, followed by that of the node's active bundle.
+    /// Returns the paths of the files that determine whom a node trusts: the files from
+    /// `delivered`, followed by `BUNDLE`.
     pub(crate) fn of_trust() -> Vec<String> {
         delivered().map(super::in_keys).chain([BUNDLE.to_owned()]).collect()
     }

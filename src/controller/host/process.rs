@@ -227,6 +227,8 @@ fn wait_for_exec(pid: u32) {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         let numbers: Vec<u64> = fields.take(7).map(|field| field.parse().unwrap_or(0)).collect();
+        // The fields after the command name begin with the state and the parent's pid. The seventh
+        // holds the flags.
         let is_starting = matches!(numbers[..], [_, parent, .., flags]
             if parent == u64::from(std::process::id()) && flags & FORKED_WITHOUT_EXEC != 0);
         Ok((!is_starting).then_some(()))

@@ -327,6 +327,8 @@ impl Reply {
         }
     }
 
+    /// Adds the missing addresses to the response's list of addresses in use. `decode` reverses
+    /// this.
     pub(crate) fn encode(self) -> Answer {
         let Reply { mut response, missing_addresses } = self;
         let process = || Some((0, "no such address".to_owned()));

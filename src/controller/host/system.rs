@@ -86,6 +86,7 @@ pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
 ///
 /// Returns `None` if `file` starts with neither [`names::NUMBER_OF`] nor [`names::NAME_OF`].
 pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
+    // In a passwd or group entry, field 0 is the name and field 2 is the numeric ID.
     let parse_query = |prefix, field| Some((file.strip_prefix(prefix)?.split_once('/')?, field));
     let ((list, name), field) =
         parse_query(names::NUMBER_OF, 2).or_else(|| parse_query(names::NAME_OF, 0))?;

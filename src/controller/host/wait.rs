@@ -48,6 +48,7 @@ pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 struct Stop {
     signal: &'static str,
     at: Instant,
+    /// Whether the signal has aborted a wait.
     has_ended_wait: bool,
 }
 

@@ -36,6 +36,7 @@ impl Watched {
         Watched(Some(watch))
     }
 
+    /// Runs `act`, and reports its start and its end as the operation `what` on `node`.
     pub(crate) fn during<T>(&self, node: &str, what: &str, act: impl FnOnce() -> T) -> T {
         let Some(watch) = &self.0 else { return act() };
         watch.begins(node, what);

@@ -33,7 +33,9 @@ pub(crate) struct Daemon {
     pub(crate) is_supervised: bool,
     pub(crate) pid_file: PathBuf,
     pub(crate) directory: PathBuf,
+    /// The file that receives standard output and standard error.
     pub(crate) output: File,
+    /// The Unix account to run as, or `None` for that of this process.
     pub(crate) account: Option<Account>,
 }
 

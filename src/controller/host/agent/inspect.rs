@@ -37,6 +37,7 @@ pub(crate) fn find(
     let other_user = process.and_then(ownership::other_user);
     let opened = unless_hidden(unless_missing(paths.open()), other_user.as_ref());
     let directory = context(paths, format!("open {}", paths.directory.display()), opened)?;
+    // Some names are virtual files, whose contents are computed here. See `names`.
     let read = |name: &String| {
         if name == names::CLUSTER_VERSION {
             return Ok(Some(survey::<u16>(paths, SURVEY_VERSION)?.to_be_bytes().into()));
@@ -52,6 +53,7 @@ pub(crate) fn find(
     let settings_at = files.iter().position(|name| name == names::SETTINGS);
     let files: Vec<Option<Vec<u8>>> = files.iter().map(read).collect::<Result<_, _>>()?;
     let log = directory.as_ref().is_some_and(|directory| has_log(paths, directory));
+    // A pod's process may start before the node is deployed, and then waits for its files.
     let (running, waiting) =
         if awaits_deployment(paths) { (None, process) } else { (process, None) };
     let key = directory.as_ref().map(|directory| {

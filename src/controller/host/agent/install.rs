@@ -39,16 +39,19 @@ fn keys(paths: &NodePaths) -> Result<Confined, HostError> {
     context(paths, format!("create {}", paths.path(names::KEYS).display()), made)
 }
 
+/// Generates the node's key pair unless it exists, and returns the public key.
 pub(crate) fn ensure_node_key(paths: &NodePaths, comment: &str) -> Result<String, HostError> {
     let key = node_key::ensure(&keys(paths)?, comment);
     Ok(certify::public_line(&context(paths, "generate its key", key)?))
 }
 
+/// Like `ensure_node_key`, but for the key that the node gets in a key rotation.
 pub(crate) fn next_node_key(paths: &NodePaths, comment: &str) -> Result<String, HostError> {
     let key = node_key::ensure_next(&keys(paths)?, comment);
     Ok(certify::public_line(&context(paths, "generate its next key", key)?))
 }
 
+/// Completes a key rotation by replacing the node's key with its next key.
 pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
     context(paths, "switch to its next key", node_key::settle(&keys(paths)?))
 }
@@ -61,6 +64,7 @@ pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
 const RESERVE: &str = ".reserve";
 const RESERVE_BYTES: usize = 256 << 10;
 
+/// Creates the `RESERVE` file if it is missing and the disk has space for it.
 pub(super) fn keep_reserve(paths: &NodePaths) {
     if let Ok(keys) = keys(paths)
         && keys.has(RESERVE).is_ok_and(|has| !has)

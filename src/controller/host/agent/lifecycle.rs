@@ -127,6 +127,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
         // Simulate a crash: kill only the node, so that its supervisor restarts it.
         Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_TIMEOUT),
     };
+    // If systemd is stopping the node, this process need not send a signal itself.
     let is_stopping =
         how == Halt::Gently && unit_context(paths, "stop it", service::begin_stop(paths))?;
     let Some(pid) = found else {
@@ -158,6 +159,8 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let Some(pid) = identity.find().filter(|_| !started::awaits_deployment(paths)) else {
         return Ok(None);
     };
+    // The result is `Some(true)` once the process has a SIGHUP handler, `Some(false)` if it has
+    // exited, and `None` while it runs without a handler.
     let ready = || {
         let there = identity.is_process(pid);
         let caught = process::catches_hangup(pid);

@@ -58,6 +58,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
     write_frame(&mut output, &Hello { protocol: PROTOCOL, version: Build::own().version.clone() })?;
     let agent = Agent::default();
     std::thread::scope(|threads| {
+        // The sender is dropped when this closure returns, which stops the renewal thread.
         let (_until_it_ends, ended) = sync_channel::<()>(0);
         threads.spawn(|| agent.keep_renewing(ended));
         loop {

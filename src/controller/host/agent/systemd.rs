@@ -68,8 +68,11 @@ struct UnitState {
     /// The invocation ID, which changes each time the unit starts.
     invocation: String,
     pid: u32,
+    /// The pid of the most recent main process, even if it has exited (`ExecMainPID`).
     last_pid: u32,
+    /// Whether that process exited or was killed, as a `CLD_*` code (`ExecMainCode`).
     last_code: u32,
+    /// That process's exit status or signal number (`ExecMainStatus`).
     last_status: u32,
 }
 
@@ -137,6 +140,7 @@ impl Systemd {
     }
 
     /// Enables and starts the unit, and returns the pid once the process matches `identity`.
+    /// `changed` says whether the unit files have just been changed.
     ///
     /// A process that starts and then exits is not an error here, and its pid is still returned.
     /// The caller can find the reason for the exit in the service's log.

@@ -72,6 +72,7 @@ pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostErro
             },
             None => ClientIdentity::Key(Arc::clone(caller)),
         };
+        // A test listener accepts this process's key. A real node accepts only a node's key.
         let may_log_in = dial.test_listener || own.is_some();
         try_one(dial, identity, may_log_in, &settings)
     });
@@ -101,6 +102,7 @@ async fn try_one(
     let mut loses_large_packets = false;
     let outcome = match dial(&endpoint, &identity, settings).await {
         Ok(connection) => {
+            // Test the MTU: send the large message `PROBE`, and wait for its acknowledgement.
             let left = DIAL_TIMEOUT.saturating_sub(started.elapsed()).max(PROBE_TIMEOUT_MIN);
             match tokio::time::timeout(left, connection.receipt(&PROBE)).await {
                 Ok(true) => {

@@ -182,6 +182,7 @@ impl Bootstrap {
     ) -> Result<Bootstrap, LoginError> {
         let command = command_line(login.becomes_root, private, candidates);
         let (mut ssh, deadline) = RemoteProcess::over_ssh(login, &command, GREETING_TIMEOUT)?;
+        // The last line that the login shell printed, for use in an error message.
         let mut before = String::new();
         let mut greet = || -> io::Result<(Machine, String, String)> {
             let mut line = || ssh.output.read_line(deadline);
@@ -198,6 +199,8 @@ impl Bootstrap {
             Ok((machine, line()?, line()?))
         };
         let greeted = greet();
+        // `fault` is the error from `sudo`, and `found` is the first candidate that exists. Either
+        // may be empty.
         let (machine, fault, found) = greeted.map_err(|error| {
             let explained = ssh.explain(&error);
             match ssh.exit_reason() {
@@ -225,6 +228,8 @@ impl Bootstrap {
         Ok(Bootstrap { ssh, machine, found })
     }
 
+    /// Sends a command to the script, and returns its one-line response. A command has the form
+    /// `WORD SIZE CHECKSUM PATH`, with `-` for an unused field.
     fn request(&mut self, command: &str) -> Result<String, ConnectError> {
         let sent = self.ssh.send(format!("{command}\n").as_bytes());
         let response =
@@ -239,6 +244,7 @@ impl Bootstrap {
     pub fn look(&mut self, directory: &Path) -> Result<(bool, bool), ConnectError> {
         let response = self.request(&format!("look - - {}", directory.display()))?;
         let (directory, log) = response.split_once(' ').unwrap_or_default();
+        // In the response `closed PATH`, the second word is the directory that denies access.
         if directory == "closed" {
             let user = &self.machine.user;
             return Err(ConnectError::new(
@@ -351,6 +357,7 @@ impl Bootstrap {
         executable: &Path,
         subcommand: &str,
     ) -> Result<RemoteProcess, ConnectError> {
+        // The command `run` carries the subcommand in the field for the size.
         let command = format!("run {subcommand} - {}\n", executable.display());
         self.ssh.architecture = Some(self.machine.architecture);
         self.ssh.home = Some(self.machine.home).filter(|home| home.is_absolute());

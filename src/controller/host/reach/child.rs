@@ -78,6 +78,7 @@ pub(super) fn log_in_at_terminal(
         let Some((child, started)) = &mut running else { return io::Result::Ok(None) };
         match child.stdout.as_ref().map(|output| terminal.progress(output)) {
             Some(Progress::Running) if started.elapsed() < limit => Ok(None),
+            // The login has to prompt, so start it again when it may use the terminal.
             Some(Progress::NeedsTerminal) => {
                 child.wait()?;
                 running = None;

@@ -179,12 +179,15 @@ impl Login {
         std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
         let errors = errors.recv_timeout(FORWARDING_TEST_TIMEOUT);
         let (output, child) = (child.stdout.take(), ChildGuard::new(child));
+        // After a timeout, let `ssh` finish its login in the background, because sshd penalises a
+        // client that disconnects before logging in.
         if let (Err(_), Some(output)) = (&errors, output) {
             login.finish_unused(child.id(), output.into(), child);
         }
         errors.ok()??.ok()
     }
 
+    /// Builds an `ssh -W` command. `ours` holds additional arguments, as in `words_with`.
     fn forwarding(&self, ours: &[&str]) -> Vec<String> {
         let args = self.words_with(ours);
         let args = args.iter().map(|arg| escape_tokens(&arg.to_string_lossy()));

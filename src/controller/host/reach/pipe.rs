@@ -46,6 +46,7 @@ pub(super) fn each_chunk(
 /// A reader for a process's standard output that supports deadlines.
 pub(crate) struct TimedReader {
     chunks: Receiver<Vec<u8>>,
+    /// The current chunk, of which the first `at` bytes have been consumed.
     rest: Vec<u8>,
     at: usize,
 }

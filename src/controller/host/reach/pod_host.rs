@@ -119,6 +119,8 @@ impl PodHost {
             let hint = format!("see why: {}", self.pod.to_command("describe pod"));
             HostError::new(paths, what, reason, hint)
         };
+        // `last` describes the latest observation, for the error message. `unchanged_since` is the
+        // time since which the container has been reachable without a new node.
         let (mut last, mut unchanged_since) = (String::new(), None);
         let poll = || -> Result<Option<u32>, HostError> {
             check_stop_signal(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;

@@ -155,6 +155,8 @@ impl RemoteHost {
         connected
     }
 
+    /// Locks and returns the session, connecting first if necessary. `what` describes the operation
+    /// for an error message.
     fn connected(
         &self,
         paths: &NodePaths,
@@ -201,10 +203,12 @@ impl RemoteHost {
             let (paths, what) = call.subject();
             let found = match (Session::request(session, call)?, session.as_mut(), &about.action) {
                 (Some(Answer::Sidecar(found)), ..) => Ok(*found),
+                // The agent refused the call.
                 (Some(response), ..) => {
                     *session = None;
                     return Ok(response);
                 }
+                // There is no agent. If the sidecar's directory exists, its binary is missing.
                 (None, Some(Session::Shell(shell)), Task::Look(_) | Task::Remove) => {
                     let inspected = shell.look(&about.paths.settings_directory());
                     inspected.map(|it| SidecarState { lacks_program: it.0, ..Default::default() })
@@ -266,6 +270,8 @@ impl RemoteHost {
         let comes_again = before.is_some_and(|(_, own)| own.run == holder.run && own.comes_again);
         let requester = LockOwner { comes_again, ..holder.clone() };
         let response = self.request(&Call::Acquire(paths.clone(), requester.clone()))?;
+        // `Held(None)` means that the lock was acquired. `None` means that there is no agent yet,
+        // which also counts as success.
         if matches!(response, None | Some(Answer::Held(None))) {
             self.record_lock(paths, &requester, response.is_some());
         }
@@ -295,6 +301,8 @@ impl RemoteHost {
     /// Builds the response to a call for a host that has no `paxos` binary, and therefore no agent.
     fn respond_without_agent(&self, call: &Call) -> Result<Answer, HostError> {
         let (ref paths, what) = call.subject();
+        // The response for a host without a node. It is correct only if the data directory is
+        // missing too, which is checked below.
         let none = match call {
             Call::Find { files, .. } => {
                 let found =

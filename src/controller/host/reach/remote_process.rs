@@ -50,8 +50,9 @@ pub(crate) struct RemoteProcess {
 
 impl RemoteProcess {
     /// Runs a shell command on a host over SSH. The command must print something at once, which
-    /// shows that the login is over. Also returns the deadline for that output, which is `limit`
-    /// after the login's turn at the terminal has come.
+    /// shows that the login has completed. Also returns the deadline for that output, which is
+    /// `limit` after the login started. Logins that may prompt first wait for their turn at the
+    /// terminal.
     pub(super) fn over_ssh(
         login: &Login,
         command: &str,

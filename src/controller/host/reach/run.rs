@@ -110,6 +110,7 @@ fn capture(command: &mut Command) -> io::Result<CommandOutput> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
+    // This channel carries no messages. It disconnects when the thread below finishes.
     let (until_the_end, ended) = sync_channel::<()>(0);
     let kept_errors = Arc::new(Mutex::new(Vec::new()));
     let (into, from) = (Arc::clone(&kept_errors), errors);

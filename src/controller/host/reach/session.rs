@@ -80,7 +80,8 @@ impl Session {
     }
 
     /// Logs in to the host and starts the agent, using the first path in `agents` that exists
-    /// there. `subcommand` is the hidden subcommand that makes the executable run as an agent.
+    /// there. `subcommand` is the hidden subcommand that makes the executable run as an agent. If
+    /// `private` is true, files are created with umask 077.
     pub(crate) fn over_ssh(
         login: &Login,
         private: bool,

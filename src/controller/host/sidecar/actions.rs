@@ -80,6 +80,8 @@ fn failure(paths: &SidecarPaths, what: &str, error: &io::Error) -> Failure {
     Failure::new(Code::Internal, format!("sidecar {name}: cannot {what}: {error}"), hint)
 }
 
+/// Fails if the sidecar's `owner` file exists and matches none of `owners`, which means that the
+/// sidecar was installed for another cluster or host.
 fn must_be_ours(paths: &SidecarPaths, owners: &[String]) -> Result<(), Failure> {
     let (name, path) = (&paths.name, paths.file(OWNER));
     let owner = unless_missing(fs::read_to_string(&path));
@@ -108,6 +110,7 @@ fn public_key(paths: &SidecarPaths) -> io::Result<Option<String>> {
     Ok(Some(certify::public_line(key.public_key())))
 }
 
+/// Returns the sidecar's state. Given a `setup`, also checks whether the sidecar runs with it.
 fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState> {
     let pid = paths.identity().find();
     let report = pid.and_then(|_| Report::of(paths));
@@ -143,6 +146,7 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
     Ok(found)
 }
 
+/// Creates the sidecar's account, directories, `owner` file and key, and returns the public key.
 fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
     let mut account = None;
     if paths.is_system_wide() {
@@ -168,7 +172,8 @@ fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
 
 /// Writes the files that the controller sent. Returns whether any file in `SENT` changed.
 fn install(paths: &SidecarPaths, files: &Files) -> io::Result<bool> {
-    // A renewal sends no files when it only refreshes copies. The directory may have been deleted.
+    // A request that only refreshes the TLS and password files has no files. Do not open the
+    // directory then, because it may have been deleted.
     if files.is_empty() {
         return Ok(false);
     }

@@ -145,6 +145,7 @@ pub(crate) struct SidecarState {
 pub(crate) struct CopyState {
     pub name: String,
     pub source: PathBuf,
+    // Whether the source is usable and the copy is missing or different.
     pub differs: bool,
     /// When the copied certificate expires, in seconds since the Unix epoch.
     pub expires: Option<u64>,

@@ -42,6 +42,7 @@ pub(super) fn names() -> impl Iterator<Item = String> {
     fixed.into_iter().chain((0..USERS_MAX).map(password_file))
 }
 
+/// Returns the source paths that the last deployment recorded in `SOURCES`.
 pub(super) fn recorded(paths: &SidecarPaths) -> io::Result<Originals> {
     let bytes = unless_missing(fs::read(paths.file(SOURCES)))?;
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
@@ -64,6 +65,7 @@ fn check_replacement(paths: &SidecarPaths, name: &str, new: &Pem) -> Result<(), 
     Pem::read(&paths.file(name)).map_or(Ok(()), |old| kind.check_replacement(&old, new))
 }
 
+/// Reads and validates the source files.
 pub(super) fn read(paths: &SidecarPaths, originals: &Originals) -> Contents {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let checked = |name: &str, path: &PathBuf| {

@@ -73,6 +73,8 @@ impl SidecarPaths {
         self.directory.is_none()
     }
 
+    /// Returns `TOP/paxos-sidecar/CLUSTER` for a system-wide installation, and otherwise the
+    /// sidecar's single directory.
     fn below(&self, top: &str) -> PathBuf {
         self.directory.clone().unwrap_or_else(|| Path::new(top).join(ACCOUNT).join(&self.cluster))
     }

@@ -45,11 +45,13 @@ impl Report {
     pub(crate) fn of(paths: &SidecarPaths) -> Option<Report> {
         let metrics = page(paths, "/metrics").ok()?;
         let readiness = page(paths, "/readyz?verbose").ok()?;
+        // Returns the rest of a metric's line. A name that ends in a space matches exactly.
         let after = |name: &str| {
             let name = format!("paxos_sidecar_{name}");
             metrics.lines().find_map(|line| line.strip_prefix(&name))
         };
         let number = |name: &str| after(name)?.trim().parse::<f64>().ok().map(|n| n as u64);
+        // The readiness page lists a failed check as `[-]CHECK: REASON`.
         let failed = readiness.lines().find_map(|line| line.strip_prefix("[-]"));
         let why = |line: &str| line.split_once(": ").map_or(line, |(_, why)| why).to_owned();
         let version = after("build_info{version=\"").and_then(|rest| rest.split('"').next());

@@ -40,6 +40,7 @@ fn account(paths: &SidecarPaths, name: &str) -> io::Result<Option<Account>> {
     Ok(Some(Account { user, group: group.ok_or_else(|| io::Error::other(message))? }))
 }
 
+/// Returns whether the sidecar's systemd unit matches `setup`, or no unit is needed.
 pub(super) fn has_unit(paths: &SidecarPaths, setup: &Setup) -> io::Result<bool> {
     let Some(systemd) = systemd(paths) else { return Ok(true) };
     Ok(systemd.unit_text(&paths.unit_name())? == Some(paths.unit(group_name(setup))))
@@ -110,6 +111,7 @@ pub(super) fn restart_as_installed(paths: &SidecarPaths, group: Option<&str>) ->
     service::start(&sidecar).map(drop)
 }
 
+/// Stops the sidecar. The group and the account matter only for starting it.
 pub(super) fn stop(paths: &SidecarPaths) -> io::Result<()> {
     service::stop(&Sidecar { paths, group: ACCOUNT, account: None })
 }

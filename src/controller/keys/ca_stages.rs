@@ -61,6 +61,8 @@ impl ClusterKeys {
         let at = |stage| self.at(role, stage).is_some();
         let new = read_public(&self.directory, &new_ca_file(role))?;
         let is_signing = |new: &PublicKey| Ok(new.key_data() == self.signing_key(role)?.key_data());
+        // `new` is the new CA's key while a rotation is unfinished, and `signs` is true if that key
+        // is the current signer.
         let signs = new.as_ref().map_or(Ok::<_, KeysError>(false), is_signing)?;
         Ok(match (at(CaStage::Next), at(CaStage::Retiring), new) {
             (true, _, _) => Phase::Learning,
@@ -83,10 +85,11 @@ impl ClusterKeys {
         Ok(None)
     }
 
-    /// Returns a role whose CA is being replaced according to `bundle`, by another copy of the keys
-    /// directory. This copy lacks the new key, so it must not advance that rotation.
+    /// Returns a role whose CA, according to `bundle`, another copy of the keys directory is
+    /// rotating. This copy lacks the new key, so it must not advance that rotation.
     pub(crate) fn foreign_rotation(&self, bundle: &Bundle) -> Option<CaRole> {
         CaRole::ALL.into_iter().find(|role| {
+            // Whether the bundle lists the CA that this directory has in the key file `name`.
             let lists = |bundle: &Bundle, name: String| {
                 let own = read_public(&self.directory, &name).ok().flatten();
                 own.is_some_and(|own| {
@@ -94,6 +97,7 @@ impl ClusterKeys {
                 })
             };
             let is_rotating = |bundle: &Bundle| bundle.ca_keys(*role).count() > 1;
+            // `bundle` might be a leftover from a rotation that this copy has already completed.
             let has_finished = || !is_rotating(&self.bundle) && lists(&self.bundle, ca_file(*role));
             is_rotating(bundle)
                 && ![bundle, &self.bundle].into_iter().any(|it| lists(it, new_ca_file(*role)))
@@ -101,13 +105,15 @@ impl ClusterKeys {
         })
     }
 
-    /// Returns whether the bundle must not be delivered to a host whose own bundle is `installed`.
-    ///
-    /// The nodes drop a CA one at a time, which is left to the copy that runs the rotation. Only a
-    /// further revocation is more urgent than that.
+    /// Returns whether the local bundle must not be delivered to a host whose bundle is
+    /// `installed`. That is the case for an unsigned merge. It is also the case if delivery would
+    /// make the node drop a CA that another copy of the keys directory is rotating, because that
+    /// copy makes the nodes drop the CA one at a time. A bundle with further revocations is urgent,
+    /// and is delivered anyway.
     pub(super) fn withholds_from(&self, installed: Option<&Bundle>) -> bool {
         self.needs_merge
             || installed.is_some_and(|installed| {
+                // Dropping a CA revokes its key, which must not count as a further revocation.
                 let mut dropping = installed.clone();
                 let cas = installed.ca_keys.iter();
                 dropping
@@ -185,7 +191,8 @@ impl Issuer {
         Ok(roles)
     }
 
-    /// Signs `merged` with a new CA for each of `roles`, which have none left. It signs at once.
+    /// Creates a new CA for each of `roles`, whose CAs are all revoked in the bundle `merged`, and
+    /// signs that bundle. Unlike in a rotation, each new CA becomes the signer immediately.
     pub(crate) fn replace_revoked_cas(
         &mut self,
         roles: &[CaRole],

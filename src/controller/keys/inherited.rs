@@ -1,7 +1,8 @@
 //! Carries revoked keys over to a cluster that is restored from a backup.
 //!
-//! The new cluster has new CAs, so the old certificates are worthless in it. But plain keys and
-//! company CAs come back from the inventory, and would let a revoked key in again.
+//! The new cluster has new CAs, so it rejects the old cluster's certificates. But the inventory
+//! still lists the same plain public keys and external user CAs, which would let a revoked key log
+//! in again. Revocations are recorded in *bundles*, the signed lists of CAs and revocations.
 
 use super::{ClusterKeys, Issuer, KeysError, read_keys};
 use crate::paxos::ballot::ClusterId;
@@ -26,17 +27,20 @@ fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the fingerprints that a backup's bundles revoke, and the number of signed chains that the
-/// bundles form. A chain begins with a bundle that is signed by its own root key.
+/// Returns the fingerprints that a backup's bundles revoke, and the number of signed chains that
+/// the bundles form. A chain begins with a bundle that is signed by its own root key.
 ///
-/// A second chain comes from a compromised node. The backup cannot show which chain is the forged
-/// one, so all of them count: a forgery can then revoke keys, but cannot hide a revocation.
+/// Each later bundle is signed by a root key that its predecessor lists. A second chain can only
+/// come from a compromised node. The backup cannot show which chain is the forged one, so all of
+/// them count: a forgery can then revoke keys, but cannot hide a revocation.
 pub(crate) fn revoked_in_backup(
     cluster: ClusterId,
     published: &[(u64, Bytes)],
 ) -> (BTreeSet<String>, usize) {
     let (mut revoked, mut chains) = (BTreeSet::new(), Vec::<Bundle>::new());
     for text in published.iter().filter_map(|(_, signed)| std::str::from_utf8(signed).ok()) {
+        // `chains` holds the newest bundle of each chain. Find the chain that this bundle
+        // continues, or else accept it as the start of a new chain (`last` is then `None`).
         let continued = chains.iter_mut().find_map(|last| {
             let roots = Vec::from_iter(last.ca_keys(CaRole::Root));
             Some((Bundle::verify_by_any(text, &roots).ok()?, Some(last)))
@@ -55,7 +59,8 @@ pub(crate) fn revoked_in_backup(
     (revoked, chains.len())
 }
 
-/// Returns the fingerprints that the keys directory of `cluster` revokes, if that is in `folder`.
+/// Searches the subdirectories of `folder` for the keys directory of `cluster`, and returns the
+/// fingerprints that its bundle revokes.
 pub(crate) fn revoked_in_folder(cluster: ClusterId, folder: &Path) -> BTreeSet<String> {
     let directories = super::files::list(folder).unwrap_or_default();
     let all = directories.iter().filter_map(|directory| read_keys(directory).ok().flatten());
@@ -74,8 +79,8 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Signs a bundle that revokes those of `prints` that are neither revoked nor a CA of this
-    /// cluster.
+    /// Signs a bundle that revokes the fingerprints in `prints`. Skips those that are already
+    /// revoked or belong to a CA of this cluster.
     pub(crate) fn inherit(&mut self, prints: &BTreeSet<String>) -> Result<(), KeysError> {
         let known: BTreeSet<String> = revoked_keys(&self.keys.bundle).collect();
         let new = prints.difference(&known).filter(|print| self.keys.role_of(print).is_none());

@@ -36,6 +36,7 @@ pub(crate) const REVOKED: &str = "revoked";
 /// nodes whose clocks are behind.
 const EXPIRY_MARGIN: Duration = DAY;
 
+/// A certificate from the file `issued`, with its status according to the trust bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Issued {
     pub(crate) serial: u64,
@@ -175,6 +176,8 @@ impl ClusterKeys {
         let revoking: BTreeSet<u64> = records.iter().map(|record| record.epoch).collect();
         let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
+            // Find the bundle entry that revokes the certificate. If the certificate itself was not
+            // archived, only the summary from the file `issued` is available.
             let line = if let Some(certificate) = certificates.get(&issued.key_id) {
                 let (mut trusted, ca) =
                     (self.bundle.ca_keys(issued.role), certificate.signature_key());
@@ -239,7 +242,8 @@ impl ClusterKeys {
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
     }
 
-    /// Returns one added line for each epoch in which this copy has signed a revocation.
+    /// Maps each epoch in which this copy of the keys directory has signed a revocation to one of
+    /// the bundle entries that it added.
     pub(super) fn own_revocations(&self) -> Result<BTreeMap<u64, String>, KeysError> {
         Ok(self.records::<RevocationRecord>()?.into_iter().map(|it| (it.epoch, it.what)).collect())
     }
@@ -270,6 +274,7 @@ impl ClusterKeys {
         let (serial, before): (u64, u64) = (serial.parse().ok()?, before.parse().ok()?);
         let cluster = &self.bundle.cluster;
         let person = key_id.strip_suffix(&format!("@{cluster}/{serial}"));
+        // Infer the CA from the form of the key ID.
         let role = match (person, key_id.starts_with(&format!("node:{cluster}:"))) {
             (Some(_), _) => CaRole::Operator,
             (None, true) => CaRole::Peer,
@@ -473,8 +478,9 @@ impl Issuer {
             }
         }
         let mut wanted = self.keys.revocations(target, coverage, now)?;
-        // Otherwise the next certificate for the name would be for the same key, which may have
-        // leaked.
+        // Also revoke the key that this directory has generated for the person. Otherwise the next
+        // certificate would be for the same key, which may have leaked. A key that the inventory
+        // lists as a plain key is exempt.
         let generated = self.keys.person_in(target)?.and_then(|name| self.keys.generated_key(name));
         let is_plain =
             |key: &PublicKey| self.plain_keys.iter().any(|it| it.key_data() == key.key_data());

@@ -135,8 +135,9 @@ impl Issuer {
         self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
     }
 
-    /// Saves the public root key that has signed a bundle, if no file has it yet, and returns
-    /// whether it did. This happens when another copy has finished a rotation of the root key.
+    /// Handles a bundle that is signed by a root key for which this directory has no `.pub` file,
+    /// because another copy of the directory has rotated the root key. Saves that key as
+    /// `root.new.pub`, and returns whether it did.
     fn pin_new_root(&self, signed: &str) -> Result<bool, KeysError> {
         let (directory, new) = (&self.keys.directory, new_ca_file(CaRole::Root));
         let pinned = [read_public(directory, ROOT)?, read_public(directory, &new)?];
@@ -264,11 +265,13 @@ fn init(directory: &Path, cluster: &str, signers: &Signers) -> Result<(), KeysEr
     write_text(&path, &signed)
 }
 
+/// Returns the CA's public key. Generates the key unless its private or public file exists.
 fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey, KeysError> {
     let name = ca_file(role);
     let (path, public) = (directory.join(&name), directory.join(format!("{name}.pub")));
     let refused = |reason: String| Err(KeysError::malformed(&public, reason));
     let key = match (is_vacant(&path)?, read_public(directory, &name)?) {
+        // The private key file exists.
         (false, stored) => {
             let key = certify::load_key_file(&path)?.public_key().clone();
             if stored.is_some_and(|stored| stored.key_data() != key.key_data()) {
@@ -276,6 +279,7 @@ fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey,
             }
             key
         }
+        // Only the `.pub` file exists, for example because the key is in an ssh-agent.
         (true, Some(key)) => key,
         (true, None) => {
             let comment = certify::ca_comment(role, cluster);

@@ -1,9 +1,12 @@
-//! Decides which trust bundle a copy of the keys directory continues with, given the bundles of the
-//! hosts. This module does no I/O, and expects bundles whose signatures have been verified.
+//! Merges the local trust bundle (the signed list of CAs and revocations) with the bundles on the
+//! hosts. They can diverge, because each operator may have a separate copy of the keys directory.
+//! "This copy" is the local one, and a bundle's *epoch* is its version number. This module does no
+//! I/O, and expects bundles whose signatures have been verified.
 //!
-//! Revocations are merged by union. The CAs of a role cannot be merged, so one bundle's list wins:
-//! that of the hosts' highest bundle without a withdrawn CA, unless this copy has changed its own
-//! list later. A union would not do, because release 0.5.0 dropped CAs without revoking them.
+//! Revocations are merged by union. A union of the CAs could bring back a removed CA, because
+//! release 0.5.0 removed CAs without revoking them. So for each role, one bundle's list of CAs
+//! wins. This is the hosts' highest-epoch bundle that lists no revoked or removed CA, unless this
+//! copy has changed its own list at a later epoch.
 
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
 use crate::transport::pki::revocations::merged_revocations;
@@ -41,6 +44,8 @@ fn prints(cas: &[&Ca]) -> BTreeSet<String> {
     cas.iter().map(|ca| fingerprint(&ca.key)).collect()
 }
 
+/// The inputs for choosing the CAs. `hosts` has the bundles of each host, and `revoked` has the
+/// revocations of all bundles.
 struct Merge<'a> {
     local: &'a Bundle,
     history: &'a OwnHistory,
@@ -56,12 +61,14 @@ impl<'a> Merge<'a> {
         self.revoked.contains(&Revocation::Fingerprint(print.to_owned()))
     }
 
-    /// Returns whether a host's bundle has a list of CAs for the role that could be the right one.
+    /// Returns whether a host's bundle may supply the CAs for `role`.
     fn is_candidate(&self, bundle: &Bundle, role: CaRole) -> bool {
         let (theirs, ours) = (cas_of(bundle, role), cas_of(self.local, role));
         let listed_here = prints(&ours);
+        // A CA that has signed here, but is missing from the local bundle, has been removed.
         let was_dropped =
             |print| self.history.signers.contains(print) && !listed_here.contains(print);
+        // A bundle that this copy signed for a revocation only repeats the local list of CAs.
         let own_line = self.history.revocations.get(&bundle.epoch).filter(|_| theirs == ours);
         let is_own =
             own_line.is_some_and(|own| bundle.revocations.iter().any(|it| it.to_string() == *own));
@@ -80,17 +87,20 @@ impl<'a> Merge<'a> {
             return Ok(theirs.unwrap_or_default());
         }
         let is_later = highest.is_some_and(|it| it.epoch >= self.cas_since);
+        // Unless the hosts have a different list that is at least as new, keep the local list. But
+        // first check that neither side has a CA that cannot be accounted for.
         let Some(theirs) = theirs.filter(|theirs| is_later && *theirs != ours) else {
             let conflict = self.unknown_signer(role).or(highest.and(self.local_ca(role)));
             return conflict.map_or(Ok(ours), Err);
         };
-        // Keep a rotation of this copy that the hosts' bundle has not seen yet.
+        // Keep the local list if it only adds the new CA of a rotation that this copy has begun.
         let inherited = &prints(&ours) - &self.history.created;
         Ok(if ours.len() > theirs.len() && inherited == prints(&theirs) { ours } else { theirs })
     }
 
-    /// Finds a CA that nothing but the local bundle vouches for. This copy may have adopted it from
-    /// the thief of a root key, before it learned that the key was retired.
+    /// Finds a CA that only the local bundle lists, and that this copy did not create. This copy
+    /// may have adopted it from a bundle that was signed with a stolen root key, before it learned
+    /// that the key was retired.
     fn local_ca(&self, role: CaRole) -> Option<Conflict> {
         let on_hosts = Vec::from_iter(self.hosts.iter().flatten().flat_map(|it| cas_of(it, role)));
         let only_here = &prints(&cas_of(self.local, role)) - &prints(&on_hosts);
@@ -119,8 +129,9 @@ impl<'a> Merge<'a> {
 
 /// Returns the bundle to continue with. `hosts` has the bundles of each host that was reached.
 ///
-/// The result is `local` or a host's bundle if that one has everything. Otherwise it is a new
-/// bundle above all epochs, which must be signed.
+/// The result is `local` or a host's bundle, if that bundle already has all the revocations and the
+/// chosen CAs. Otherwise it is a new bundle with a higher epoch than any of them, which the caller
+/// must sign.
 pub(crate) fn merge(
     local: &Bundle,
     history: &OwnHistory,
@@ -131,6 +142,7 @@ pub(crate) fn merge(
     let mut epochs = (1..=local.epoch).rev();
     let cas_since = epochs.find(|epoch| !history.revocations.contains_key(epoch)).unwrap_or(1);
     let merge = Merge { local, history, hosts, revoked: revocations.iter().collect(), cas_since };
+    // `lost` is the first role that is left without a CA.
     let (mut ca_keys, mut lost) = (Vec::new(), None);
     for role in CaRole::ALL {
         let chosen = merge.choose(role)?;
@@ -139,6 +151,7 @@ pub(crate) fn merge(
         }
         ca_keys.extend(chosen.into_iter().cloned());
     }
+    // A new bundle revokes the CAs that were not chosen, so that they cannot come back.
     let listed: Vec<&Ca> = all.iter().flat_map(|it| &it.ca_keys).collect();
     let dropped = &prints(&listed) - &prints(&Vec::from_iter(&ca_keys));
     let dropped: Vec<String> = dropped.into_iter().filter(|it| !merge.is_revoked(it)).collect();
@@ -146,6 +159,7 @@ pub(crate) fn merge(
     let highest = all.iter().copied().max_by_key(|it| it.epoch).unwrap_or(local);
     let epoch = highest.epoch.saturating_add(1);
     let mut merged = Bundle { epoch, ca_keys, revocations, ..local.clone() };
+    // Reuse the highest bundle if no different bundle has its epoch, and it lacks nothing.
     if all.iter().all(|it| it.epoch < highest.epoch || *it == highest)
         && CaRole::ALL.into_iter().all(|role| cas_of(highest, role) == cas_of(&merged, role))
         && highest.lacks_revocation_of(&merged).is_none()

@@ -130,7 +130,9 @@ pub struct KeyFile {
 pub struct ClusterKeys {
     pub(super) directory: PathBuf,
     pub(super) bundle: Bundle,
+    /// A cache of `bundle` in the form that the backward-compatible API in `released` returns.
     pub(crate) released_bundle: ReleasedCopy,
+    /// The text of the bundle file, including its signatures.
     signed_bundle: String,
     /// The public half of the root key that currently signs trust bundles.
     root: PublicKey,
@@ -271,6 +273,7 @@ fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
     let roots: Vec<_> = [&pinned].into_iter().chain(&new).collect();
     let bundle = Bundle::verify_by_any(&signed_bundle, &roots)
         .map_err(|source| KeysError::Bundle { path, source })?;
+    // Bundles from older releases list no root key. The key in `root.pub` then applies.
     let root = bundle.roots(&pinned).first().map_or(pinned.clone(), |root| PublicKey::clone(root));
     let (released_bundle, needs_merge) = (ReleasedCopy::new(), false);
     Ok(Some(ClusterKeys { directory, bundle, released_bundle, signed_bundle, root, needs_merge }))

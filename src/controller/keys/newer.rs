@@ -1,8 +1,9 @@
 //! Brings a copy of the keys directory up to date with the trust bundles on the hosts.
 //!
-//! A copy that is only behind adopts the newer bundle, which needs no private key. If the bundles
-//! have diverged, the copy continues with their [merge](super::merge). That bundle exists only in
-//! memory, and is not delivered, until the root key has signed it.
+//! Each operator may have a separate copy of that directory. A copy that is only behind adopts the
+//! newer bundle, which needs no private key. If the bundles have diverged, the copy continues with
+//! their [merge](super::merge). That bundle exists only in memory, and is not delivered, until the
+//! root key has signed it.
 
 use super::archive::ARCHIVE;
 use super::ca_stages::new_ca_file;
@@ -65,6 +66,7 @@ pub(crate) fn bundles_in(found: &HostState) -> BTreeSet<&str> {
 impl super::KeyFile {
     /// Returns whether the host has this file with identical content.
     pub(crate) fn is_in(&self, found: &HostState) -> bool {
+        // For these optional files, a missing file is equivalent to an empty one.
         let empty = names::LOGIN_FILES.contains(&self.name).then_some(&[][..]);
         file_in(found, self.name).or(empty) == Some(self.text.as_bytes())
     }
@@ -82,11 +84,12 @@ impl ClusterKeys {
         self.verify_by(signed, &self.bundle.roots(&self.root))
     }
 
-    /// Parses the bundles that are signed by a root key which the local bundle lists, and which
-    /// none of these bundles revokes. `hosts` has the bundles of each host.
+    /// Parses the hosts' bundles, and keeps those that a trusted root key has signed. A root key is
+    /// trusted if the local bundle lists it, and no bundle signed by a listed key revokes it.
+    /// `hosts` has the signed bundles of each host.
     ///
-    /// If two root keys revoke each other, one of them is stolen. The one whose bundles are on most
-    /// hosts then counts. Returns `None` if there is no such key.
+    /// If two root keys revoke each other, one of them is stolen. The key whose bundles are on most
+    /// hosts is then trusted. Returns `None` unless exactly one key qualifies.
     pub(crate) fn verify_all<'a>(
         &self,
         hosts: &[BTreeSet<&'a str>],
@@ -131,7 +134,7 @@ impl ClusterKeys {
     }
 
     /// Returns these keys as they are after catching up, and writes nothing. `hosts` has the signed
-    /// bundles of each host, and `verified` those of them that count.
+    /// bundles of each host, and `verified` is the result of `verify_all`.
     pub(crate) fn caught_up(
         &self,
         hosts: &[BTreeSet<&str>],

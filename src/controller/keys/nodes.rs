@@ -197,8 +197,9 @@ impl ClusterKeys {
         vec![self.bundle_file(), self.root_file()]
     }
 
-    /// Returns the certificates in `local`, each replaced by that of the same node in `installed`
-    /// if that is better. With `keeps_others`, the trusted certificates of further nodes are added.
+    /// Merges two files of certificates: `local` from this directory, and `installed` from a host.
+    /// For each node in `local`, keeps the better certificate. With `keeps_others`, also keeps the
+    /// trusted certificates of nodes that occur only in `installed`.
     fn best_certificates(
         &self,
         role: CaRole,
@@ -212,6 +213,8 @@ impl ClusterKeys {
         let mut others: BTreeMap<_, _> = (others.filter(|it| self.is_trusted(role, it)))
             .map(|it| (it.valid_principals().to_vec(), it))
             .collect();
+        // A certificate is better if it is trusted, valid, from the current CA, and not due for
+        // renewal, in that order of importance.
         let rank = |it: &Certificate| {
             let [is_valid, is_fresh] =
                 [Duration::ZERO, RENEW_LEFT].map(|left| is_valid_for(it, now, left));

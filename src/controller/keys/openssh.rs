@@ -245,6 +245,7 @@ impl SshTarget {
     }
 }
 
+/// Returns whether `text` can appear in a shell command without quoting.
 fn is_plain(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || "-._:/%~".contains(c))
 }
@@ -268,6 +269,7 @@ fn any_node(targets: &[SshTarget], all_options: &[String], common: &str, config:
     for (target, options) in targets.iter().zip(all_options) {
         let direct = if target.proxy_command.is_none() { "  ProxyCommand none\n" } else { "" };
         let probes = target.quick_probe().into_iter().chain(target.probe(config));
+        // A node's first probe goes into the first round, and any other into the second.
         for (probe, round) in probes.zip([&mut text, &mut second_round]) {
             round.push_str(&format!(
                 "\"Match\" host {ANY_NODE} exec \"{probe}\"\n{options}{direct}"

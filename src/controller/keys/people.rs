@@ -108,9 +108,10 @@ impl ClusterKeys {
         Some(key.public_key().clone())
     }
 
-    /// Returns whether a person's next certificate needs a new key pair, because the generated key
-    /// is revoked. A revocation of the name is enough, unless the key is among `plain_keys`: the
-    /// copy that signed it may not have known this key.
+    /// Returns whether a person's next certificate needs a new key pair, because the key that this
+    /// directory generated is revoked. A revocation of the person's name counts too, because it may
+    /// come from another copy of the keys directory, which did not know this key. That rule does
+    /// not apply to a key in `plain_keys`, which logs in without a certificate.
     pub(crate) fn must_replace_key(&self, name: &str, plain_keys: &[PublicKey]) -> bool {
         let Some(key) = self.generated_key(name) else { return false };
         let certificate = read_certificate(&self.person_path(name, CERTIFICATE)).ok().flatten();
@@ -278,6 +279,8 @@ impl Issuer {
         self.sign_again(&people, |old| renewed(old, now))
     }
 
+    /// Reissues each certificate with the same key and permissions, and the dates that `validity`
+    /// returns. Returns the names of the people whose certificates were reissued.
     fn sign_again(
         &self,
         people: &[(String, Certificate)],

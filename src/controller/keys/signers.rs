@@ -106,6 +106,8 @@ impl Signers {
     /// Returns the private key for `wanted`. Fails if the key is neither in a file nor in the
     /// agent, is readable by other users, or cannot be decrypted.
     pub(crate) fn find(&self, role: CaRole, wanted: &PublicKey) -> Result<CaKey, KeysError> {
+        // `locked` is the encrypted key file, if there is one. An error from reading it matters
+        // only if the ssh-agent lacks the key too.
         let locked = match self.file_of(role, wanted) {
             Ok(Some(file)) if !file.key.is_encrypted() => {
                 return Ok(CaKey::Here(Box::new(file.key)));
@@ -118,6 +120,7 @@ impl Signers {
         {
             return Ok(CaKey::Here(Box::new(key)));
         }
+        // If the ssh-agent cannot provide the key, `agent` holds the reason.
         let agent = match self.agent.get_or_init(query_agent) {
             Ok(agent) => match agent.key(wanted) {
                 Some(key) => return Ok(CaKey::InAgent(key)),

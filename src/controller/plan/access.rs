@@ -77,7 +77,7 @@ fn grants(lists: &AccessLists, numbers: Option<&AccountIds>) -> Grants {
     grants
 }
 
-/// Returns the lists that all nodes share.
+/// Returns the lists that all nodes share. Adds an error to `faults` for each skipped entry.
 pub(super) fn of_cluster(
     desired: &Desired,
     facts: &Facts,
@@ -111,6 +111,9 @@ pub(super) fn of_node(
         let permissions = permissions.as_ref().map_or(NONE.to_owned(), ToString::to_string);
         lists.accounts += &format!("{} {permissions}\n", who.to_text());
     }
+    // `found.accounts` is `None` if the host's binary cannot look up accounts. If this deployment
+    // replaces that binary, the names are resolved afterwards. Otherwise, if there is no successful
+    // lookup, the installed list of accounts is kept.
     let numbers = found.accounts.iter().flatten().next();
     faults.extend(found.accounts.clone().and_then(Result::err));
     let has_names = found.accounts.is_none() && found.executable != FileState::Same;

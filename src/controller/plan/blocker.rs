@@ -470,6 +470,7 @@ pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
     if let Some(failure) = facts.catch_up.as_ref().and_then(|it| it.strangers.get(&node.name)) {
         return Some(Blocker::Skipped(Some(name), failure.clone()));
     }
+    // The remaining problems can occur only in a cluster that is already formed.
     let members = facts.members()?;
     if let Some(other) = &found.occupant {
         return Some(Blocker::Occupied(name, other.clone()));

@@ -26,6 +26,7 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     let known = state.known().members;
     let known = known.iter().find(|member| member.name == node.name)?;
     let founder = state.node(&node.name);
+    // The node's proposer ID when the cluster was created (`formed`), and in the inventory.
     let formed = founder.and_then(|founder| founder.proposer);
     let proposes = node.proposer.map(|id| u64::from(id.value()));
 

@@ -63,6 +63,7 @@ impl<'a> KnownTenants<'a> {
     fn warning(&self, name: &str) -> Option<String> {
         let mut reason = "the user's name is too long";
         for tenant in resolve_escaped(name).into_iter().chain(resolve_literal(name)) {
+            // Return without a warning as soon as one interpretation has no problem.
             reason = self.problem(&tenant)?;
         }
         let advice = match self.suggestion(name) {

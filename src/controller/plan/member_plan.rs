@@ -92,7 +92,9 @@ fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Opt
 }
 
 /// Returns the membership steps in execution order. `usable` lists the nodes that can be deployed
-/// to.
+/// to. Steps that add nodes or roles (`more`) come first, then those that only remove roles
+/// (`fewer`), then removals. Faulty nodes are demoted and removed before healthy ones. While a
+/// voter is missing (`is_short`), demotions of acceptors are postponed.
 pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<Step> {
     let Some(now) = facts.members().filter(|_| facts.can_change_members()) else {
         return Vec::new();
@@ -201,6 +203,7 @@ pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker
         let names = members.into_iter().map(|member| member.name);
         return vec![Blocker::OnlyNewNodes(names.collect())];
     }
+    // Whether an acceptor without a vote has a log, and is not being replaced.
     let is_left = |name: &&String| {
         let founds = facts.nodes.get(*name);
         topology.node(name).is_some_and(|node| node.acceptor)

@@ -18,6 +18,7 @@ use crate::facts::state::GenesisDelivery;
 use crate::host::found::FileState;
 use std::collections::BTreeMap;
 
+/// Plans a whole deployment, including permissions and sidecars.
 pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     let (mut faults, mut access) = (Vec::new(), BTreeMap::new());
     let lists = access::of_cluster(desired, facts, &mut faults);
@@ -38,7 +39,8 @@ pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     plan
 }
 
-/// Adds what the keys directory must do to catch up with the hosts.
+/// Adds the notes, and any step or blocker, that result from updating the controller's trust bundle
+/// with the bundles on the hosts. Another operator may have changed those bundles.
 fn add_catch_up(facts: &Facts, plan: &mut Plan) {
     let Some(catch_up) = &facts.catch_up else { return };
     plan.notes.extend_from_slice(&catch_up.notes);
@@ -68,11 +70,14 @@ pub(crate) fn with_new_certificates(topology: &Topology, mut facts: Facts) -> Fa
     facts
 }
 
+/// Plans the steps for the nodes. `access` has the new access lists, for each node whose lists
+/// change.
 fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Access>) -> Plan {
     let facts = &with_new_certificates(topology, facts.clone());
     let topology = &*scaled(topology, facts);
     let mut plan = Plan { notes: topology.warnings.clone(), ..Plan::default() };
     let nothing = NodeFacts::default();
+    // `logs` lists the nodes that have a write-ahead log or are running.
     let (mut usable, mut logs) = (Vec::new(), Vec::new());
     let members = facts.members();
     plan.blockers.extend(facts.elsewhere.iter().cloned().map(Blocker::Elsewhere));
@@ -139,6 +144,8 @@ struct Usable<'a> {
 
 /// Returns the steps for the cluster and these nodes, in order.
 fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) -> Vec<Step> {
+    // `those` selects among all usable nodes. `established` leaves out the nodes that start empty
+    // or restart at a new address, because the membership steps start them.
     let names = |is_wanted: &dyn Fn(&Usable<'_>) -> bool| -> Vec<String> {
         usable.iter().filter(|node| is_wanted(node)).map(|node| node.name.to_owned()).collect()
     };
@@ -146,6 +153,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     let established = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| {
         names(&|node| !node.starts_empty && !node.moves && wanted(node.name, node.found))
     };
+    // These build one step for the cluster, one step for several nodes, and one step per node.
     let once = |action: Action, is_due: bool| is_due.then(|| Step::from(action));
     let together =
         |action: Action, nodes: Vec<String>| (!nodes.is_empty()).then_some(Step { action, nodes });

@@ -22,6 +22,7 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     let Some(members) = facts.members().filter(|_| plan.steps.iter().any(may_be_refused)) else {
         return;
     };
+    // The saved names apply only if the membership has not changed since they were saved.
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
     let (leader, voteless) = (facts.leader.clone(), facts.voteless.iter().cloned().collect());
@@ -83,10 +84,13 @@ struct SimulatedCluster {
     down: BTreeSet<String>,
     /// The acceptors that are running, but cannot vote because their logs are lost or outdated.
     voteless: BTreeSet<String>,
+    /// The members that the latest membership change removed. The cluster allows their names to be
+    /// reused only after one more change.
     last_removed: Vec<String>,
 }
 
 impl SimulatedCluster {
+    /// Simulates one step, and fails if the cluster would refuse it.
     fn apply(&mut self, topology: &Topology, step: &Step) -> Result<(), Failure> {
         let name = step.nodes.first().cloned().unwrap_or_default();
         match &step.action {

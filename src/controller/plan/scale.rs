@@ -102,6 +102,7 @@ fn choose(topology: &Topology, facts: &Facts, now: &Membership, voters: usize) -
     let wanted = voters.saturating_sub(elsewhere).max(1);
     let (mut chosen, mut left): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
         topology.nodes.iter().partition(votes);
+    // When scaling down, choose again from among the current voters.
     if chosen.len() > wanted {
         left = std::mem::take(&mut chosen);
     }

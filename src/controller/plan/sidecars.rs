@@ -66,6 +66,7 @@ fn permission_changes(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change
     Vec::from_iter((before != after).then_some(Change { who, before, after }))
 }
 
+/// Returns the error for a problem that only removing and reinstalling the sidecar can fix.
 fn must_be_reinstalled(one: &SidecarFacts, why: &str) -> Failure {
     let name = one.sidecar.name();
     let copy = match one.sidecar.record {
@@ -79,6 +80,7 @@ fn must_be_reinstalled(one: &SidecarFacts, why: &str) -> Failure {
     Failure::new(Code::BadSettings, format!("sidecar {name}: {why}"), hint)
 }
 
+/// Adds the steps that bring one sidecar up to date. Some steps may be added despite an error.
 fn deploy(
     one: &SidecarFacts,
     spec: &SidecarSpec,
@@ -109,6 +111,9 @@ fn deploy(
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
     let installs = certifies || !one.has_files || refuses_keys;
+    // The plan shows each change of access at the step that makes it: `at_install` when the
+    // certificate is installed, `at_once` when the existing etcd users are updated without a
+    // restart, and `at_start` when the sidecar starts with its new settings.
     let at_install = if certifies { vec![] } else { permission_changes(one, one.rights.as_ref()) };
     let settings = found.settings.as_deref().unwrap_or_default();
     let installed = |users| grants(settings, found.group(), users);
@@ -239,6 +244,7 @@ fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants
 
 const NEWER: &str = "upgrade the cluster first, or give the host a newer binary with paxos_binary";
 
+/// Returns an error if the sidecar's desired binary does not support these settings.
 fn too_old(one: &SidecarFacts, settings: &str) -> Option<Failure> {
     let settings = PortSettings::parse(settings);
     let program = one.program.1.as_ref().ok().filter(|it| !settings.are_supported_by(it))?;
@@ -251,6 +257,8 @@ fn too_old(one: &SidecarFacts, settings: &str) -> Option<Failure> {
     Some(Failure::new(Code::BadSettings, why, NEWER))
 }
 
+/// Returns whether the binary must be uploaded. `sum` is the checksum of the installed binary, if
+/// there is one.
 fn needs_program(
     one: &SidecarFacts,
     sum: Option<&String>,

@@ -102,7 +102,8 @@ pub(crate) enum Action {
     SendProgram,
     /// Signs the trust bundle of this epoch, which merges the local bundle with those of the hosts.
     Merge(u64),
-    /// Revokes the keys with these fingerprints, which the cluster of a backup had revoked.
+    /// When a backup is restored, revokes the keys that the original cluster had revoked. Holds
+    /// their fingerprints.
     InheritRevocations(BTreeSet<String>),
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
@@ -154,15 +155,21 @@ pub(crate) enum Action {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SidecarAction {
+    /// Uploads this binary.
     SendProgram(PathBuf),
+    /// Issues a certificate with these permissions for the sidecar's key.
     Certify(Rights),
+    /// Writes the certificate, `known_hosts` and `ssh_config`. With `reload`, waits until a running
+    /// sidecar has loaded them.
     Install {
         reload: bool,
     },
+    /// Starts the sidecar, or restarts it if it already `runs`.
     Start {
         setup: Setup,
         runs: bool,
     },
+    /// Replaces the file of etcd users with this text, without a restart.
     SetUsers(String),
     Remove,
     Revoke,

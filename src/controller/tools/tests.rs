@@ -147,6 +147,7 @@ fn destroy_refuses_the_keys_of_another_cluster() {
 
 #[test]
 fn destroy_removes_what_was_made_and_tells_what_it_left() {
+    // If `forged` is true, the trust bundle is replaced with an invalid file.
     for forged in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let cluster = cluster(folder.path(), "c");
@@ -298,8 +299,10 @@ fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
     assert_eq!(keys(), [FileState::Same, FileState::Same]);
     let second = NodePaths::of(&cluster.topology.nodes[1]).directory;
     fs::remove_file(second.join("keys/node_key")).unwrap();
+    // n2 needs a new certificate, of which n1 must get a copy.
     assert_eq!(keys(), [FileState::Differs, FileState::Absent]);
     fs::remove_dir_all(&second).unwrap();
+    // Without its log, n2 is left out of the deployment, so n1 is unaffected.
     assert_eq!(keys(), [FileState::Same, FileState::Absent]);
 }
 

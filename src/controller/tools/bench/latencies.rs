@@ -23,6 +23,7 @@ pub struct Latencies {
 
 /// Returns the bucket index for a latency. Buckets start at 1 µs wide and grow with the latency.
 fn bucket(micros: u64) -> usize {
+    // Keep the top `BUCKET_BITS + 1` bits. Each dropped bit moves the index up by 128 buckets.
     let bits = u64::BITS - micros.leading_zeros();
     let shift = bits.saturating_sub(BUCKET_BITS + 1);
     ((shift as usize) << BUCKET_BITS) + (micros >> shift) as usize

@@ -99,6 +99,7 @@ pub struct Measured {
 /// A completed request.
 struct CompletedRequest {
     kind: Kind,
+    /// When the request was scheduled to be sent. The latency is measured from this time.
     due: Instant,
     latency: Duration,
     result: Result<(), Failure>,

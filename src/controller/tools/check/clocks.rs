@@ -29,6 +29,8 @@ impl Offset {
     /// Estimates a host's offset, assuming equal network delay in both directions.
     pub fn of(examined: &Examined) -> Offset {
         let Examined { probed, asked, answered } = examined;
+        // As in NTP: the controller sent at `asked` and received at `answered`, and the host's
+        // clock showed `came` and `left` in between.
         let ahead =
             probed.came.saturating_sub(*asked) / 2 + probed.left.saturating_sub(*answered) / 2;
         let there = probed.left.saturating_sub(probed.came);

@@ -96,6 +96,7 @@ fn grade_pair(
     tried: &[(&str, DialResults)],
 ) -> Row {
     let (name, from) = (&node.name, &peer.name);
+    // Two nodes without roles never need a connection to each other.
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
         return Row::pass(
             name,
@@ -105,6 +106,8 @@ fn grade_pair(
     }
     let back = of(peer, tried).find(|(caller, _)| caller == name);
     let mut row = grade_link(node, from, dialled);
+    // Match on whether `node` reaches `peer` (`None` if that was not tested), and on whether `node`
+    // is outbound-only.
     match (back.map(|(_, back)| !is_unreachable(&back.outcome)), node.dials_out()) {
         // The opposite direction works: `node` reaches `peer`. That is enough here even if `peer`
         // rejected the login, because the rejection gets its own row.

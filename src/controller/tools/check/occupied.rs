@@ -75,6 +75,8 @@ pub fn grade_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>
     Row::pass(name, "cluster", detail)
 }
 
+/// Describes the other node or cluster, if any, that owns the data on the host. `found.files` holds
+/// the settings file at index 0, and the public root key at index 1.
 fn foreign_owner(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Option<String> {
     let text = |at: usize| {
         let bytes = found.files.get(at)?.as_deref()?;

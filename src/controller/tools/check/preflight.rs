@@ -189,6 +189,7 @@ fn build_report(
             Ok(ExaminedHost { examined: Examined { probed, .. }, paths, .. }) => {
                 let refused = refused.iter().find(|error| error.node == node.name);
                 rows.extend(grade_host(node, probed));
+                // If a running node gets new listen addresses, check that its host has them.
                 let missing = probed.found.running.map(|_| cluster.host.missing_addresses(paths));
                 rows.push(match missing.transpose().map(|all| all.into_iter().flatten().next()) {
                     Ok(Some(address)) => no_address(node, address),
@@ -207,6 +208,7 @@ fn build_report(
         }
         rows.extend(links.iter().filter(of_node).cloned());
     }
+    // The row for the controller's own clock belongs to no node.
     let of_none = |row: &&Row| cluster.topology.node(&row.node).is_none();
     rows.extend(clocks.iter().filter(of_none).cloned());
     let hosts = nodes.iter().zip(examined);

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 type Reports = BTreeMap<String, AccessReport>;
 
-/// Lists the nodes grouped by their digests, unless all have the same one.
+/// Groups the nodes by the digest that they report, for a message such as "n1, n2 against n3".
+/// Returns `None` if all nodes agree.
 fn groups(reports: &Reports, digest: fn(&AccessReport) -> &String) -> Option<String> {
     let mut groups: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
     for (node, report) in reports {
@@ -35,7 +36,8 @@ fn disagreements(reports: &Reports) -> Vec<(String, String)> {
     revocations.map(|why| (why, merge)).into_iter().chain(logins.map(|why| (why, deploy))).collect()
 }
 
-/// Returns whether a run of `paxos-ctl` is changing the hosts. One host could lie about that.
+/// Returns whether another `paxos-ctl` command is changing the cluster. It must hold the lock on
+/// most reachable hosts, because a single compromised host could falsely report a lock.
 fn is_being_changed(cluster: &Cluster) -> bool {
     let files = [names::LOCK_HELD.to_owned()];
     let held = in_parallel(&cluster.topology.nodes, |node| {
@@ -47,7 +49,8 @@ fn is_being_changed(cluster: &Cluster) -> bool {
     reached().filter(|is_held| **is_held).count() * 2 > reached().count()
 }
 
-/// Makes `overview` degraded if the nodes disagree, unless a change is being delivered.
+/// Marks `overview` as degraded if the nodes disagree. While a change is being delivered to the
+/// nodes, a disagreement is expected, and is not reported.
 pub(super) fn check(cluster: &Cluster, reports: &Reports, overview: &mut Overview) {
     if disagreements(reports).is_empty() || is_being_changed(cluster) {
         return;

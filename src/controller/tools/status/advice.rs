@@ -19,6 +19,8 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
             ctl_hint!("a recovery is unfinished; see what remains to be done: {}", "recover");
         return;
     }
+    // Sort the members: `wiped` have lost their data, `unreached` cannot be contacted at all, and
+    // `all_run` is true if all the others respond and their hosts can be inspected.
     let (mut wiped, mut unreached, mut all_run) = (Vec::new(), Vec::new(), true);
     let names: Vec<String> = recorded_members(cluster).into_iter().map(|m| m.name).collect();
     for name in names.iter().cloned() {

@@ -200,6 +200,8 @@ enum Skip {
 }
 
 impl Skip {
+    /// Returns whether to skip a line, whose timestamp is `own`. Skipping ends at the first new
+    /// line.
     fn skips(&mut self, own: Option<Moment>, body: &Body) -> bool {
         match self {
             Skip::Nothing => return false,
@@ -357,6 +359,7 @@ fn time_of(line: &str) -> Option<Moment> {
 /// Holds lines briefly so that they can be printed in time order.
 #[derive(Default)]
 struct ReorderBuffer {
+    /// The lines with their arrival times, ordered by timestamp and then by arrival number.
     lines: BTreeMap<(Moment, u64), (NodeLine, Instant)>,
     count: u64,
 }
@@ -385,6 +388,8 @@ impl ReorderBuffer {
     }
 }
 
+/// Passes the queued lines to `show` in time order. Unless `follow` is set, that happens only after
+/// all nodes have finished.
 async fn merge(
     mut queue: mpsc::Receiver<Shown>,
     follow: bool,

@@ -38,6 +38,7 @@ fn runs(found: &Result<HostState, String>) -> bool {
     found.as_ref().is_ok_and(|found| found.running.is_some())
 }
 
+/// Returns the nodes whose hosts could be inspected, with their states.
 fn reached<'a>(
     nodes: &[&'a NodeSpec],
     found: &'a HostStates,
@@ -81,6 +82,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
             return Err(credentials_error(cluster, failure));
         }
     }
+    // A running node that does not respond may still be starting. Its log shows the progress.
     let is_silent = |node: &&&NodeSpec| {
         seen.found.get(&node.name).is_some_and(runs)
             && seen.responses.get(&node.name).is_some_and(Result::is_err)

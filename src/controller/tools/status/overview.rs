@@ -170,6 +170,8 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
             why.push(format!("{} {what}", is_are(&names)));
         }
     }
+    // `serving` is true if any node serves requests. `why` is empty if every node responds, has its
+    // log, and is where the controller expects it.
     let (health, why, next) = match (serving, why.is_empty()) {
         _ if !seen.exists => ("no_quorum", never_deployed(topology), how_to_create()),
         (true, true) if is(Condition::Unhealthy).is_empty() => {

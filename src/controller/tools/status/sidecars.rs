@@ -67,6 +67,7 @@ fn describe(
     let (name, copies) = (sidecar.name(), found.iter().flat_map(|found| &found.copies));
     let time = |seconds: u64| UNIX_EPOCH + Duration::from_secs(seconds.min(SECONDS_MAX));
     let text = |seconds| humantime::format_rfc3339_seconds(time(seconds)).to_string();
+    // The TLS certificate file that expires first, with its expiry time.
     let first = copies.clone().filter_map(|it| Some((it.expires?, it.source.clone()))).min();
     let expired = first.as_ref().filter(|(end, _)| time(*end).elapsed().is_ok());
     let expired = expired.map(|(_, file)| {

@@ -147,8 +147,9 @@ pub trait Nodes {
     }
 }
 
-/// Runs the eight checks. `run` is a unique ID for this run's keys. `passive` skips the checks that
-/// make the leader resign. Fails if interrupted, after trying to delete the keys.
+/// Runs the eight checks. `roster` is the expected membership, and `run` is a unique ID for this
+/// run's keys. `passive` skips the checks that make the leader resign. Fails if interrupted, after
+/// trying to delete the keys.
 pub fn verify(
     nodes: &dyn Nodes,
     roster: &Membership,
@@ -173,10 +174,13 @@ struct Checks<'a> {
 
 /// The check results for one leadership transfer.
 struct CheckedTransfer {
+    /// The result of `Check::NoLeader`: requests waited for the new leader instead of failing.
     waited: Verdict,
+    /// The result of `Check::Election`.
     elected: Verdict,
     /// Whether the transfer resulted in a new leader.
     is_new: bool,
+    /// False if the transfer must be repeated, because it may not have overlapped with a request.
     is_conclusive: bool,
 }
 
@@ -313,6 +317,7 @@ impl Checks<'_> {
         key
     }
 
+    /// Queries the status, health, log and recorder of each proposer.
     fn reach(&self) -> Vec<ProposerResponses> {
         const COMMANDS: [&str; 4] = [
             "paxos status -o json",
@@ -334,6 +339,7 @@ impl Checks<'_> {
         outputs.as_chunks().0.iter().map(responses).collect()
     }
 
+    /// Writes a key through each proposer, and reads it back.
     fn exchange(&self) -> Vec<Exchange> {
         let names = self.proposers();
         let timeout = format!("--timeout {}s", REQUEST_TIMEOUT.as_secs());
@@ -393,6 +399,7 @@ impl Checks<'_> {
                 let elected = findings.verdict(Check::Election);
                 return CheckedTransfer { waited, elected, is_new: false, is_conclusive: true };
             }
+            // A sole proposer cannot resign, so send it a harmless query instead.
             let command = match only {
                 None => format!("paxos leader resign --timeout {}s", REQUEST_TIMEOUT.as_secs()),
                 Some(_) => "paxos leader".to_owned(),
@@ -452,6 +459,8 @@ impl Checks<'_> {
         names.into_iter().map(stream).collect()
     }
 
+    /// Collects each proposer's events since `marks`, and each node's status. `before` is the
+    /// leader before the transfer.
     fn campaigns(
         &self,
         before: Option<String>,
@@ -469,6 +478,8 @@ impl Checks<'_> {
         Campaigns { before, recordings, statuses: self.statuses(&self.all_nodes()) }
     }
 
+    /// Writes through the leader for the duration `pace.watch`, while sampling each proposer's
+    /// state and election counter.
     fn watch(&self) -> LeaderWatch {
         let names = self.proposers();
         let mut watch = LeaderWatch { leader: self.leader(), ..LeaderWatch::default() };
@@ -489,7 +500,8 @@ impl Checks<'_> {
         watch
     }
 
-    /// Makes a test write and traces it through the leader, acceptors and learners.
+    /// Makes a test write and traces it through the leader, acceptors and learners. `elected` is
+    /// true if this run has just caused an election.
     fn probe(&self, elected: bool) -> [Verdict; 3] {
         let all_nodes = self.all_nodes();
         let mut probe = Probe {

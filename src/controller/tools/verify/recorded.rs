@@ -64,6 +64,8 @@ pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
         return if *first == 0 { Ok(events.to_vec()) } else { Err(lost(0)) };
     };
     let same = events.iter().find(|event| event.seq == Some(mark.seq));
+    // The node has restarted if its sequence numbers are lower than the mark, or if the event with
+    // the mark's number has a different timestamp.
     if *last < mark.seq || same.is_some_and(|event| event.at != mark.at) {
         return if *first == 0 { Ok(events.to_vec()) } else { Err(lost(0)) };
     }

@@ -9,11 +9,12 @@ use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// Tries for a second to get the lock, and holds it until standard input ends. The lock's keys are
-/// not under [`super::PREFIX`], whose keys each run deletes.
+/// The command that takes the lock. It waits for up to a second, and holds the lock until its
+/// standard input closes. The lock's keys are not under [`super::PREFIX`], because each run deletes
+/// the keys there.
 const LOCK: &[u8] = b"paxos lock _verify.lock --wait 1s --ttl 10s -E 9";
 
-/// The exit status that `LOCK` asks for if another run holds the lock.
+/// The exit status of `LOCK` if another run holds the lock, as set with `-E`.
 const HELD: u32 = 9;
 
 /// How long to wait for other runs. A run on a healthy cluster takes a few seconds.
@@ -28,13 +29,16 @@ pub(super) struct RunLock<'a>(&'a NodeClient, CommandStream);
 
 impl<'a> RunLock<'a> {
     /// Waits for the lock. Returns `None` if the cluster cannot grant one, for example without a
-    /// quorum or below cluster version 4. The checks must still run in that case.
+    /// quorum or below cluster version 4, which introduced locks. The checks must still run in that
+    /// case.
     pub(super) fn wait(
         client: &'a NodeClient,
         contacts: &[Contact],
         is_interrupted: impl Fn() -> bool,
     ) -> Result<Option<RunLock<'a>>, Failure> {
         let mut last_held = Instant::now();
+        // An attempt yields `None` to retry, `Some(None)` to continue without the lock, and
+        // `Some(Some(_))` once it has the lock.
         let attempt = || {
             let leader = leader(&client.query_all(contacts, QUERY_TIMEOUT));
             let contact = contacts.iter().find(|it| Some(&it.name) == leader.as_ref());
@@ -70,6 +74,7 @@ async fn try_lock(endpoint: &NodeEndpoint) -> Attempt {
     let Ok(mut stream) = endpoint.ask(LOCK, limit).await else { return Attempt::Unavailable };
     loop {
         match timeout((2 * limit).saturating_sub(started.elapsed()), stream.output.next()).await {
+            // The command prints the fencing token once it has the lock.
             Ok(ChannelEvent::Stdout(_token)) => return Attempt::Acquired(stream),
             Ok(ChannelEvent::Exit(status)) if status == HELD => return Attempt::Held,
             Ok(ChannelEvent::Stderr(_)) => {}

@@ -270,20 +270,24 @@ fn pending(sent: Duration) -> Timed {
 /// The command's progress, as announced to the streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CommandStage {
+    /// The command has not been sent yet, and the streams send their regular requests.
     Flow,
     /// The streams should send their bursts now. The command follows immediately afterwards.
     Burst,
+    /// The command has finished. Each stream sends one more request, and ends.
     Over,
 }
 
 /// The requests of one stream.
 struct Flow {
+    /// The instant from which all request times are measured.
     begun: Instant,
     /// The timeout for connecting to the node.
     begin: Duration,
     /// The timeout for each request.
     limit: Duration,
     stages: watch::Receiver<CommandStage>,
+    /// The requests so far. A request's index is its ID in the batch.
     sent: RefCell<Vec<Timed>>,
     /// The number of requests in flight.
     open: Cell<usize>,

@@ -1,6 +1,7 @@
 //! The checks of `paxos-ctl verify` that examine protocol events. Each node keeps its recent events
 //! in a buffer called the *recorder*. The checks cover elections, both Paxos phases, acceptors and
-//! learners. Like the checks in [`super::verdict`], they are pure functions.
+//! learners. Like the checks in [`super::verdict`], they are pure functions. In all of them,
+//! `roster` is the expected membership.
 //!
 //! These checks count a promise or vote only if a node has recorded it. The leader is usually an
 //! acceptor too, and records its own Promise and Accepted once they are durable. It does not record
@@ -32,6 +33,7 @@ fn covers(event: &ProtocolEvent, slot: u64) -> bool {
 /// The observations of an election: the proposers' events and every node's resulting status.
 #[derive(Debug, Clone, Default)]
 pub struct Campaigns {
+    /// The leader before the election.
     pub before: Option<String>,
     /// Each proposer's events since `verify` made the leader resign. If the cluster has only one
     /// proposer, this holds all of that proposer's recorded events instead.
@@ -47,6 +49,7 @@ struct Candidate {
     tried: Vec<u64>,
     /// The acceptors that promised, by ballot.
     promises: BTreeMap<u64, BTreeSet<String>>,
+    /// The ballots with which the proposer became the leader.
     led: Vec<u64>,
     /// Whether the proposer gave up or became a follower after its last attempt.
     backed_off: bool,

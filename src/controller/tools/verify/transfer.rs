@@ -38,6 +38,7 @@ impl Timed {
 /// The observations of a leadership transfer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Transfer {
+    /// The leader before the transfer.
     pub before: Option<String>,
     /// Why the leader was not asked to resign. Set if the cluster might have been unable to elect a
     /// successor.
@@ -46,6 +47,7 @@ pub(super) struct Transfer {
     pub resigned: Option<NodeCommand>,
     /// The start and end times of the resign command, or zero if it was not sent.
     pub span: (Duration, Duration),
+    /// The leader after the transfer.
     pub after: Option<String>,
     /// The requests, grouped by the node they were sent to.
     pub requests: BTreeMap<String, Vec<Timed>>,
@@ -80,6 +82,7 @@ impl Transfer {
             return !spans.is_empty();
         }
         spans.sort_unstable();
+        // Find how far past `begun` the requests reach without a gap.
         let covered = spans.into_iter().fold(begun, |covered, (sent, answered)| {
             if sent <= covered { covered.max(answered) } else { covered }
         });

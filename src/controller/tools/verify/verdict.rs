@@ -375,6 +375,7 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
         return findings.verdict(Check::LeaderKnows);
     };
     for (node, states) in &watch.states {
+        // Whether a sample is an error, or contradicts that `leader` is the leader.
         let unlike = |state: &&Result<(String, Option<String>), String>| match state {
             Ok((state, led_by)) => {
                 (state == "leader") != (node == leader) || led_by.as_ref() != Some(leader)

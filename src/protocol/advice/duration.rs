@@ -8,6 +8,7 @@ use std::time::Duration;
 /// Do not use this for values that a program parses, such as the output of `config show`.
 pub fn rounded(duration: Duration) -> String {
     let micros = duration.as_micros();
+    // The duration in each unit, rounded to the nearest whole number. `tenths` are of a second.
     let [millis, tenths, seconds, minutes, hours, days] =
         [1, 100, 1_000, 60_000, 3_600_000, 86_400_000]
             .map(|unit_millis: u128| (micros + unit_millis * 500) / (unit_millis * 1_000));

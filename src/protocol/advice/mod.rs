@@ -110,6 +110,7 @@ impl Invocation {
         while let Some(at) = hint.find(['"', '`']) {
             let (before, rest) = hint.split_at(at + 1);
             text.push_str(before);
+            // `before` ends with the opening quote. Take the text up to the same character.
             let quoted = rest.split_once(&before[at..]).map_or("", |(quoted, _)| quoted);
             let command = match quoted.split_once(' ') {
                 Some(("paxos", args)) => Some(Command::Paxos(args)),

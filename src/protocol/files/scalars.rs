@@ -80,6 +80,7 @@ impl Scalar {
     }
 }
 
+/// Parses an integer in base `radix`, which may have a sign and underscores.
 fn digits(text: &str, radix: u32) -> Option<i64> {
     let is_digit = |c: char| c == '_' || c.is_digit(radix);
     let (sign, rest) = match text.strip_prefix('-') {
@@ -92,6 +93,7 @@ fn digits(text: &str, radix: u32) -> Option<i64> {
     i64::from_str_radix(&rest.replace('_', ""), radix).ok().map(|number| sign * number)
 }
 
+/// Determines the type and value of an unquoted scalar by the rules of YAML 1.1.
 fn plain(text: &str) -> Plain {
     match text {
         "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {

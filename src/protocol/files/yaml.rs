@@ -145,10 +145,13 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
 /// A list or a mapping that is not yet closed.
 struct OpenContainer {
     line: u64,
+    /// The parser's ID for the container's anchor (`&name`), or 0 if it has none.
     anchor: usize,
     content: Content,
 }
 
+/// What an open container holds so far. In a mapping, `merged` is the value of the merge key, and
+/// `key` is a key that still awaits its value, with its line number.
 enum Content {
     List(Vec<Node>),
     Map { entries: Vec<Entry>, merged: Option<Node>, key: Option<(Key, u64)> },
@@ -275,7 +278,8 @@ impl Composer {
         self.add(Node { line, value }, false, anchor)
     }
 
-    /// Adds a complete value to its parent.
+    /// Adds a complete value to its parent. `is_merge` is true for the scalar `<<`, and `anchor` is
+    /// 0 if the value has no anchor.
     fn add(&mut self, node: Node, is_merge: bool, anchor: usize) -> Result<(), YamlFault> {
         if anchor != 0 {
             let extent = Extent::of(&node.value);

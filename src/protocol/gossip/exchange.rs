@@ -157,6 +157,7 @@ impl Gossip {
         match message {
             GossipMessage::Digest(theirs) => Some(self.compare(&theirs)),
             GossipMessage::Versions { buckets, versions, ages } => {
+                // The seconds since this node sent its digest. An unrequested response is ignored.
                 let waited = self.now - self.partners.on_response(from)?;
                 self.merge_ages(&ages, waited);
                 self.reconcile(buckets, &versions, waited)
@@ -238,10 +239,13 @@ impl Gossip {
             Version { id, stamp, age: self.age(known) }
         };
         let versions = self.table.within(buckets).map(version).collect();
+        // For the buckets that match, send only the records' ages.
         let alike = self.table.select_buckets(first, AGES_MAX, |bucket| !differs(bucket));
         GossipMessage::Versions { buckets, versions, ages: self.ages(alike) }
     }
 
+    /// Encodes the age of each record in `buckets` as one byte, in multiples of `unit` seconds.
+    /// `u8::MAX` means that the age is too large to encode.
     fn ages(&self, buckets: Buckets) -> Ages {
         let unit = self.timeouts().unit();
         let units = |known: &TableEntry| {

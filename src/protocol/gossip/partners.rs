@@ -29,6 +29,7 @@ const FAILURES_MAX: u32 = 8;
 #[derive(Debug, Clone)]
 struct Partner {
     id: NodeId,
+    /// When this partner is replaced, in seconds on the local clock.
     until: u64,
     /// When the outstanding request to this partner was sent, if there is one.
     requested_at: Option<u64>,
@@ -42,6 +43,7 @@ pub(super) struct Partners {
     candidates: BTreeMap<NodeId, bool>,
     /// The current partners, in the order in which they will be contacted.
     current: VecDeque<Partner>,
+    /// The number of requests that have timed out since the last response from any partner.
     failures: u32,
 }
 

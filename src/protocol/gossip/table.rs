@@ -25,6 +25,7 @@ pub(super) struct TableEntry {
 
 #[derive(Debug, Clone, Default)]
 struct Bucket {
+    /// The XOR of the fingerprints of all `records`. A second XOR takes a fingerprint out again.
     digest: u32,
     records: BTreeMap<NodeId, TableEntry>,
 }
@@ -51,6 +52,7 @@ fn bucket_of(id: NodeId) -> usize {
     folded(hash([id.0])) as usize % BUCKETS
 }
 
+/// Returns a hash that identifies this version of a node's record.
 fn fingerprint(record: &Record) -> u32 {
     let Stamp { incarnation, version } = record.stamp;
     folded(hash([record.id.0, incarnation, version]))

@@ -28,7 +28,9 @@ type Outcome = Result<Addresses, Arc<io::Error>>;
 
 #[derive(Default)]
 struct CachedName {
+    /// Receives the result of the lookup in progress, if there is one.
     running: Option<watch::Receiver<Option<Outcome>>>,
+    /// The result of the last successful lookup. Empty if there has been none.
     last: Addresses,
 }
 
@@ -77,6 +79,7 @@ impl LookupCache {
         Ok(current.ok().and_then(Result::ok).unwrap_or(last))
     }
 
+    /// Returns a receiver for the result of the running lookup of `host`, starting one if needed.
     fn join(&self, host: &str) -> io::Result<watch::Receiver<Option<Outcome>>> {
         let mut names = self.names();
         if let Some(running) = names.get(host).and_then(|name| name.running.clone()) {

@@ -101,6 +101,7 @@ pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
         return Ok(vec![address]);
     }
     let (host, port) = split(address)?;
+    // Binding succeeds only for an address of this machine. Port 0 stands for any free port.
     let is_own = |address: &SocketAddr| UdpSocket::bind(*address).is_ok();
     let last = with_port(cached_addresses(host), 0);
     if last.iter().all(is_own) {
@@ -150,6 +151,7 @@ fn start_getent(host: &str) -> io::Result<Option<Child>> {
     Ok(None)
 }
 
+/// Returns the addresses that `getent` prints. Kills the process if it takes longer than `limit`.
 fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
     let (output, (done, read)) = (getent.stdout.take(), sync_channel(1));
     let reader = std::thread::Builder::new().name("getent".into()).spawn(move || {

@@ -168,6 +168,7 @@ impl<V: Value> Acceptor<V> {
             let fits = held <= window * VOTE_WINDOWS_MAX;
             return if fits { batch.entries.len() } else { 0 };
         }
+        // The first slot that is more than one window ahead of `chosen`.
         let lagging = Slot(chosen.0.saturating_add(window)).next();
         let beyond_max = window * (VOTE_WINDOWS_MAX - 1);
         let mut bytes = self.vote_bytes;
@@ -215,6 +216,7 @@ impl<V: Value> Acceptor<V> {
         if entries.is_empty() {
             return Ok(false);
         }
+        // Before changing anything, check that no slot gets a second value under this ballot.
         let mut slot = batch.first;
         for entry in entries {
             if let Some(vote) = self.votes.get(slot)
@@ -242,6 +244,7 @@ impl<V: Value> Acceptor<V> {
         }
         if batch.ballot > self.promised {
             self.promised = batch.ballot;
+            // An `Accepted` record implies the promise, so log it only if no vote was logged.
             if !recorded {
                 out.append(Record::Promised(batch.ballot));
             }
@@ -258,7 +261,8 @@ impl<V: Value> Acceptor<V> {
         Ok(true)
     }
 
-    /// Builds the response to a proposer whose ballot is below the promise.
+    /// Builds the response to a proposer whose ballot is below the promise. `hears` is the ballot
+    /// of a newer leader that this node knows to be alive, if there is one.
     pub(super) fn refusal(&self, ballot: Ballot, hears: Option<Ballot>) -> Statement<V> {
         Statement::Refused { ballot, promised: self.promised, hears }
     }

@@ -19,7 +19,10 @@
 //!   instead, they have *overtaken* the missing entries, and the node concludes that the missing
 //!   entries were lost.
 //! * After a failover, the new leader's proposals are queued ahead of its response to a request for
-//!   older entries. The leader therefore ends that response before the slot of its first proposal.
+//!   older entries. The node has those proposals by the time the response arrives, so the response
+//!   includes only the slots below the leader's first proposal.
+//!
+//! A `planted!` condition enables a deliberate bug for the simulator. It is false in production.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;
@@ -58,9 +61,10 @@ pub(super) struct CatchUp {
     /// The first slot that the active fetch is waiting for, or 0 if no fetch is active. It advances
     /// as chunks arrive.
     pub(super) requested: Slot,
-    /// The first slot of the last request.
+    /// The slot at which the last request started. Unlike `requested`, it does not advance.
     since: Slot,
-    /// The peer to which the last request was sent.
+    /// The peer to which the last request was sent. `fetch` treats another request for slot
+    /// `requested` as a retry and moves on to the next peer, unless this field is cleared first.
     from: Option<NodeId>,
     /// The number of peers that have been tried for slot `requested`.
     sources: usize,
@@ -81,8 +85,8 @@ pub(super) struct CatchUp {
     /// Whether the node has been fully caught up at some time since its last fetch request. If so,
     /// the entries that it lacks now are recent, and the leader may still be sending them.
     was_up_to_date: bool,
-    /// The pair `(slot, count)`. A large batch of proposals that starts after `slot` has overtaken
-    /// the missing entries, and `count` is the number of such batches received.
+    /// Evidence that the missing entries were lost, as `(slot, count)`. `count` large batches for
+    /// slots above `slot` have arrived, although they should have come after the missing entries.
     overtaken: (Slot, usize),
     /// The last peer that reported having truncated the requested entries, and the first slot that
     /// its log still holds.
@@ -118,6 +122,7 @@ pub(super) struct FetchedChunk<V> {
 }
 
 impl<V: Value> Replica<V> {
+    /// Advances the timers, and sends a fetch request if the node is behind and has waited enough.
     pub(super) fn tick_catch_up(&mut self, effects: &mut Effects<V>) {
         if self.is_client() && !self.is_outdated() {
             // A member without a Paxos role needs the log only to learn new configurations.
@@ -129,6 +134,7 @@ impl<V: Value> Replica<V> {
         let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
         let has_advanced = self.learner.chosen() > known;
         let Some(source) = self.learner.behind().filter(|_| !planted!(NeverCatchesUp)) else {
+            // No peer has reported a chosen slot that this node lacks.
             if self.learner.chosen() >= self.catch_up.requested {
                 self.catch_up.requested = Slot(0);
             }
@@ -158,6 +164,8 @@ impl<V: Value> Replica<V> {
             self.catch_up.left -= 1;
             return;
         }
+        // Members without a role stagger their first requests, and avoid fetching from the leader
+        // (see `source_for_client` below), because hundreds of them may be behind at once.
         if self.catch_up.requested.0 == 0 && self.delays_fetch(self.catch_up.age) {
             return;
         }
@@ -219,6 +227,7 @@ impl<V: Value> Replica<V> {
     /// transfer, which would force another snapshot transfer.
     pub fn fetch_after_snapshot(&mut self, source: NodeId, effects: &mut Effects<V>) {
         if self.learner.behind().is_some() && (!self.is_client() || self.is_outdated()) {
+            // This is not a retry, so `fetch` must not skip to another peer.
             self.catch_up.from = None;
             self.fetch(source, self.learner.chosen().next(), effects);
         }
@@ -277,6 +286,7 @@ impl<V: Value> Replica<V> {
         request.saturating_mul(1 << doublings).max(chunk_ticks.saturating_mul(CHUNK_TIMEOUT_FACTOR))
     }
 
+    /// Responds to a peer's request for the chosen entries from slot `first` on.
     pub(super) fn on_fetch(
         &mut self,
         from: NodeId,
@@ -297,6 +307,7 @@ impl<V: Value> Replica<V> {
         // membership change, and every queued response uses memory on this node.
         let takes_part = self.configurations.participants().contains(&from);
         let chunks = if takes_part { CHUNKS_MAX } else { 1 };
+        // A leader has sent the slots from `leading.start` on as proposals, so it omits them.
         let last = match self.proposer.as_mut().and_then(|it| it.leading_mut()) {
             Some(leading) if takes_part && first < leading.start => leading.start.previous(),
             _ => chosen,
@@ -318,6 +329,7 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
+    /// Stores a chunk of chosen entries, and requests more if the response is complete.
     pub(super) fn on_fetched(
         &mut self,
         from: NodeId,
@@ -349,8 +361,8 @@ impl<V: Value> Replica<V> {
             *batches += usize::from(first > *after);
             return Ok(());
         }
-        // Entries that arrive late from a previously tried peer are stored, but must not trigger a
-        // new request. The request would fetch duplicates over a link that is already saturated.
+        // Late entries from a previously tried peer are stored, but must not trigger a new request,
+        // which would fetch duplicates over a saturated link. Only the last peer asked is awaited.
         let CatchUp { requested, since, ended, .. } = self.catch_up;
         let is_awaited = self.catch_up.from == Some(from) && (requested.0 != 0 || !ended);
         let is_response = is_awaited && !entries.is_empty();
@@ -361,6 +373,7 @@ impl<V: Value> Replica<V> {
         }
         let took = self.catch_up.age;
         if is_response {
+            // Reactivate the fetch if `requested` was reset to 0 before the response ended.
             self.catch_up.requested = requested.max(since);
             self.record_chunk(took);
         }
@@ -373,6 +386,7 @@ impl<V: Value> Replica<V> {
             return Ok(());
         }
         if self.catch_up.ended && missing > self.catch_up.since {
+            // The response is complete and made progress, so the next request is not a retry.
             self.catch_up.from = None;
             let source = self.fastest_source(from, took);
             self.fetch(source, missing, effects);
@@ -412,6 +426,7 @@ impl<V: Value> Replica<V> {
     fn return_to_slow_source(&mut self, tried: NodeId, effects: &mut Effects<V>) -> bool {
         let sources = &mut self.catch_up.slow_sources;
         let Some(chunk_ticks) = sources.get_mut(&tried) else { return false };
+        // `u32::MAX` marks a peer that cannot supply the entries.
         *chunk_ticks = u32::MAX;
         let usable = sources.iter().filter(|(_, chunk_ticks)| **chunk_ticks < u32::MAX);
         let Some((source, _)) = usable.min_by_key(|(_, chunk_ticks)| **chunk_ticks) else {

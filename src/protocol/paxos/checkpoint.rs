@@ -74,6 +74,7 @@ pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen:
 struct PendingSlot {
     /// The configuration in the slot, or `None` if the slot's chosen value is something else.
     configuration: Option<Configuration>,
+    /// Whether the slot's value is known to be chosen, rather than only voted for.
     is_learned: bool,
 }
 
@@ -81,6 +82,7 @@ struct PendingSlot {
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
     checkpoint: Option<Checkpoint>,
+    /// The tracked slots above the checkpoint's chosen prefix.
     open: BTreeMap<Slot, PendingSlot>,
 }
 
@@ -159,6 +161,7 @@ impl Summary {
         }
     }
 
+    /// Extends the chosen prefix to `up_to`, and adds the configurations in the newly chosen slots.
     fn choose(&mut self, up_to: Slot) {
         let Some(checkpoint) = &mut self.checkpoint else { return };
         if up_to <= checkpoint.chosen {
@@ -168,6 +171,7 @@ impl Summary {
         let window = u64::from(checkpoint.genesis.window);
         for (slot, open) in std::mem::replace(&mut self.open, left) {
             if let Some(configuration) = open.configuration {
+                // A configuration takes effect `window` slots after its own slot.
                 let first = Slot(slot.0.saturating_add(window));
                 add_chosen(&mut checkpoint.configurations, first, configuration);
             }

@@ -318,6 +318,7 @@ impl Configurations {
     /// configurations, as can happen after a snapshot, returns the oldest one.
     #[inline]
     pub fn governing(&self, slot: Slot) -> &Configuration {
+        // The newest configuration is the usual result, so try it before searching.
         let newest = self.by_first_slot.last_key_value().filter(|(first, _)| **first <= slot);
         let found = newest.or_else(|| self.by_first_slot.range(..=slot).next_back());
         let found = found.or_else(|| self.by_first_slot.first_key_value());

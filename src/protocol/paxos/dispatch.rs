@@ -417,6 +417,7 @@ impl<V: Value> Replica<V> {
         else {
             return Err(Offence::Malformed);
         };
+        // A follower's read request reuses this message type; see `direct_read`.
         if let Some(token) = token_in(round) {
             self.on_direct_read((from, generation), token, promised, effects);
             return Ok(());
@@ -539,6 +540,7 @@ impl<V: Value> Replica<V> {
             return Err(Offence::Malformed);
         };
         self.learner.on_report(from, chosen);
+        // The sender can reach a leader, so it could relay this node's requests.
         if let Some(ballot) = hears.filter(|_| from != self.id) {
             let is_poor = self.election.relay().is_some_and(|(it, _)| !self.is_good_relay(it));
             self.election.offer_relay(from, ballot, is_poor && self.is_good_relay(from));
@@ -553,6 +555,7 @@ impl<V: Value> Replica<V> {
         let governing = self.configurations.governing(self.learner.chosen().next());
         let call = self.election.on_pre_vote_reply((from, generation), round, hears, governing);
         let is_called = idle && call == Some(ElectionStep::Campaign);
+        // A node that would be a poor leader lets other candidates go first, a few times.
         let is_unfit = || self.needs_snapshot().is_some() || self.would_be_stuck();
         let waits = is_called && is_unfit() && self.election.skip_election();
         if is_called && !waits {
@@ -561,6 +564,7 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
+    /// Queues a peer's commands if this node leads or campaigns, or else relays them to the leader.
     fn on_forward(&mut self, commands: Vec<V>, hops: u8, effects: &mut Effects<V>) {
         let active = |p: &&mut Proposer<V>| !matches!(p.phase, Phase::Idle);
         if let Some(proposer) = self.proposer.as_mut().filter(active) {
@@ -575,6 +579,7 @@ impl<V: Value> Replica<V> {
         }
     }
 
+    /// Responds to a follower's read at once if possible, or else queues it like any other read.
     fn on_direct_read(
         &mut self,
         (from, generation): (NodeId, Option<VoterGeneration>),

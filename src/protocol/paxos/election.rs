@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Leader {
     node: NodeId,
     ballot: Ballot,
+    /// Ticks since the leader's last message.
     silent: u32,
 }
 
@@ -37,12 +38,13 @@ struct Leader {
 enum Phase {
     /// Waits for the given number of ticks.
     Waiting(u32),
-    /// Collects pre-vote responses. `reports` holds the ballot of each responder's leader.
+    /// Collects pre-vote responses for `left` more ticks. `reports` holds the ballot of each
+    /// responder's leader, or `None` if the responder has no leader.
     PreVoting { left: u32, reports: BTreeMap<NodeId, Option<Ballot>> },
 }
 
 /// The state of the pre-vote that this node runs when the leader transfers leadership to it.
-/// `reached` holds the acceptors that have responded.
+/// `reached` holds the acceptors that have responded, and `left` is the timeout in ticks.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct TakingOver {
     round: u64,
@@ -69,6 +71,7 @@ pub struct Election {
     backoff: Backoff,
     leader: Option<Leader>,
     phase: Phase,
+    /// The number of the latest pre-vote round.
     round: u64,
     /// The relay to use while this node has no leader: the relay's ID, the ballot of the leader
     /// that it reported, and the ticks since that report.
@@ -364,7 +367,8 @@ impl Election {
         }
     }
 
-    /// Handles a pre-vote response. Only the acceptors of the `governing` configuration count.
+    /// Handles a pre-vote response. `hears` is the ballot of the sender's leader, if it has one.
+    /// Only the acceptors of the `governing` configuration count.
     pub(super) fn on_pre_vote_reply(
         &mut self,
         (from, generation): (NodeId, VoterGeneration),
@@ -393,6 +397,7 @@ impl Election {
         }
         reports.insert(from, hears);
         let reached = governing.acceptors().filter(|a| reports.contains_key(a)).count();
+        // `missing` counts the acceptors that have responded that they have no leader.
         let missing = governing.acceptors().filter(|a| reports.get(a) == Some(&None)).count();
         let all = quorums.acceptors();
         let needed = if planted!(LeaderNeverReplaced) { all } else { quorums.phase1() };

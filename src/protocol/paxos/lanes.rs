@@ -117,6 +117,7 @@ pub enum StalledLane {
 /// The progress of one outgoing lane.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct LaneProgress {
+    /// The lane's count of acknowledgements at the last tick.
     receipts: u64,
     /// Consecutive ticks for which the lane has had data to deliver.
     busy: u32,
@@ -134,6 +135,7 @@ impl LaneProgress {
 
     /// Returns whether the lane has delivered part of its queue, and has more to deliver.
     fn is_moving(&self) -> bool {
+        // `busy` exceeds `waited` if an acknowledgement arrived after the lane became busy.
         self.busy - self.waited > 1
     }
 }
@@ -329,6 +331,7 @@ impl<V: Value> Replica<V> {
         self.select_detour();
     }
 
+    /// Returns whether the acceptors that satisfy `counts` are too few to choose a value.
     fn lacks_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let governing = self.governing();
         governing.acceptors().filter(|id| counts(*id)).count() < governing.quorums().phase2()
@@ -344,6 +347,7 @@ impl<V: Value> Replica<V> {
         }
         let cut_off = &self.lanes.reported.cut_off;
         if self.lacks_quorum(|id| self.stalled_for(id).is_none() && !cut_off.contains(&id)) {
+            // Large messages do not get through to a quorum at all.
             return Some(0);
         }
         self.lanes.slow_batch.map(|(rate, _)| rate).or(self.lanes.reported.own_rate)

@@ -81,6 +81,7 @@ const OUTPACED_TRANSFER_TICKS: u32 = 500;
 /// The backoff state for automatic leadership transfers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct TransferBackoff {
+    /// The number of transfers started since the backoff was reset.
     tries: u32,
     /// Ticks until the next attempt.
     left: u32,
@@ -109,7 +110,9 @@ impl TransferBackoff {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Transfer {
     to: NodeId,
+    /// Ticks until the transfer is abandoned.
     left: u32,
+    /// Whether the successor has been told to campaign.
     pub(super) requested: bool,
     /// Ticks since the successor was last told to campaign. Stays 0 if `repeat_after` is `None`.
     since_request: u32,
@@ -188,6 +191,7 @@ impl<V: Value> Replica<V> {
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {
                 transfer.is_for_lanes = should_hand_over;
                 transfer.repeat_after = should_hand_over.then_some(idle_election);
+                // Round 0 skips the heartbeat check. The module comment gives the reasons.
                 if is_outpaced {
                     (transfer.round, transfer.left) =
                         (0, transfer.left.max(OUTPACED_TRANSFER_TICKS));

@@ -99,11 +99,13 @@ pub struct Learner<V> {
     chosen: Slot,
     /// The highest slot that a peer reported as chosen, and which peer.
     reported_chosen: Option<(Slot, NodeId)>,
+    /// For each slot above the chosen prefix, the proposal with the highest ballot received.
     proposals: SlotMap<(Ballot, Arc<Entry<V>>)>,
     proposal_bytes: usize,
     tallies: SlotMap<Tally>,
     /// Chosen entries that have not been delivered yet, for example because of a gap before them.
     ahead: SlotMap<Arc<Entry<V>>>,
+    /// The cache of the most recently delivered entries. The last one belongs to slot `chosen`.
     tail: VecDeque<Arc<Entry<V>>>,
     tail_bytes: usize,
 }
@@ -158,6 +160,7 @@ impl<V: Value> Learner<V> {
         self.reported_chosen.map_or(self.chosen, |(slot, _)| slot.max(self.chosen))
     }
 
+    /// Returns whether `slot` is above the chosen prefix, but close enough to it to be tracked.
     fn within_reach(&self, slot: Slot, window: u64) -> bool {
         slot > self.chosen && slot.0 - self.chosen.0 <= window * AHEAD_WINDOWS_MAX
     }
@@ -286,6 +289,8 @@ impl<V: Value> Learner<V> {
         }
     }
 
+    /// Marks `slot` as chosen with the stored proposal, if that has at least the given ballot.
+    /// Otherwise the value is unknown, and has to be fetched from `from`.
     fn decide(&mut self, slot: Slot, ballot: Ballot, from: NodeId) {
         match self.proposals.get(slot) {
             Some((known, entry)) if *known >= ballot => {

@@ -83,6 +83,7 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
             if planted!(OwnVoteBeforeDurable) {
                 after = LogPosition(0);
             }
+            // A repeated request produces the same pledge, which needs to be held only once.
             let is_new = || self.loopback.held.iter().all(|(_, held)| *held != pledge);
             if self.loopback.held.len() < HELD_MAX && is_new() {
                 self.loopback.held.push_back((after, pledge.clone()));

@@ -90,7 +90,7 @@ pub struct Replica<V> {
     /// Whether the leader may confirm a follower's linearizable read without a round of heartbeats.
     /// See `direct_read`.
     pub(super) has_direct_reads: bool,
-    /// Whether the links have high latency. See `two_votes`.
+    /// Whether the links have high latency, so that followers count votes too. See `two_votes`.
     pub(super) high_latency: bool,
     pub(super) loopback: Loopback<V>,
     pub(super) catch_up: CatchUp,
@@ -101,6 +101,7 @@ pub struct Replica<V> {
     pub(super) newest_reported: ConfigurationNumber,
     /// The first slot that the log holds.
     pub(super) truncation_point: Slot,
+    /// The commands that the next `flush` forwards to the leader.
     pub(super) forwards: Vec<V>,
     /// The ballot and candidate of the latest promise, until that promise is durable.
     pub(super) promising: Option<(Ballot, NodeId)>,
@@ -115,7 +116,9 @@ pub struct Replica<V> {
     /// between those attempts.
     pub(super) transfer_backoff: TransferBackoff,
     pub(super) stamps: Stamps,
+    /// The position up to which the log has been synced.
     pub(super) durable: LogPosition,
+    /// The position up to which a sync has been requested.
     awaited: LogPosition,
     /// Ticks for which a pending log sync has made no progress.
     pub(super) stalled: u32,
@@ -383,6 +386,7 @@ impl<V: Value> Replica<V> {
         let missing_at = proposer.try_lead(chosen, &self.configurations, &mut out);
         if let Some(leading) = proposer.leading_mut() {
             leading.mark_first_noop(self.stamps);
+            // Every acceptor starts as responsive, and has one election timeout to acknowledge.
             for acceptor in self.configurations.governing(chosen.next()).acceptors() {
                 leading
                     .followers
@@ -472,12 +476,14 @@ impl<V: Value> Replica<V> {
         self.invariants();
     }
 
+    /// Logs and outputs the newly chosen entries in slot order, and then updates the other roles.
     fn advance(&mut self, effects: &mut Effects<V>) {
         let before = self.learner.chosen();
         while let Some((slot, entry)) = self.learner.next() {
             if self.proposer.as_ref().is_some_and(|proposer| proposer.is_overruled(slot, &entry)) {
                 self.step_down(StepDown::Superseded, effects);
             }
+            // The value needs no record of its own if this node's vote for it is in the log.
             let vote = self.acceptor.as_ref().and_then(|acceptor| acceptor.vote(slot));
             let logged =
                 vote.is_some_and(|vote| Arc::ptr_eq(&vote.entry, &entry) || vote.entry == entry);

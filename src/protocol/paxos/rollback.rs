@@ -72,6 +72,7 @@ pub struct Memory {
     promised: Ballot,
     chosen: Slot,
     votes: BTreeMap<Slot, Ballot>,
+    /// `None` until this process makes its first pledge under `generation`.
     since: Option<PledgedSinceStart>,
 }
 
@@ -106,6 +107,8 @@ impl Memory {
     /// Records a pledge that the acceptor sends.
     pub fn pledged<V>(&mut self, pledge: &Pledge<V>) {
         let sent = HighestPledge::of(pledge);
+        // The lowest slot that the pledge accepts. A promise accepts none, so it gets the maximum,
+        // which `min` ignores below.
         let slot = match *pledge {
             Pledge::Promise { .. } => Slot(u64::MAX),
             Pledge::Accepted { first, .. } => first,

@@ -84,6 +84,7 @@ impl<V: Value> Replica<V> {
         let can_confirm = self.as_confirmer().is_some()
             && from != self.id
             && governing.is_voter(from, generation);
+        // A new leader serves reads only once the no-op that starts its term is chosen.
         let has_begun = self.learner.chosen() >= leading.first_noop;
         let is_changing = governing.number != leading.configuration || self.is_changing();
         let is_settled = has_begun && (!is_changing || planted!(ReadsDuringChange));

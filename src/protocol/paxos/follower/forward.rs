@@ -27,6 +27,7 @@ impl<V: Value> Replica<V> {
     /// receiver could reject a message as too large, and would reject every retry of it too.
     pub(in crate::paxos) fn send_forwards(&mut self, effects: &mut Effects<V>) {
         let mut forwards = std::mem::take(&mut self.forwards);
+        // Without a leader or relay, the commands are dropped. The event loop retries them.
         let Some(to) = self.passes_on_to().filter(|to| *to != self.id) else { return };
         if forwards.iter().map(V::weight).sum::<usize>() >= SMALL_BYTES_MAX {
             // Send urgent commands separately, or they would wait behind large writes on the bulk

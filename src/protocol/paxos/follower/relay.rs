@@ -61,6 +61,7 @@ impl<V: Value> Replica<V> {
         let leader = self.election.leader().filter(|(leader, _)| self.is_cut_off_from(*leader));
         self.lanes.detour = leader.and_then(|_| {
             let good = self.log_peers().filter(|peer| self.is_good_relay(*peer));
+            // `false` sorts first, so the current relay wins if it is still good.
             good.min_by_key(|peer| Some(*peer) != self.lanes.detour)
         });
     }

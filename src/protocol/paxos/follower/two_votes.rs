@@ -36,6 +36,7 @@ impl<V: Value> Replica<V> {
         let mut counters: BTreeSet<NodeId> = governing.counting_learners().collect();
         counters.insert(leader);
         if self.high_latency && governing.quorums().phase2() <= SHARED_VOTES {
+            // The leader sends its vote to every learner. A follower adds only itself.
             counters.extend(governing.learners().filter(|id| [leader, *id].contains(&self.id)));
         }
         counters

@@ -349,6 +349,7 @@ impl MemberChange {
         Configuration::new(number, members, quorums).map(Some).map_err(ChangeError::Invalid)
     }
 
+    /// Applies a change of roles or address to `member`. `voter` is its current voter generation.
     fn change(
         &self,
         id: NodeId,
@@ -370,6 +371,7 @@ impl MemberChange {
             }
             MemberChange::Demote { to, .. } => {
                 let has = RoleSet::of(*roles);
+                // The roles to keep must be a subset of the roles that the member has.
                 if has.with(*to) != has {
                     return Err(ChangeError::LacksRoles(member.name.clone(), *to));
                 }

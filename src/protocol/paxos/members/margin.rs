@@ -22,7 +22,9 @@ const SEARCHED_ACCEPTORS_MAX: usize = 9;
 pub enum Impairment<'a> {
     /// The member performs none of its roles.
     Unavailable,
+    /// The member cannot act as an acceptor.
     NoVote,
+    /// The member cannot act as a learner.
     NoStore,
     /// The member still works, but has a fault. A cautious estimate counts it as failed.
     Unreliable,
@@ -42,7 +44,9 @@ pub enum Estimate {
 /// A cluster's configuration and its known faults. Members are identified by name.
 #[derive(Debug, Clone)]
 pub struct Availability<'a> {
+    /// The number of acceptors needed to elect a leader.
     pub phase1: usize,
+    /// The number of acceptors needed to choose a value.
     pub phase2: usize,
     pub leader: Option<&'a str>,
     pub members: Vec<(&'a str, RoleSet)>,
@@ -68,6 +72,7 @@ impl<'a> Availability<'a> {
         };
         let mut spare: Vec<i64> = working.proposers.iter().map(spare_votes).collect();
         spare.sort_unstable_by(|a, b| b.cmp(a));
+        // The spare votes of a proposer that has a link to every working acceptor.
         let fully_linked = working.acceptors.len() as i64 - self.election_quorum() as i64;
         // `spare` holds each proposer's spare votes: the acceptors that it reaches, minus those
         // that an election needs. It is sorted highest first.
@@ -78,6 +83,8 @@ impl<'a> Availability<'a> {
         // exact if no link is broken.
         let bound = spare.iter().zip(0..).map(|(spare, k)| (*spare).min(k)).max();
         let mut margin = bound.unwrap_or(fully_linked.min(-1));
+        // If some proposer has a broken link, the bound may be too low, so search for the exact
+        // value.
         if margin >= 0
             && spare.last() < Some(&fully_linked)
             && working.acceptors.len() <= SEARCHED_ACCEPTORS_MAX
@@ -116,6 +123,7 @@ impl<'a> Availability<'a> {
             acceptors += (self.election_quorum() - self.phase2) as i64;
         }
         let mut has_role = false;
+        // For each role, work out who performs it while `node` is stopped.
         for (now, after, spares) in [
             (&now.acceptors, &mut after.acceptors, acceptors),
             (&now.proposers, &mut after.proposers, proposers),
@@ -125,6 +133,8 @@ impl<'a> Availability<'a> {
             if now.contains(&node) && spares > 0 {
                 after.retain(|name| *name != node);
             } else if now.contains(&node) {
+                // The role has no spare, so `node` is treated as if it kept running. Unreliable
+                // members count as working too. Only unconfirmed members may be left out.
                 let is_confirmed = |it| !self.impairments.contains(&(it, Impairment::Unconfirmed));
                 *after = now
                     .iter()
@@ -132,6 +142,7 @@ impl<'a> Availability<'a> {
                     .filter(|it| *it == node || after.contains(it) || is_confirmed(*it))
                     .collect();
             } else {
+                // `node` does not perform this role, so stopping it changes nothing.
                 after.clone_from(now);
             }
         }
@@ -161,6 +172,7 @@ impl<'a> Availability<'a> {
         self.votes(node, &self.working(estimate).acceptors)
     }
 
+    /// Returns how many acceptors a new leader needs, both to be elected and to choose values.
     pub fn election_quorum(&self) -> usize {
         self.phase1.max(self.phase2)
     }
@@ -213,6 +225,8 @@ impl<'a> Availability<'a> {
     /// still be elected, because those proposers would have to fail too. The result is the lowest
     /// count.
     fn failures_to_prevent_election(&self, working: &Working<'_>) -> i64 {
+        // A set of working acceptors is a bit mask. Each proposer gets two masks: its own acceptor,
+        // if it has one, and the acceptors to which it has a link.
         let mask = |includes: &dyn Fn(&str) -> bool| -> u32 {
             let acceptors = working.acceptors.iter().enumerate();
             acceptors.map(|(bit, acceptor)| u32::from(includes(acceptor)) << bit).sum()

@@ -177,6 +177,7 @@ impl<V: Value> Replica<V> {
             return;
         }
         self.fenced = false;
+        // The new acceptor starts by promising the highest ballot that this node has seen.
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);
         effects.append(Record::Voter(generation));
         self.acceptor = Some(Acceptor::with_new_generation(generation, effects.end(), seen));

@@ -154,6 +154,7 @@ pub fn recovery_records<V: Value>(
     if votes.is_none() {
         return Err(UnsafeRecoveryError::NoVoter(me, recovered.generation));
     }
+    // The new configuration goes into slot `at`, and takes effect at slot `end`.
     let at = recovery.last.next();
     let end = Slot(at.0.saturating_add(u64::from(genesis.window)));
     let newest = recovered.members();

@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct PromiseParts {
     first_unchosen: Slot,
+    /// The total number of parts, or 0 before the first one arrives.
     of: u32,
     arrived: BTreeSet<u32>,
 }
@@ -39,6 +40,7 @@ pub(crate) struct Preparing<V> {
     pub(crate) ballot: Ballot,
     /// The configuration of slot `first`, whose acceptors vote in this election.
     pub(crate) configuration: ConfigurationNumber,
+    /// The first slot that this node did not know to be chosen when the campaign began.
     first: Slot,
     /// The promises received, by acceptor and voter generation (the ID of the acceptor's log).
     promises: BTreeMap<(NodeId, VoterGeneration), PromiseParts>,
@@ -195,6 +197,7 @@ impl<V: Value> Proposer<V> {
             found.clear();
         }
         let recovered = fill_gaps(start, &mut found, configurations.window());
+        // `fill_gaps` leaves a vote behind only if no correct leader could have proposed its slot.
         if let Some((_, (offender, _))) = found.pop_first() {
             out.emit(Note::Refused(offender, Offence::Malformed));
         }

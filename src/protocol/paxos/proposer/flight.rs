@@ -64,6 +64,7 @@ impl<V> Leading<V> {
     pub(super) fn free_capacity(&self, high_latency: bool, now: u64) -> Option<Capacity> {
         let taken = self.batches.iter().filter(|batch| batch.capacity == Capacity::Any).count();
         let has_space = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
+        // On high-latency links, allow one further batch per tick while little data is in flight.
         let may_add = high_latency
             && self.bytes_in_flight() < BATCH_BYTES_MAX
             && self.batches.back().is_some_and(|last| last.proposed < now);
@@ -85,6 +86,7 @@ impl<V: Value> Proposer<V> {
             self.queue.chosen(batch.proposed);
             // Only large batches give a meaningful measurement of throughput.
             if batch.bytes >= BULK_BYTES {
+                // The new limit is the measured bytes per tick, multiplied by `flight_ticks`.
                 let took = (self.queue.now() - batch.proposed).max(1);
                 let bytes =
                     (batch.bytes_ahead + batch.bytes) as u64 * u64::from(flight_ticks) / took;

@@ -90,6 +90,7 @@ pub(super) struct Leading<V> {
     pub(super) configuration: ConfigurationNumber,
     /// The slot of this leader's first proposal.
     pub(super) start: Slot,
+    /// The slot of the next proposal.
     pub(super) next: Slot,
     /// The slot of this leader's first no-op. Reads may start once it is chosen.
     pub(super) first_noop: Slot,
@@ -100,9 +101,11 @@ pub(super) struct Leading<V> {
     pub(super) own: VecDeque<Payload<V>>,
     /// Whether this leader has proposed a configuration.
     pub(super) proposes_change: bool,
+    /// The batches in flight, oldest first.
     pub(super) batches: VecDeque<Batch<V>>,
     /// The limit on bytes in flight, at which no further batch is sent. See [`flight`].
     pub(super) flight_bytes_max: usize,
+    /// The number of the latest round of heartbeats.
     pub(super) round: u64,
     /// Ticks since the last regular heartbeat. The counter starts at its maximum, so that a new
     /// leader sends a heartbeat at its first tick. Members without a role need that heartbeat to
@@ -118,6 +121,7 @@ pub(super) struct Leading<V> {
     /// The end of the chosen prefix that each node reported. This includes acceptors that lost
     /// their log and cannot vote.
     pub(super) positions: BTreeMap<NodeId, Slot>,
+    /// Earlier ends of the chosen prefix, which show whether a follower lags by seconds.
     pub(super) earlier: ChosenSamples,
     /// The voter generation that each node reported, including nodes that do not vote yet. A voter
     /// generation is the ID of a node's log.
@@ -247,6 +251,7 @@ impl<V: Value> Proposer<V> {
             let Phase::Leading(leading) = &mut self.phase else { return };
             self.queue.drop_late(out);
             let window_end = Slot(chosen.0.saturating_add(configurations.window()));
+            // `last` is set while a membership change is pending. The ballot is valid up to it.
             let last = configurations.last_slot_of(leading.configuration);
             let last = last.filter(|_| !planted!(PhaseOneOnce));
             let end = last.map_or(window_end, |last| last.min(window_end));

@@ -64,10 +64,11 @@ pub(crate) struct Batch<V> {
     pub(crate) entries: Vec<Arc<Entry<V>>>,
     /// The tick at which the batch was proposed.
     pub(crate) proposed: u64,
-    /// The total size of `entries`. The next field, `bytes_ahead`, is the size of the earlier
-    /// batches that were still in flight when this batch was created.
+    /// The total size of `entries`.
     pub(crate) bytes: usize,
+    /// The size of the earlier batches that were still in flight when this batch was created.
     pub(crate) bytes_ahead: usize,
+    /// Whether the batch uses the pipeline's ordinary capacity or its reserve for urgent commands.
     pub(super) capacity: Capacity,
     /// The acceptors that have not voted for the whole batch yet.
     pending: BTreeMap<NodeId, PendingVote>,
@@ -130,7 +131,8 @@ impl<V> Batch<V> {
     }
 
     /// Advances the timers by one tick, and returns the acceptors to which the batch must be
-    /// resent. `spared` holds the acceptors that are not needed for a quorum.
+    /// resent. `request` is the request timeout in ticks. `backlogged` holds the peers for which
+    /// messages are still queued, and `spared` the acceptors that are not needed for a quorum.
     fn due(
         &mut self,
         request: u32,
@@ -226,6 +228,7 @@ impl<V: Value> Proposer<V> {
         if planted!(SentTwiceAtOnce) {
             return timing.request;
         }
+        // If `vote_ticks` is 0, the acceptor's response time has not been measured yet.
         let least = match vote_ticks {
             1.. if bytes < BULK_BYTES => timing.heartbeat * RESEND_HEARTBEATS_MIN,
             _ => timing.request,

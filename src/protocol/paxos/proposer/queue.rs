@@ -147,6 +147,7 @@ impl<V: Value> CommandQueue<V> {
             return;
         }
         self.bytes += weight;
+        // An overload ends when the queue has run empty.
         self.is_overloaded &= self.len() > 0;
         let waiting = QueuedCommand { token, command, is_expensive: goes_alone, ticks };
         if is_urgent {
@@ -164,6 +165,8 @@ impl<V: Value> CommandQueue<V> {
         self.drop_late(out);
         let at =
             self.waiting.iter().position(|it| !it.is_expensive || applied >= self.last_expensive);
+        // Of the overtaken commands, take the one with the latest deadline if others are waiting
+        // too, and otherwise the one with the earliest deadline.
         let next = match at {
             Some(at) if self.may_overtake(&self.waiting[at]) => self.waiting.remove(at),
             Some(_) => self.overtaken.pop_back(),
@@ -238,6 +241,7 @@ impl<V: Value> CommandQueue<V> {
         let mut at = 0;
         while let Some(waiting) = self.waiting.get(at) {
             match self.timeliness(waiting) {
+                // An expensive command may stay at the front for long, so look past it.
                 Timeliness::InTime if waiting.is_expensive => at += 1,
                 Timeliness::InTime => break,
                 Timeliness::Overtaken => {

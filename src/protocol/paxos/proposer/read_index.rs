@@ -39,6 +39,7 @@ impl<V: Value> Replica<V> {
             index = chosen;
         }
         let Some(leading) = proposer.leading_mut() else { return };
+        // A new leader serves reads only once the no-op that starts its term is chosen.
         let early = chosen < leading.first_noop && !planted!(ReadBeforeFirstNoop);
         if early || is_changing || !self.reads.wants_round() {
             return;

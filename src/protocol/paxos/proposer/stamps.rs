@@ -49,6 +49,8 @@ impl<V: Value> Leading<V> {
         has_seen_all && (!stamps.is_paused || planted!(StampsDuringPause))
     }
 
+    /// Returns `command`, or a no-op, with this leader's mark. Returns `None` if marks are not in
+    /// use.
     fn marked(&self, command: Option<&V>, applied: Slot, stamps: Stamps) -> Option<V> {
         let leadership = Leadership { configuration: self.configuration, ballot: self.ballot };
         stamps.has_marks.then(|| V::marked(command, Mark { leadership, applied })).flatten()

@@ -46,6 +46,7 @@ impl<'a> JoinAttempts<'a> {
                 Ok((lease, joined)) => (lease, Some(joined)),
                 Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
                 Err(failure) => {
+                    // This attempt certainly failed, so only an earlier one can still be pending.
                     self.pending_lease = earlier;
                     // The lease may exist even after a `NoSpace` error. An earlier attempt may
                     // have created it, and a full store can still reject this retry.
@@ -62,6 +63,7 @@ impl<'a> JoinAttempts<'a> {
         Ok(arrived)
     }
 
+    /// Adopts the lease of an earlier attempt if it exists, or else creates a lease without a key.
     async fn lease_alone(&self, cluster: &dyn KvClient) -> Result<HeldLease, Failure> {
         if let Some(id) = self.pending_lease {
             match HeldLease::adopt(cluster, id).await {

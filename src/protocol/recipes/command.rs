@@ -24,6 +24,7 @@ use std::path::Path;
 /// The output format of a streaming command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
+    /// One line per event.
     Lines(Format),
     /// Server-sent events, with JSON as their data.
     Events,
@@ -154,11 +155,14 @@ async fn dispatch(
                 exit = if queue.is_free() { Code::NotFound.exit() } else { 0 };
                 queue.shown()
             }
+            // The `match` below runs these two recipes, and never polls this future for them.
             Recipe::Hold(_) | Recipe::Take(..) => unreachable!("they clean up when interrupted"),
         };
         console.print(shown.render(style.format())).await;
         Ok(())
     };
+    // The lock recipes handle an interrupt themselves, because they must leave the lock's queue.
+    // Any other recipe is simply dropped.
     match recipe {
         Recipe::Hold(plan) if plan.command.is_empty() => hold(cluster, plan, style, console).await,
         Recipe::Hold(_) => Err(local_only("cannot run commands")),
@@ -202,6 +206,7 @@ pub async fn take(
     }
 }
 
+/// Acquires a lock, prints its fencing token, and holds the lock until standard input ends.
 async fn hold(
     cluster: &dyn KvClient,
     plan: &HoldPlan,
@@ -232,6 +237,7 @@ async fn hold(
     ended
 }
 
+/// Keeps renewing a lease. Returns only if that fails.
 async fn keep(cluster: &dyn KvClient, id: LeaseId) -> Result<(), Failure> {
     Err(HeldLease::adopt(cluster, id).await?.renew(cluster).await)
 }
@@ -252,6 +258,7 @@ async fn watch(
         let mut out = Vec::new();
         for (at, event) in (0..left).zip(&events) {
             let next = events.get(at as usize + 1).map(|next| next.revision);
+            // A client can resume after this event only if it is the last one of its revision.
             let is_whole =
                 next.map_or(reached >= Some(event.revision), |next| next > event.revision);
             let id = (is_whole && !is_initial).then_some(event.revision);
@@ -268,6 +275,7 @@ async fn watch(
             );
         }
         left = left.saturating_sub(events.len() as u64);
+        // A progress line is needed only if no event of this batch carried a revision to resume at.
         let is_news = events.is_empty() || is_initial;
         if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
             let fields = || {
@@ -287,6 +295,8 @@ async fn watch(
     Ok(())
 }
 
+/// Prints each new leader of the election `name`. With `vacancies`, also prints a line whenever
+/// there is no leader. Stops after `limit` lines.
 async fn observe(
     cluster: &dyn KvClient,
     name: &Bytes,

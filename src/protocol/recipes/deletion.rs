@@ -34,6 +34,8 @@ pub(super) async fn delete(
     let request = Request::DeleteRange(keys.clone());
     let response = cluster.send(request.clone(), cluster.timeout()).await?;
     if let Response::Deleted { count: None | Some(1..), revision } = response {
+        // An undo is possible if the history still has this revision, and is not about to compact
+        // it. `room` is the number of bytes by which the history can grow until then.
         let mut query = Lookback::new(keys.clone());
         (query.from, query.last) = (Some(Position::at(revision)), Some(revision));
         match page(cluster, &query).await {
@@ -65,8 +67,10 @@ pub(super) async fn dry_run(
         return Err(mismatch());
     };
     let sample = found.items.iter().map(Item::bytes).sum::<usize>() as u64;
+    // The average memory that the deletion of one key takes in the history.
     let each = sample / found.items.len().max(1) as u64 + CHANGE_OVERHEAD;
     let mut newest = Lookback::new(keys.clone());
+    // Query the newest end of the history, only to learn its free capacity (`room`).
     newest.since_millis = Some(0);
     let fits = each * found.count <= page(cluster, &newest).await?.room;
     let line = match (found.count, fits) {

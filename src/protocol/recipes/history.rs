@@ -24,6 +24,7 @@ pub struct Listing {
     /// Whether the client specified a start revision. If so, the listing fails when a requested
     /// change has been compacted, instead of skipping that change.
     is_anchored: bool,
+    /// How many more changes the client's limit allows.
     left: u64,
     /// The listing has no gaps from this revision onwards. Earlier changes may have been compacted.
     first: Option<u64>,
@@ -76,6 +77,7 @@ pub(super) async fn print(
                 None => style.write(&mut out, change_type(&change), None, fields, String::new),
             }
         }
+        // After the last page, print the rest of the table, or an `end` record in JSON.
         if is_last {
             let rest = || table.take().map(|it| it.finish(&page, listing.more)).unwrap_or_default();
             style.write(&mut out, "end", None, || end_fields(&page, listing.more), rest);

@@ -32,6 +32,7 @@ async fn read(
             _ => Err(mismatch()),
         },
         Ok(_) => Err(mismatch()),
+        // These are the errors with which an older cluster or node refuses a transaction.
         Err(failure) if matches!(failure.code, Code::ConditionFailed | Code::Internal) => Ok(None),
         Err(failure) => Err(failure),
     }
@@ -89,6 +90,7 @@ pub async fn of_page(
     // last key returned, so the loop terminates.
     loop {
         let found = match read(cluster, range.clone(), Consistency::Local).await {
+            // Retry once without a revision, which reads the current data.
             Err(it) if it.code == Code::Compacted && range.revision.take().is_some() => continue,
             found => found?,
         };

@@ -84,6 +84,7 @@ impl HeldLease {
         HeldLease::begin(cluster, Request::RenewLease(id)).await
     }
 
+    /// Sends a grant or a renewal, and counts the TTL from the moment before it was sent.
     async fn begin(cluster: &dyn KvClient, request: Request) -> Result<HeldLease, Failure> {
         let sent = watch::Sender::new(Moment::now());
         match cluster.send(request, cluster.timeout()).await? {

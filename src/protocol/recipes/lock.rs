@@ -2,7 +2,7 @@
 //!
 //! A lock is a queue of keys ordered by create revision. Each *contender* adds a key with a lease,
 //! and holds the lock when that key reaches the front. [`Contender`] defines the key layout and the
-//! rules.
+//! rules. A `LockPlan` holds the options of a lock request, such as the name and the time limit.
 
 use super::arrival::{CLEANUP_TIMEOUT, JoinAttempts};
 use super::clock::Moment;
@@ -96,6 +96,7 @@ fn keys_read(result: &TxnResult) -> &[Item] {
     }
 }
 
+/// Returns the error for a lock that was still held by another client when the wait ended.
 fn not_acquired(plan: &LockPlan) -> Failure {
     let message = match plan.wait.filter(|wait| !wait.is_zero()) {
         Some(wait) => format!("timed out after {}", rounded(wait)),
@@ -103,6 +104,7 @@ fn not_acquired(plan: &LockPlan) -> Failure {
     };
     let name = printable(&plan.name);
     let verb = if plan.value.is_some() { "elect" } else { "lock" };
+    // The suggested command includes the lock's name only if it can be typed as an argument.
     let is_typed = name.as_bytes() == plan.name && !name.starts_with('-');
     let typed = if is_typed { shell_words::quote(&name) } else { "NAME".into() };
     let hint =
@@ -170,9 +172,11 @@ impl QueueEntry {
             None => self.join(cluster, until).await?,
         };
         self.origin = Origin::of(cluster);
+        // Watches the keys ahead of this contender. Its own key is only a placeholder, which
+        // `set_keys` replaces before the first poll.
         let mut before = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
-        // If the time limit is short, do not warn about a stray key that blocks the lock. The wait
-        // will soon time out, and the resulting error reports that key.
+        // Do not warn about a stray key that blocks the lock if the user gave `--quiet`, or if the
+        // time limit is short. A short wait soon times out, with an error that reports that key.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
         let mut explains_wait = plan.explains_wait;
         let mut may_warn = !plan.wait.is_some_and(is_silent);
@@ -228,6 +232,7 @@ impl QueueEntry {
         match self.wait(cluster, plan, plan.wait.map(|wait| Moment::now().plus(wait))).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(self.removed(cluster)),
+            // The wait timed out, but `leave` found that the lock was acquired just then.
             Err(failure) if failure.code == Code::NotAcquired && self.leave(cluster).await? => {
                 Ok(())
             }
@@ -280,6 +285,7 @@ impl QueueEntry {
         }
     }
 
+    /// Returns the error for a contender whose key has disappeared from the queue.
     fn removed(&self, cluster: &dyn KvClient) -> Failure {
         if self.origin.is_replaced(cluster) == Some(true) {
             return lost(Reason::Replaced.words());
@@ -311,6 +317,7 @@ impl QueueEntry {
 pub struct HeldLock {
     pub lease: std::sync::Arc<HeldLease>,
     pub entry: QueueEntry,
+    /// When the lock was acquired.
     since: Moment,
 }
 
@@ -325,8 +332,9 @@ async fn retry_after(
         return Err(failure);
     }
     let is_late = until.is_some_and(|until| until.left().is_zero());
-    // A client that is tied to one node cannot fail over, so return an error that lets the user try
-    // another node. The exception is a rate limit error, which does not indicate a faulty node.
+    // A client that is tied to one node cannot switch nodes itself. It returns an error instead of
+    // retrying, so that the user can fail over. The exception is a rate limit error, which does not
+    // indicate a faulty node.
     let should_fail_over = cluster.is_one_node() && !failure.is_rate_limited();
     if is_late && failure.code == Code::Busy && !should_fail_over {
         return Err(failure);
@@ -351,6 +359,7 @@ impl HeldLock {
     ) -> Result<Option<HeldLock>, Failure> {
         let mut arrival = JoinAttempts::new(plan, ttl_seconds, note);
         let contended = HeldLock::contend(cluster, plan, &mut arrival, stop).await;
+        // Clean up if a request to join the queue was left with an unknown outcome.
         arrival.withdraw(cluster).await;
         match contended {
             Err(failure) => Err(explained(cluster, plan, failure).await),
@@ -358,6 +367,8 @@ impl HeldLock {
         }
     }
 
+    /// Creates a lease, joins the queue and waits for the lock. Starts over with a new lease if the
+    /// lease or the key is lost during the wait.
     async fn contend(
         cluster: &dyn KvClient,
         plan: &LockPlan,
@@ -376,8 +387,7 @@ impl HeldLock {
             let arrived = tokio::select! {
                 biased;
                 () = &mut stop => {
-                    // Wait for the pending request that creates the lease, and only then revoke the
-                    // lease. An earlier revocation could arrive before the lease exists.
+                    // Let the pending grant finish first, or the revocation could overtake it.
                     let pending = tokio::time::timeout(CLEANUP_TIMEOUT, attempt);
                     if let Ok(Ok((lease, _))) = pending.await {
                         let _ends_by_its_ttl = lease.revoke(cluster).await;
@@ -388,6 +398,7 @@ impl HeldLock {
             };
             let (lease, joined) = match arrived {
                 Ok(arrived) => arrived,
+                // Such an error is final, unless the cluster is still being deployed.
                 Err(failure) if !is_transient(&failure) && !is_late() => {
                     deployment.retry_after(cluster, failure).await?;
                     continue;
@@ -401,6 +412,7 @@ impl HeldLock {
             let mut entry = QueueEntry { joined, ..QueueEntry::new(plan, lease.id) };
             let waiting = async {
                 let holds = entry.wait(cluster, plan, until).await?;
+                // Start work only with a recently renewed lease, which is not about to expire.
                 lease.fresh().await;
                 Ok(holds)
             };
@@ -458,6 +470,7 @@ pub struct Observer {
     name: Bytes,
     /// A watch on the election's keys, or `None` before the first read.
     changes: Option<WatchCursor>,
+    /// The leader's key at the last read, or `None` if there was no leader.
     last: Option<Item>,
 }
 
@@ -486,6 +499,7 @@ impl Observer {
         let result = match &mut self.changes {
             None => first_txn(cluster, first).await?,
             Some(changes) => {
+                // Poll a copy, so that a cancelled call leaves the cursor where it was.
                 let mut ahead = changes.clone();
                 // The leader's key is first in the queue, and new keys are added at the back. So
                 // while there is a leader, only changes to its key matter.

@@ -14,6 +14,7 @@ use std::time::Duration;
 /// reachable node thus responds at least this often, so an outage is detected quickly.
 pub const POLL_WAIT: Duration = Duration::from_secs(2);
 
+/// A local copy of the keys in `range`.
 #[derive(Debug)]
 pub struct Mirror {
     range: KeyRange,
@@ -26,6 +27,7 @@ pub struct Mirror {
     deployment: DeploymentWait,
 }
 
+/// Where the next update of the copy comes from.
 #[derive(Debug)]
 enum Source {
     /// Reading the range. Holds the keys received so far.
@@ -91,6 +93,7 @@ impl Mirror {
         }
     }
 
+    /// Makes one request and applies the response. Returns the same value as `next`.
     async fn step(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
         match &mut self.source {
             Source::Loading(pages, loaded) => {

@@ -135,6 +135,7 @@ pub async fn retry_request(
     loop {
         match cluster.send(request.clone(), each).await {
             Err(failure) if is_transient(&failure) => {
+                // A client that is tied to a lagging node gives up at once.
                 let is_behind = failure.reason == Some(Reason::Behind);
                 if cluster.is_one_node() && (is_behind || started.elapsed() >= cluster.timeout()) {
                     return Err(failure);

@@ -30,6 +30,7 @@ const THROTTLED_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// are returned to the caller.
 pub struct Paced<'a> {
     cluster: &'a dyn KvClient,
+    /// Whether a rate limit has refused any request of this client.
     is_throttled: AtomicBool,
 }
 

@@ -41,6 +41,7 @@ pub(super) fn blocker_warning(name: &[u8], item: &Item) -> Option<String> {
 /// A key in the queue of a lock.
 struct Entry {
     item: Item,
+    /// The client that owns the key's lease, once `look_up` has found it.
     holder: Option<LeaseHolder>,
 }
 
@@ -111,6 +112,7 @@ impl Queue {
 }
 
 impl Entry {
+    /// Fetches the key's lease to find out which client owns it.
     async fn look_up(&mut self, cluster: &dyn KvClient) -> Result<(), Failure> {
         let Some(id) = self.item.lease else { return Ok(()) };
         match cluster.send(Request::ShowLease { id, keys: false }, cluster.timeout()).await {

@@ -21,6 +21,7 @@ use std::time::Duration;
 /// The retry delay after an error that an operator must fix, such as a full store.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 
+/// The state of one registered key.
 #[derive(Debug)]
 pub struct Registrar {
     key: Bytes,
@@ -28,6 +29,7 @@ pub struct Registrar {
     ttl_seconds: u64,
     note: String,
     lease: Option<Arc<HeldLease>>,
+    /// Whether a put has been applied or may have been, so that later puts must not overwrite.
     has_put: bool,
     /// The revision that the key had before the first put. Cleared once a put succeeds.
     ///
@@ -57,6 +59,7 @@ impl Registrar {
     /// Checks, without writing, that the put would be allowed. Returns `Ok` for errors that may go
     /// away later: transient errors, a full store, and a cluster that is still being deployed.
     pub async fn check_permissions(&self, cluster: &dyn KvClient) -> Result<(), Failure> {
+        // Without comparisons, `otherwise` never runs, but its permissions are still checked.
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
             Err(failure) if may_be_deploying(&failure) => Ok(()),
@@ -80,6 +83,7 @@ impl Registrar {
         let lease = Attach::Lease(self.lease(cluster).await?.id);
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
         if self.has_put {
+            // Write the key if it is absent, or else if it still has the revision in `replaces`.
             let again =
                 |at| Txn { compares: vec![Compare::revision(&self.key, at)], ..put.clone() };
             put.otherwise = Vec::from_iter(self.replaces.map(again).map(Op::Txn));
@@ -93,6 +97,7 @@ impl Registrar {
         let had_put = std::mem::replace(&mut self.has_put, true);
         let result = txn(cluster, put).await;
         self.replaces.take_if(|_| result.is_ok());
+        // If the first put has certainly failed, the next attempt counts as the first again.
         self.has_put =
             had_put || result.as_ref().err().is_none_or(|it| it.code == Code::UnknownOutcome);
         self.reported.take_if(|_| result.is_ok());

@@ -69,6 +69,7 @@ impl Import {
         }
         let key = parse_key(&required("key", object.bytes("key")?)?)?;
         let value = parse_value(&required("value", object.bytes("value")?)?)?;
+        // Consume the unused fields, because `end` rejects any field that is left over.
         for name in ["revision", "create_revision", "version"] {
             object.number(name)?;
         }
@@ -87,6 +88,7 @@ impl Import {
         self.keys.len() as u64
     }
 
+    /// Splits the keys into groups that each fit in one transaction.
     fn batches(&self) -> impl Iterator<Item = Vec<(&Bytes, &Bytes)>> {
         let mut keys = self.keys.iter().peekable();
         std::iter::from_fn(move || {
@@ -131,6 +133,7 @@ impl Import {
         Ok(CommandResult::Short(fields.with_some("revision", revision), line))
     }
 
+    /// Adds the progress so far to the error that ended an import after `written` keys.
     fn stopped(&self, written: u64, failure: Failure) -> Failure {
         let message =
             format!("{} ({written} of {} keys written)", failure.message, self.keys.len());

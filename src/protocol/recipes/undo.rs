@@ -24,8 +24,11 @@ const LISTED_MAX: usize = 10;
 struct Tally {
     restored: u64,
     deleted: u64,
+    /// Keys that are already in the target state.
     done: u64,
+    /// Keys that are skipped because they have or had a lease.
     leased: u64,
+    /// Keys that are skipped because they have changed again.
     changed: u64,
     /// The number of transactions. `revision` is the revision of the last transaction.
     parts: u64,
@@ -53,6 +56,7 @@ impl Tally {
     }
 }
 
+/// Plans an undo, and applies it if the user has confirmed it. Otherwise returns a preview.
 pub(super) async fn run(
     cluster: &dyn KvClient,
     plan: &UndoPlan,
@@ -78,6 +82,7 @@ pub(super) async fn run(
             history, so an interruption would lose those not yet restored";
         return Err(Failure::usage(message, "add --save FILE"));
     }
+    // Several transactions are not atomic, so check all permissions before the first write.
     for part in parts.iter().filter(|_| parts.len() > 1) {
         check_permissions(cluster, part).await?;
     }
@@ -97,6 +102,7 @@ pub(super) async fn run(
     Ok(shown(plan, &undo, &tally, false))
 }
 
+/// Reads the history page by page, and builds the plan from it.
 async fn read(
     cluster: &dyn KvClient,
     plan: &UndoPlan,
@@ -194,6 +200,8 @@ fn conflict(changed: &[Bytes]) -> Failure {
     Failure::new(Code::ConditionFailed, format!("changed in the meantime: {names}"), hint)
 }
 
+/// Adds the progress so far to the error that ended an undo. If any key was written, the code
+/// becomes `UnknownOutcome`, because the other codes would imply that nothing has changed.
 fn stopped(failure: Failure, written: u64, total: usize) -> Failure {
     let message = format!("{} ({written} of {total} keys written)", failure.message);
     match failure.code {
@@ -237,6 +245,7 @@ fn summary(plan: &UndoPlan, undo: &Undo, tally: &Tally) -> String {
     }
 }
 
+/// Returns the command's output. `must_save` is whether the undo would require `--save`.
 fn shown(plan: &UndoPlan, undo: &Undo, tally: &Tally, must_save: bool) -> CommandResult {
     let mut line = summary(plan, undo, tally);
     line.extend((tally.parts > 1).then(|| format!(", in {} transactions", tally.parts)));

@@ -39,6 +39,7 @@ pub(crate) struct WatchCursor {
 
 impl WatchCursor {
     /// Creates a cursor without a position. Call [`WatchCursor::skip_to`] before polling it.
+    /// `previous` is whether events include the key's previous value.
     pub(crate) fn new(keys: KeyRange, previous: bool) -> WatchCursor {
         let (watcher, from) = (rand::random(), Position::at(0));
         let poll = Poll { watcher, keys, from, previous, wait_millis: 0 };
@@ -134,6 +135,7 @@ impl Pages {
         let Some(OpResult::Get(found)) = result.results.and_then(|mut all| all.pop()) else {
             return Err(mismatch());
         };
+        // The first page fixes the revision for all later pages.
         self.revision = *read.revision.get_or_insert(result.revision);
         read.after = found.items.last().map(|item| Bytes::copy_from_slice(&item.key));
         self.read.take_if(|read| !found.more || read.after.is_none());
@@ -165,6 +167,7 @@ impl Watching {
     pub async fn open(cluster: &dyn KvClient, plan: &WatchPlan) -> Result<Watching, Failure> {
         let mut cursor = WatchCursor::new(plan.keys.clone(), plan.previous);
         ClientRequest::from(Request::Watch(cursor.poll.clone())).check()?;
+        // An empty transaction only reads the current revision.
         let next = first_txn(cluster, Txn::default()).await?.revision + 1;
         let from = plan.from.unwrap_or(next);
         if from > next {

@@ -49,8 +49,10 @@ pub struct Question {
     pub request: Request,
     #[doc(hidden)] // Internal.
     pub purpose: Purpose,
+    /// The client that sent the request.
     #[doc(hidden)] // Internal.
     pub requester: Requester,
+    /// How much the client may see about lease holders and storage usage.
     #[doc(hidden)] // Internal.
     pub visibility: Visibility,
     /// Values that are not part of the store, such as the current time and the free memory. The
@@ -129,6 +131,7 @@ impl<S: ReadEngine> View<S> {
     pub fn execute(&self, query: &Question, meter: &Meter<'_>) -> Option<Answer> {
         let reply = match &query.purpose {
             _ if !meter.allows(1 + query.request.part_count()) => return None,
+            // Queries rely on the history, transactions or leases, which this version added.
             _ if self.cluster_version() < HISTORY_VERSION => {
                 Answer::Refused(Refusal::Version(self.cluster_version()))
             }
@@ -306,6 +309,7 @@ impl<S: ReadEngine> View<S> {
             .read(&RangeRead { after, ..read }, &mut budget)
     }
 
+    /// Fails if `revision` has been compacted or has not been reached yet.
     fn check_revision(&self, revision: u64) -> Result<(), Refusal> {
         check_revision(revision, self.history().oldest(), self.revision())
     }
@@ -333,6 +337,7 @@ impl<S: ReadEngine> View<S> {
         Ok(Response::Listed(Page { revision, items, more: found.more }))
     }
 
+    /// Builds the response to a range deletion, by counting the changes of its revision.
     fn deleted(&self, outcome: Option<TxnOutcome>) -> Response {
         let Some(TxnOutcome { revision, wrote, .. }) = outcome else { return Response::Missing };
         let history = self.history();
@@ -344,6 +349,8 @@ impl<S: ReadEngine> View<S> {
         Response::Deleted { count, revision }
     }
 
+    /// Computes a transaction's results. `outcome` is set if the transaction has been applied, and
+    /// is `None` for a read-only transaction, which is evaluated on the current state.
     fn txn(
         &self,
         txn: &Txn,
@@ -367,8 +374,11 @@ impl<S: ReadEngine> View<S> {
 struct Replay<'a, S> {
     view: &'a View<S>,
     meter: &'a Meter<'a>,
+    /// The state before the transaction, on which the comparisons are evaluated.
     before: Past<'a, S>,
+    /// The state after the operations that have been replayed so far.
     now: Past<'a, S>,
+    /// The bytes that are still free in the response.
     budget: usize,
     /// Whether the transaction created a revision. If not, the changes that follow `before` in the
     /// history belong to another write, and must not be replayed.

@@ -184,6 +184,8 @@ impl Request {
         parts
             + match self {
                 Request::Txn { txn, .. } if parts > LARGE_WORK => {
+                    // The first factor is 1 if any part depends on the stored data, and otherwise
+                    // 0.
                     txn.work_in(None::<&R>).min(1) * UNCOUNTED_WORK
                 }
                 Request::Txn { txn, .. } => txn.work_in(rows),
@@ -200,6 +202,7 @@ impl Request {
 /// computation is invalid.
 pub struct Meter<'a> {
     work: Cell<u64>,
+    /// The value of `work` at which `must_stop` is called next.
     next_check: Cell<u64>,
     has_stopped: Cell<bool>,
     /// Receives the total work so far, and returns whether to cancel.

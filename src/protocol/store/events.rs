@@ -199,6 +199,8 @@ impl History {
                 break at;
             }
             while runs.next_if(|run| run.end <= at).is_some() {}
+            // The number of changes to advance by. After a change that does not match, skip ahead
+            // by binary search within a run, or else with the index by key.
             let mut passed = 1;
             if keys.contains(&change.key) {
                 events.push(Event::of(change, previous));

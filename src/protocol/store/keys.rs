@@ -92,10 +92,12 @@ impl<E: Engine> Writer<'_, E> {
     /// Expires any overdue leases that the request uses. At cluster version 5 and later, also
     /// rejects a request that exceeds a cost limit or uses a lease without permission.
     fn admit(&mut self, request: &Request) -> Result<(), Refusal> {
+        // The client, unless it may write all keys.
         let restricted = self.requester.filter(|client| client.scope.is_some());
         if matches!(request, Request::Txn { .. }) || restricted.is_some() {
             request.parts(&mut |part| {
                 if let Part::UsesLease(id) = part {
+                    // Called only for its side effect, which is to remove an overdue lease.
                     self.exists_after_expiry(id);
                 }
             });
@@ -138,6 +140,7 @@ impl<E: Engine> Writer<'_, E> {
                 checked.map(|()| self.compact(*revision)).map(|()| written(*revision))
             }
             Request::Begin => {
+                // Advance the revision only if the history is empty.
                 self.meta.revision += u64::from(self.meta.revision <= self.oldest);
                 Ok(written(self.meta.revision))
             }
@@ -158,6 +161,7 @@ impl<E: Engine> Writer<'_, E> {
         outcome.unwrap_or_else(Outcome::from)
     }
 
+    /// Grants the contender's lease, and adds its key to the lock's queue.
     fn contend(
         &mut self,
         contender: &Contender,
@@ -187,6 +191,7 @@ impl<E: Engine> Writer<'_, E> {
             self.drop_import_records(b"");
         }
         for (id, seconds) in &part.leases {
+            // The lease may already exist because an earlier batch used it too.
             if self.grant(Some(*id), *seconds).is_err() {
                 self.renew(&[*id]);
             }
@@ -225,6 +230,7 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Writes a key at the current revision.
     fn store_row(&mut self, key: &[u8], value: &[u8], attach: Attach) {
+        // `had` receives the key's previous lease.
         let (mod_revision, mut had) = (self.meta.revision, None);
         let mut lease = match attach {
             Attach::None | Attach::Keep => None,
@@ -288,6 +294,7 @@ impl<E: Engine> Writer<'_, E> {
         self.read_work += meter.work();
         add_operations(txn, &taken, &mut path);
         path.iter().try_for_each(|operation| self.check_operation(operation))?;
+        // All writes share this revision. The store advances to it only if something is written.
         let revision = self.meta.revision + 1;
         for operation in path.into_iter().take(if planted!(TxnTorn) { 1 } else { usize::MAX }) {
             match operation {

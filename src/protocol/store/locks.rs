@@ -29,6 +29,7 @@ pub struct Contender {
     key: Bytes,
     value: Bytes,
     lease: LeaseId,
+    /// How many contenders may hold the lock at once. It is above 1 only for a semaphore.
     holders: u64,
     /// The create revision of the contender's key, once it is known.
     token: Option<u64>,
@@ -140,6 +141,8 @@ impl Contender {
         visit(Part::Reads(KeyRange::Prefix(&self.prefix)));
     }
 
+    /// Builds two reads: the contender's own key, and the queue backwards from that key, which
+    /// returns the key itself followed by up to `holders` keys ahead of it.
     fn reads(&self) -> Vec<Op> {
         let before = RangeRead {
             sort_by: SortBy::CreateRevision,
@@ -192,6 +195,8 @@ impl Contender {
             return Standing::Unknown;
         };
         let own = own.items.first().map(|own| own.create_revision);
+        // The first create revision seen becomes the token. A different one later means that the
+        // key was deleted and created again, so the position in the queue is lost.
         let Some(token) = own.filter(|own| *own == *self.token.get_or_insert(*own)) else {
             let is_first = items.is_empty() && planted!(LockWithoutOwnKey);
             return self.token.filter(|_| is_first).map_or(Standing::Gone, Standing::Holds);
@@ -203,6 +208,8 @@ impl Contender {
         let is_there = |item: &Item| Compare::create_revision(&item.key, item.create_revision);
         self.still_waits = before.iter().take(TXN_OPERATIONS_MAX).map(is_there).collect();
         let capacity = self.holders + u64::from(planted!(OneHolderTooMany));
+        // `before` holds the keys ahead. A semaphore is shared only with contenders that have the
+        // same value, which is the number of holders.
         match before {
             _ if (before.len() as u64) < capacity
                 && before.iter().all(|b| b.value == self.value) =>

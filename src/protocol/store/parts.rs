@@ -42,6 +42,7 @@ pub(super) fn read_parts<'a>(keys: KeyRange<&'a [u8]>, at: At, visit: &mut impl 
 }
 
 pub(super) fn txn_parts<'a>(txn: &'a Txn, visit: &mut impl FnMut(Part<'a>)) {
+    // An empty part, so that even an empty nested transaction adds to the request's size.
     visit(Part::Compares(&[]));
     for compare in &txn.compares {
         visit(Part::Reads(compare.keys.borrowed()));
@@ -84,9 +85,11 @@ pub enum Part<'a> {
     Grants(u64),
     /// Renews or revokes this lease, or attaches a key to it.
     UsesLease(LeaseId),
+    /// Shows or lists leases.
     ReadsLeases,
     /// Searches the leases of all users, to count or revoke them.
     PrunesLeases,
+    /// Discards old history.
     Compacts,
     /// Imports data, which may set revisions explicitly.
     Imports,

@@ -75,6 +75,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
             return Items { items: Vec::new(), count, more: false };
         }
         let mut selection = Selection::new(read, *budget);
+        // First scan the current rows that already existed in this state, and then add the rows
+        // that later changes replaced. `end` is the key at which the response became full.
         let mut end = None;
         self.view.rows().scan(Space::Keys, start(read), |key, row| {
             let proceed = read.keys.contains(key) && self.meter.allows(selection.work_of(key, row));
@@ -115,6 +117,7 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         self.later_changes().filter(move |change| is_read(&change.key))
     }
 
+    /// Counts the keys in the read's range, by reverting later changes in the current count.
     fn count(&self, read: &RangeRead) -> u64 {
         let now = count_now(self.view, read);
         let (created, deleted) = self.later(read).fold((0, 0), |(created, deleted), change| {
@@ -167,6 +170,7 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
             proceed = proceed && visit(key, Some(&**row).filter(|row| self.past.has(key, row)));
             proceed
         });
+        // Visit the replaced rows that sort after the last current key.
         replaced.all(|(key, row)| proceed && visit(key, Some(row)));
     }
 }
@@ -181,9 +185,9 @@ struct Selection<'a> {
     items: Vec<Item>,
     /// The size of `items` in a response.
     bytes: usize,
-    /// The number of items that the last call to `trim` kept. The next field, `new_key_bytes`, is
-    /// the total size of the keys added since that call.
+    /// The number of items that the last call to `trim` kept.
     kept: usize,
+    /// The total size of the keys added since the last call to `trim`.
     new_key_bytes: usize,
     /// Whether any matching keys were dropped because they do not fit in the response.
     more: bool,
@@ -209,6 +213,7 @@ impl<'a> Selection<'a> {
         self.more && self.read.sort_by == SortBy::Key && !self.read.descending
     }
 
+    /// Adds a key if it passes the read's revision filters. A later trim may drop it again.
     fn offer(&mut self, key: &[u8], row: &Row) {
         let is_within = |(least, most): (u64, u64), revision| (least..=most).contains(&revision);
         let (numbers, _) = split_key_value(row);

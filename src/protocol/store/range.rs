@@ -67,6 +67,7 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
         match self {
             KeyRange::Key(key) => Some([key.as_ref(), &[0]].concat()),
             KeyRange::Prefix(prefix) => {
+                // Increment the last byte that is below 0xff, and drop the bytes after it.
                 let last = prefix.as_ref().iter().rposition(|byte| *byte < u8::MAX)?;
                 let mut end = prefix.as_ref()[..=last].to_vec();
                 end[last] += 1;
@@ -93,6 +94,7 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
         if matches!(self, KeyRange::Key(_) | KeyRange::Prefix(_)) {
             return start;
         }
+        // Find the longest prefix of `start` whose own range extends at least to `end`.
         let end = self.end();
         let is_within = |length: &usize| match (KeyRange::Prefix(&start[..*length]).end(), &end) {
             (None, _) => true,

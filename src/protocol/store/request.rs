@@ -325,7 +325,9 @@ impl Request {
     #[doc(hidden)] // Internal.
     #[inline]
     pub fn properties(&self) -> Properties<'_> {
+        // `NEW` is the cluster version that added history, transactions, leases and large values.
         const NEW: u16 = HISTORY_VERSION;
+        // The response to a `written` request is only a revision. A `computed` one needs more.
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
         let (computed, fresh) = (Effect::Write { respond: None }, Consistency::Linearizable);
         let is_large = |value: &Bytes| value.len() > VALUE_BYTES_MAX;

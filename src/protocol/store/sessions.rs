@@ -162,6 +162,7 @@ pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
 /// Returns whether the client that owns this request ID may open another session. If it may not,
 /// its write is still executed, but opens no session.
 pub(super) fn may_open_session(counts: &SessionCounts, meta: &Meta, scoped_id: &str) -> bool {
+    // Before `TENANTS_VERSION`, only the total is limited, and not each client's share.
     let is_shared = meta.cluster_version >= TENANTS_VERSION;
     let held = if is_shared { counts.held_by(client_of(scoped_id)) } else { 0 };
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
@@ -287,6 +288,7 @@ impl<E: Engine> Writer<'_, E> {
         outcome
     }
 
+    /// Deduplicates a command whose request ID refers to a client session.
     fn once_for_client(
         &mut self,
         slot: Slot,
@@ -327,6 +329,7 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
+    /// Deduplicates a command by an ordinary request ID, which is stored with the outcome.
     fn once_by_request_id(
         &mut self,
         slot: Slot,

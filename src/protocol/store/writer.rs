@@ -47,6 +47,7 @@ pub(super) struct Writer<'a, E> {
     /// The store's metadata, including the changes made so far.
     pub meta: Meta,
     pub leases: LeaseTotals,
+    /// The lease totals before the slot. Their row is rewritten only if they have changed.
     leases_before: LeaseTotals,
     /// The oldest revision that can be read.
     pub oldest: u64,
@@ -251,6 +252,7 @@ impl<'a, E: Engine> Writer<'a, E> {
         ((self.meta, self.leases), self.edits)
     }
 
+    /// Returns the buffered change to a row, if there is one. `Some(None)` is a deletion.
     fn drafted(&self, space: Space, key: &[u8]) -> Option<&Option<Bytes>> {
         if E::WRITES_IN_PLACE { None } else { self.draft[space as usize].get(key) }
     }
@@ -323,6 +325,7 @@ impl<E: Engine> ReadEngine for Writer<'_, E> {
         let drafted = drafted.map(|rows| rows.range::<[u8], _>((from, Bound::Unbounded)));
         let mut drafted = drafted.into_iter().flatten().peekable();
         let mut stored = self.engine.range(space, from).peekable();
+        // Merge the two sorted sequences. A buffered change hides the stored row with its key.
         std::iter::from_fn(move || {
             while let Some((key, value)) =
                 drafted.next_if(|(key, _)| stored.peek().is_none_or(|(next, _)| *key <= next))
@@ -343,6 +346,8 @@ impl<E: Engine> Writer<'_, E> {
         if let Operation::OpenSession { nonce } = command.operation {
             return self.open_session(slot, &command.principal, nonce);
         }
+        // List the session's outcomes now, before `once` deletes the acknowledged ones. See
+        // `close_session` for the reason.
         let closes = matches!(command.operation, Operation::CloseSession);
         let sequences = if closes { self.sequences(command.session) } else { Vec::new() };
         self.once(slot, command, |writer| match &command.operation {

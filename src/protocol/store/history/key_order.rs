@@ -58,6 +58,7 @@ impl KeyOrder {
     fn sync_with(&mut self, history: &History) -> usize {
         let (revision, number) = self.anchor;
         let oldest = number.checked_sub(history.index_of(revision));
+        // If the anchor itself has been compacted, the numbering is lost, so start again at 0.
         let oldest = oldest.filter(|_| revision >= history.first()).unwrap_or_else(|| {
             self.blocks.clear();
             0
@@ -70,6 +71,7 @@ impl KeyOrder {
 }
 
 impl Block {
+    /// Removes the offsets below `first`, whose changes have been compacted.
     fn forget_before(&mut self, first: usize) {
         if first < self.covered.start || first >= self.covered.end {
             (self.covered, self.sorted) = (first..first, Vec::new());
@@ -131,6 +133,7 @@ impl<'a> Search<'a> {
         if !self.searched.contains(&index) {
             return (index + 1, work);
         }
+        // Find the next set bit in `found`, one word at a time.
         let mut bit = index + 1 - self.searched.start;
         while let Some(word) = self.found.get(bit / WORD_BITS) {
             match word >> (bit % WORD_BITS) {

@@ -65,6 +65,7 @@ pub struct KeyChange {
     pub user: Arc<str>,
     /// The client's unverified login name. Recorded at cluster version 5 and later.
     pub login: Option<LoginName>,
+    /// The replaced row, or `None` if the key did not exist.
     pub(crate) before: Option<Row>,
     /// The new row, or `None` for a deletion.
     pub(crate) after: Option<Row>,
@@ -89,6 +90,7 @@ pub struct History {
     freed: usize,
     /// The number of changes in `chunks`, including compacted changes.
     length: usize,
+    /// The total size of all changes that were ever appended.
     bytes_appended: u64,
     /// The memory added since `push` last freed compacted changes.
     bytes_since_free: u64,
@@ -182,6 +184,7 @@ impl History {
         }
         let last = Arc::make_mut(&mut self.chunks).back_mut().expect("there is at least one chunk");
         let last = Arc::make_mut(last);
+        // To save memory, share the names with the previous change if they are the same.
         if let Some((_, before)) = last.last().filter(|(_, before)| before.user == change.user) {
             change.user = Arc::clone(&before.user);
             if before.login == change.login {
@@ -354,6 +357,7 @@ impl HistoryLoader {
     /// Validates the next row, and stores it if `is_kept` is true. Returns `None` if the row is
     /// invalid.
     pub fn add(&mut self, mut row: &[u8], is_kept: bool) -> Option<()> {
+        // In the first row, these are the bounds. In later rows, they are a revision and a time.
         let [first, second] = [number(&mut row)?, number(&mut row)?].map(u64::from_be_bytes);
         if self.bounds.is_none() {
             (self.bounds, self.last_revision) = (Some((first, second)), second);
@@ -372,11 +376,13 @@ impl HistoryLoader {
         let user = std::str::from_utf8(row.split_off(..usize::from(user))?).ok()?;
         let key = row.split_off(..usize::from(key))?;
         let has_row = has_layout(Space::Keys, key, row);
+        // Only a put can lack a replaced row. `row.len() < is_put` means an empty row in a put.
         if revision < self.last_revision || is_put > 1 || !(has_row || row.len() < is_put.into()) {
             return None;
         }
         self.last_revision = revision;
         if is_kept {
+            // `after` is only a placeholder here, which `finish` replaces.
             let (before, after) = (has_row.then(|| row.into()), (is_put == 1).then(Row::default));
             let (key, user) = (key.into(), user.into());
             self.changes.push(KeyChange { revision, time, key, user, login, before, after });

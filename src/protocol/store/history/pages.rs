@@ -105,6 +105,8 @@ impl History {
     /// `bytes_max / FREED_DIVISOR` bytes are free.
     fn headroom_from(&self, index: usize, bytes_max: u64) -> u64 {
         let goal = bytes_max - bytes_max / FREED_DIVISOR;
+        // The change is safe until a compaction begins, and also for as long as it lies within the
+        // `goal` bytes that a compaction keeps.
         let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));
         until_one_begins.max(goal.saturating_sub(self.memory_from(index)))
     }

@@ -100,6 +100,8 @@ impl Undo {
         self.headroom.get_or_insert((page.room, page.store_room));
         self.read = read.after(&page);
         page.changes.into_iter().for_each(|change| self.add_change(change));
+        // After the revision's own changes, run a second query for later changes. Only the first
+        // query sets `previous_values`, so this happens once.
         if let Goal::Revision(revision) = self.goal
             && self.read.is_none()
             && read.previous_values
@@ -122,6 +124,8 @@ impl Undo {
         Some(read)
     }
 
+    /// Updates the plan for a key. Its first change in the undone range gives the state to restore,
+    /// and its last change gives the current state.
     fn add_change(&mut self, Change { key, revision, user, login, item, previous, .. }: Change) {
         self.author.get_or_insert_with(|| (user.to_string(), login));
         let is_later = matches!(self.goal, Goal::Revision(undone) if revision > undone);

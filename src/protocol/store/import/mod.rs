@@ -40,6 +40,7 @@ impl Imported {
         Imported { revision, is_first, leases, items }
     }
 
+    /// Returns whether the revisions, versions, leases and key order are valid for a store.
     pub(super) fn is_consistent(&self) -> bool {
         let leases: BTreeSet<LeaseId> = self.leases.iter().map(|(id, _)| *id).collect();
         let fits = |item: &Item| {

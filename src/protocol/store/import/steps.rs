@@ -73,6 +73,7 @@ pub(in crate::store) fn sources(rows: &impl ReadEngine, prefix: Option<&[u8]>) -
     let start = record_key(prefix.unwrap_or_default());
     let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
     let records = rows.range(Space::Meta, Bound::Included(&start)).take_while(|it| fits(&it.0));
+    // Ignore the record of a non-empty import if all of its keys have been deleted since.
     let complete = records.filter(|(key, row)| {
         decode_number(row) == 0 || keys_under(rows, &key[IMPORTED_KEY.len()..]) > 0
     });
@@ -90,6 +91,7 @@ impl<E: Engine> Writer<'_, E> {
                     return Refusal::LeaseExists.into();
                 }
                 for (id, seconds) in leases {
+                    // This fails only if the list has the same ID twice, which is harmless.
                     let _named_twice = self.grant(Some(*id), *seconds);
                 }
                 self.meta.revision = self.meta.revision.max(revision + 1);

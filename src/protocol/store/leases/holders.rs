@@ -94,6 +94,7 @@ pub enum Visibility {
     /// The client sees a holder's name if it may read all keys of the lease. The scope is the set
     /// of readable keys, and `None` means all keys.
     Reader(Option<Scope>),
+    /// The client sees every holder's name.
     Admin,
 }
 
@@ -117,6 +118,7 @@ struct HolderRow<'a> {
     spans: &'a [u8],
 }
 
+/// Removes a length-prefixed field from the front of `row`, and returns it.
 fn take<'a>(row: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = u32::from_be_bytes(row.split_off(..4)?.try_into().ok()?);
     row.split_off(..usize::try_from(length).ok()?)
@@ -288,6 +290,7 @@ pub(crate) fn may_use(
     }
     let keys = key_count(rows, id);
     if keys == 0 {
+        // True if the client has all of the holder's permissions, or if no holder is recorded.
         let is_open = with_holder(rows, id, |holder| holder.is_within(scope)) != Some(false);
         return is_holder || is_open || planted!(EmptyLeaseIsAnybodys);
     }
@@ -296,6 +299,8 @@ pub(crate) fn may_use(
 
 /// Returns whether `scope` contains all keys of the lease. `keys` is the lease's number of keys.
 fn has_all(rows: &impl ReadEngine, id: LeaseId, keys: u64, scope: &Scope) -> bool {
+    // Counts the rows before the row that would attach `key` to the lease. The difference of two
+    // such counts is the number of the lease's keys in a range.
     let before = |key: &[u8]| rows.count_before(Space::Meta, &row_key(ATTACHED, id, key));
     let within = scope.spans().iter().map(|(start, end)| {
         end.as_deref().map_or_else(|| before(&[]) + keys, before) - before(start)

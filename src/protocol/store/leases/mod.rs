@@ -57,6 +57,7 @@ pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 /// changed, which takes about 2 ms, the remaining overdue leases are left for later slots.
 const EXPIRED_ROWS_MAX: usize = 2048;
 
+// The first byte of a row's key. See the table in the module comment.
 const DUE: u8 = 1;
 const LEASE: u8 = 2;
 const ATTACHED: u8 = 3;
@@ -423,7 +424,9 @@ impl<E: Engine> Writer<'_, E> {
         self.write_holder(id, granted, &note.unwrap_or_default(), true);
     }
 
+    /// Writes the holder's rows. `for_key` is set if a put with a TTL created the lease.
     fn write_holder(&mut self, id: LeaseId, granted: ClusterTime, note: &[u8], for_key: bool) {
+        // Holders are recorded only from the version that added lease permissions.
         if self.meta.cluster_version < BUDGET_VERSION {
             return;
         }
@@ -496,6 +499,8 @@ impl<E: Engine> Writer<'_, E> {
         }
         if let Some(id) = from.filter(|_| !planted!(KeyStaysAttached)) {
             self.delete(Space::Meta, &row_key(ATTACHED, id, key));
+            // Let `remove_emptied_leases` check the lease. It needs the holder's row, which earlier
+            // versions do not write.
             if self.meta.cluster_version >= BUDGET_VERSION {
                 self.detached_leases.insert(id);
             }

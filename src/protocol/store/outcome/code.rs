@@ -56,6 +56,7 @@ impl OutcomeCode {
     #[doc(hidden)] // Internal.
     #[inline]
     pub fn of(outcome: Outcome, cluster_version: u16) -> OutcomeCode {
+        // `BUDGET_VERSION` is cluster version 5, which also introduced the newer kinds.
         let has_own_kinds = cluster_version >= BUDGET_VERSION;
         let own = |kind| if has_own_kinds { kind } else { WRITTEN };
         let (kind, number) = match outcome {
@@ -172,6 +173,7 @@ impl Refusal {
 }
 
 impl TxnOutcome {
+    /// Packs the revision and the two flags into one number, with the flags in the lowest bits.
     pub(crate) fn number(self) -> u64 {
         self.revision << 2 | u64::from(self.succeeded) << 1 | u64::from(self.wrote)
     }

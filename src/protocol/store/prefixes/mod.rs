@@ -43,6 +43,7 @@ impl Prefixes {
     /// Returns the indexes of the prefixes that `key` starts with, longest first. Uses a binary
     /// search.
     pub fn covering(&self, key: &[u8]) -> impl Iterator<Item = usize> {
+        // Any match is the last prefix that sorts at or before `key`, or encloses that prefix.
         let nearest = self.0.partition_point(|(prefix, _)| **prefix <= *key).checked_sub(1);
         successors(nearest, |at| self.0[*at].1)
             .skip_while(move |at| !key.starts_with(self.get(*at)))
@@ -79,6 +80,7 @@ impl PrefixTotals {
         self.totals.get(self.prefixes.0.binary_search_by(|(it, _)| it[..].cmp(prefix)).ok()?)
     }
 
+    /// Switches to `prefixes`, keeping the totals that are known, and runs one step of the scan.
     pub(super) fn track(&mut self, prefixes: &Arc<Prefixes>, rows: &impl ReadEngine) {
         if !Arc::ptr_eq(prefixes, &self.prefixes) {
             let totals = prefixes.0.iter().map(|(prefix, _)| {
@@ -114,6 +116,7 @@ impl PrefixTotals {
             let size = |row: &Option<Row>| row.as_ref().map_or(0, |row| size(key, row));
             for at in self.prefixes.covering(key) {
                 let total = &mut self.totals[at];
+                // Skip a key that the initial scan has yet to reach, or it would count twice.
                 if total.resume_at.as_ref().is_none_or(|rest| **key < **rest) {
                     total.bytes = (total.bytes + size(after)).saturating_sub(size(before));
                 }

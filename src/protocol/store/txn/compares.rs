@@ -52,6 +52,8 @@ impl Txn {
         self.path(&mut results(&self.all_compares(), keys, meter).into_iter())
     }
 
+    /// Selects the branches. `results` has one element per comparison, in the order of
+    /// `all_compares`. The results of both branches are consumed, so that later ones stay aligned.
     fn path(&self, results: &mut impl Iterator<Item = bool>) -> Path {
         let own = results.take(self.compares.len()).skip(planted!(FirstCompareIgnored).into());
         let succeeded = own.filter(|holds| !holds).count() == 0;
@@ -109,6 +111,7 @@ impl Compare {
         }
     }
 
+    /// Returns the comparison's result if the key is missing, or if the range has no keys.
     fn holds_of_no_key(&self) -> bool {
         !matches!(self.target, Target::Value(_)) && self.holds_of(Operand::Number(0))
     }
@@ -139,6 +142,7 @@ fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bo
     if !meter.allows(compares.len() as u64) {
         return pass.results;
     }
+    // Look up single keys directly, and leave only the ranges for the scan.
     for (at, compare) in compares.iter().enumerate() {
         let KeyRange::Key(key) = &compare.keys else {
             pass.ahead.push(at);
@@ -150,6 +154,8 @@ fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bo
     }
     pass.ahead.sort_by_key(|at| Reverse(compares[*at].keys.start()));
     while let Some(first) = pass.ahead.last().map(|at| compares[*at].keys.start()) {
+        // Stays true if the keys run out or `meter` cancels. False means that the scan stopped only
+        // in order to skip ahead to the next range.
         let mut is_at_end = true;
         keys.rows_from(first, |key, row| {
             let compared = row.map_or(0, <[u8]>::len).min(pass.value_bytes);
@@ -191,6 +197,7 @@ impl RangeScan<'_> {
         let compares = self.compares;
         let has_begun = |at: &usize| **compares[*at].keys.start() <= *key;
         let Some(row) = row else {
+            // The key does not exist in this state. Only drop the ranges that end before it.
             while self
                 .ahead
                 .pop_if(|at| has_begun(at) && !compares[*at].keys.contains(key))

@@ -226,6 +226,7 @@ impl<'a> Writes<'a> {
         before.is_some_and(|(_, end)| is_before(key, end.as_deref()))
     }
 
+    /// Returns a key in `start..end` that is put, if there is one.
     fn put_within(&self, start: &[u8], end: Option<&[u8]>) -> Option<&'a Bytes> {
         let first = self.puts.range::<Bytes, _>(&Bytes::copy_from_slice(start)..).next();
         first.copied().filter(|key| is_before(key, end))
@@ -243,6 +244,7 @@ impl<'a> Writes<'a> {
         twice.map_or(Ok(()), |key| Err(TxnError::ChangedTwice(key.clone())))
     }
 
+    /// Merges `other` into this set without checking for conflicts, moving the smaller of the two.
     fn join(&mut self, mut other: Writes<'a>) {
         if other.puts.len() + other.deletes.len() > self.puts.len() + self.deletes.len() {
             std::mem::swap(self, &mut other);
@@ -317,6 +319,7 @@ impl Txn {
         self.writes(TXN_OPERATIONS_MAX, TXN_DEPTH_MAX).map(drop)
     }
 
+    /// Validates the transaction against the remaining length and depth, and returns its writes.
     fn writes(&self, limit: usize, depth: usize) -> Result<Writes<'_>, TxnError> {
         let longest = self.compares.len().max(self.then.len()).max(self.otherwise.len());
         let limit = limit.checked_sub(longest).ok_or(TxnError::TooManyOperations)?;
@@ -336,6 +339,7 @@ impl Txn {
                     Op::Txn(nested) => nested.writes(limit, depth)?,
                 })?;
             }
+            // Only one branch runs, so the two cannot conflict with each other.
             all.join(writes);
         }
         Ok(all)

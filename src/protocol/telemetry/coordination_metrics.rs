@@ -28,6 +28,7 @@ impl Default for QuotaRatios {
 }
 
 impl QuotaRatios {
+    /// Replaces the exported values. Unless `by_prefix` is set, only the highest one is exported.
     pub fn set(&self, mut ratios: Vec<(&str, f64)>, by_prefix: bool) {
         if !by_prefix || ratios.is_empty() {
             ratios = vec![("", ratios.iter().map(|(_, ratio)| *ratio).fold(0.0, f64::max))];

@@ -51,10 +51,12 @@ pub fn read_end(files: impl Iterator<Item = File>, bytes_max: u64) -> io::Result
         let mut older = Vec::new();
         // Limit the read, because the file may still be growing.
         file.take(budget).read_to_end(&mut older)?;
+        // Keep an unfinished last line of a rotated file apart from the next file's first line.
         if first_end.is_some() && older.last().is_some_and(|byte| *byte != b'\n') {
             older.push(b'\n');
         }
         first_end.get_or_insert(start + older.len() as u64);
+        // The read probably began in the middle of a line, so drop that line.
         if start > 0 {
             let part = older.iter().position(|byte| *byte == b'\n');
             older.drain(..part.map_or(older.len(), |at| at + 1));

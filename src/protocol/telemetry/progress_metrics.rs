@@ -5,7 +5,7 @@ use super::metrics::register;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The node's event loop updates these metrics.
+/// The node's event loop updates these metrics. The help texts in `register` describe each one.
 #[derive(Debug, Clone, Default)]
 pub struct ProgressMetrics {
     pub service_slow: Gauge,

@@ -18,6 +18,7 @@ macro_rules! resources {
     };
 }
 
+// Each row has the variant, its name, whether nodes have the resource, and whether sidecars do.
 resources! {
     Connections "connections" true true,
     Buffers "buffers" true true,

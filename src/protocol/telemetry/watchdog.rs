@@ -202,7 +202,7 @@ enum StallEvent {
     Stalled(Stall),
     /// A loop has remained stalled for another [`STUCK_LONG`].
     Stuck(Stall),
-    /// A stalled loop has recovered or exited.
+    /// A stalled loop has recovered or exited. `stood` is how long the stall lasted.
     Recovered { name: String, stood: Duration },
 }
 
@@ -324,6 +324,7 @@ impl Watchdog {
             state.awake_since = now;
             changes.push(StallEvent::Paused(slept));
         }
+        // A stall is over once the loop is idle or has started another iteration.
         state.stalled.retain_mut(|stalled| {
             let (since, work) = stalled.looped.iteration();
             stalled.work = work;
@@ -335,6 +336,7 @@ impl Watchdog {
             false
         });
         let WatchdogState { loops, stalled, awake_since, .. } = &mut *state;
+        // Find the loops that have stalled since the last check.
         for looped in loops {
             let (since, work) = looped.iteration();
             let known = stalled.iter().any(|stalled| Arc::ptr_eq(&stalled.looped, looped));

@@ -68,6 +68,7 @@ struct Records {
     tenants: BTreeMap<Tenant, Arc<Activity>>,
     /// The number of records per certificate.
     counts: Shares,
+    /// When the records of inactive tenants were last removed.
     pruned: Option<Instant>,
 }
 
@@ -82,6 +83,7 @@ pub struct Activity {
 
 #[derive(Debug)]
 struct Recent {
+    /// The start of the current period.
     began: Instant,
     current: Counts,
     /// The counts of the previous period, or `None` if the tenant was idle then.
@@ -149,6 +151,7 @@ pub fn connected(prefix: &str) -> impl Iterator<Item = String> {
 }
 
 impl Records {
+    /// Removes the records that are unused and inactive, at most once per `LOG_INTERVAL`.
     fn pruned(&mut self) -> &mut Records {
         if self.pruned.is_none_or(|when| when.elapsed() >= LOG_INTERVAL) {
             self.pruned = Some(Instant::now());
@@ -160,6 +163,8 @@ impl Records {
         self
     }
 
+    /// Returns the tenant's record, creating it if necessary. If the table is full, a new
+    /// certificate gets a temporary record that is not stored.
     fn of(&mut self, tenant: &Tenant) -> Arc<Activity> {
         if let Some(known) = self.tenants.get(tenant) {
             return Arc::clone(known);
@@ -214,6 +219,7 @@ impl Recent {
     }
 }
 
+/// Counts a log line, and returns whether it is within the limit for all tenants together.
 fn may_log(now: Instant) -> bool {
     let mut lines = lock(&LINES);
     lines.take_if(|(since, _)| now >= *since + LOG_INTERVAL);
@@ -245,6 +251,7 @@ impl Activity {
         lock(&self.recent).current.bytes += bytes as u64;
     }
 
+    /// Records the number of rows that a request scanned or changed.
     pub fn worked(&self, work: u64) {
         if work > 0 {
             lock(&self.recent).at(Instant::now()).work += work;

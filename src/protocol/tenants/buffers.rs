@@ -74,6 +74,7 @@ struct Clients {
     pruned_to: usize,
 }
 
+/// The state that all connections of one tenant share.
 #[derive(Debug)]
 struct User {
     tenant: Tenant,
@@ -189,6 +190,7 @@ impl BufferBudget {
 }
 
 impl Connection {
+    /// Resizes one reservation from `from` to `to` bytes, and enforces the hard limit.
     fn change(&self, from: usize, to: usize) {
         match &mut *lock(&self.open) {
             Some(Open { charge, has_moved, .. }) if to < from => {
@@ -242,6 +244,7 @@ impl ConnectionBudget {
         })
     }
 
+    /// Charges `bytes` to this connection at once, even under backpressure.
     pub fn hold(&self, bytes: usize) -> Reservation {
         let mut held = Reservation { holder: self.clone(), bytes: 0 };
         held.set(bytes);

@@ -15,6 +15,7 @@ pub type ConnectionKey<'a> = (&'a Tenant, u64);
 #[derive(Debug)]
 struct Ring<K, V> {
     members: BTreeMap<K, V>,
+    /// The key of the member that was served last.
     last: Option<K>,
 }
 
@@ -97,6 +98,7 @@ impl<T> FairQueue<T> {
         let connections = users.members.get_mut(&tenant.user)?;
         let requests = connections.members.get_mut(&connection)?;
         let request = requests.remove(&number)?;
+        // Remove each level that has become empty: the connection, the user, the certificate.
         if requests.is_empty() && connections.leave(&connection) && users.leave(&tenant.user) {
             self.certificates.leave(&tenant.certificate);
         }

@@ -105,6 +105,7 @@ impl Account {
         Arc::new(Account { parent: Some(Arc::clone(self)), limit, reserve, ..Account::default() })
     }
 
+    /// Returns this account, followed by its ancestors.
     fn chain(&self) -> impl Iterator<Item = &Account> {
         std::iter::successors(Some(self), |account| account.parent.as_deref())
     }
@@ -126,6 +127,7 @@ impl Account {
     /// Waits until the account has free capacity. This method is cancel-safe.
     pub async fn wait_for_capacity(&self) {
         while !self.has_capacity() {
+            // Subscribe before checking again, so that no wakeup is missed in between.
             let again = self.chain().map(|account| Box::pin(account.capacity_freed.notified()));
             let again = futures::future::select_all(again);
             if !self.has_capacity() {
@@ -134,6 +136,7 @@ impl Account {
         }
     }
 
+    /// Charges `bytes` at once, even if the account is full.
     pub fn charge(self: &Arc<Account>, bytes: usize) -> Charge {
         let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
         charge.raise_to(bytes);
@@ -238,6 +241,7 @@ impl Charge {
         for account in self.account.chain() {
             let before = account.used.fetch_sub(bytes, Ordering::SeqCst);
             account.released.fetch_add(bytes, Ordering::Relaxed);
+            // Wake the waiters only when the usage drops below one of the two thresholds.
             let has_passed = |mark| before >= mark && before - bytes < mark;
             if has_passed(account.limit) || has_passed(account.reserve) {
                 account.capacity_freed.notify_waiters();
@@ -314,6 +318,7 @@ impl RequestBuffer<'_> {
     pub fn finish(mut self) -> (Vec<u8>, Option<Charge>) {
         let charge = self.reserved.map(|reserved| {
             self.bytes.shrink_to_fit();
+            // Replace the reservation of the maximum size with a charge for the actual size.
             reserved.account.charge(self.bytes.len())
         });
         (self.bytes, charge)
@@ -323,7 +328,9 @@ impl RequestBuffer<'_> {
 /// Buffers a response in chunks. Each chunk stays charged until it is written and dropped.
 pub struct ResponseBuffer<'a> {
     account: &'a Arc<Account>,
+    /// The completed chunks.
     full: Vec<Bytes>,
+    /// The chunk that is being filled. It is not charged yet.
     open: Vec<u8>,
 }
 

@@ -31,15 +31,19 @@ pub const fn with_reserve(limit: usize) -> usize {
 pub struct Pool {
     resource: Resource,
     limit: usize,
+    /// The number of permits taken from the common part.
     common: AtomicUsize,
+    /// Set while `State::waiters` may be non-empty, so that the usual case needs no lock.
     has_waiters: AtomicBool,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    /// The permits that each tenant has taken from the reserve.
     reserve: Shares,
     waiters: FairQueue<(Tenant, oneshot::Sender<Permit>)>,
+    /// The sequence number of the latest waiter.
     last_waiter: u64,
 }
 
@@ -68,6 +72,7 @@ impl Pool {
     }
 
     fn take_common(self: &Arc<Pool>, amount: usize) -> Option<Permit> {
+        // The common part is three quarters of the limit.
         let open = self.limit - self.limit.div_ceil(4);
         let add = |used: usize| Some(used + amount).filter(|sum| *sum <= open);
         self.common.fetch_update(SeqCst, SeqCst, add).ok()?;
@@ -121,6 +126,7 @@ impl Pool {
         let _waiter = {
             let state = &mut *lock(&self.state);
             state.last_waiter += 1;
+            // The pool does not tell connections apart, so all waiters use connection 0.
             state.waiters.push((tenant, 0), state.last_waiter, (tenant.clone(), sender));
             self.has_waiters.store(true, SeqCst);
             Waiter(self, tenant, state.last_waiter)

@@ -18,6 +18,7 @@ pub struct RevocablePool {
     resource: Resource,
     limit: usize,
     state: Mutex<State>,
+    /// Notified when a permit is dropped.
     returned: Notify,
 }
 
@@ -74,6 +75,7 @@ impl RevocablePool {
     }
 
     fn evict(&self, state: &mut State, wanting: &Tenant) -> Option<()> {
+        // The victim's greatest possible key. The permit just below it is the one to revoke.
         let last = (state.shares.victim_for(wanting)?, Rank::Ordinary, u64::MAX);
         let newest = state.permits.range(..=last).next_back()?.0.clone();
         state.permits.remove(&newest)?.cancel();
@@ -144,6 +146,7 @@ impl Drop for RevocablePermit {
     fn drop(&mut self) {
         let State { shares, permits, .. } = &mut *lock(&self.pool.state);
         let mut remove = |rank| permits.remove(&self.key(rank)).is_some();
+        // A revoked permit is in neither rank, because `evict` has already removed it.
         if remove(Rank::Ordinary) || remove(Rank::Protected) {
             shares.remove(&self.tenant, 1);
             self.pool.returned.notify_waiters();

@@ -113,8 +113,11 @@ impl Shares {
     /// may take all 200 units in the first case, or the remaining 50 in the second.
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
         let Some(left) = size.checked_sub(self.total + amount) else { return false };
+        // All values are as they would be afterwards. `own` is the tenant's usage, `all` is that of
+        // its certificate, and `part` is the three quarters that the certificate's users may hold.
         let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);
         let part = all + left - (all + left) / 4;
+        // Is the tenant its certificate's only active user, and is this its first request?
         match (own == all, own == amount) {
             (true, is_first) => is_first || own <= left,
             (false, true) => all <= part,

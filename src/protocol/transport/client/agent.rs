@@ -61,7 +61,8 @@ fn key_of(identity: &AgentIdentity) -> &KeyData {
 }
 
 /// Authenticates with `certificate`, and falls back to `key`. If `key` is `None`, every identity in
-/// the agent is tried.
+/// the agent is tried. The agent's certificates that have the `force-command` option are skipped
+/// unless `may_force_command` is set. `target` names the node in error messages.
 pub(crate) async fn authenticate(
     handle: &mut Handle<Callbacks>,
     socket: &Path,
@@ -94,6 +95,7 @@ pub(crate) async fn authenticate(
         let (certificate, comment) = (certificate.clone(), String::new());
         identities.insert(0, AgentIdentity::Certificate { certificate, comment });
     }
+    // If every identity fails, report the first error.
     let mut first = None;
     for identity in identities {
         let (outcome, presented) = match identity {

@@ -82,6 +82,7 @@ impl Shared {
         end.clone().unwrap_or_else(|| "it was closed".to_string())
     }
 
+    /// Marks the connection and all its channels as closed. The first reason given is kept.
     fn finish(&self, reason: Option<String>) {
         if let Some(reason) = reason {
             self.close_reason.lock().expect("no holder of this lock panics").get_or_insert(reason);
@@ -98,6 +99,7 @@ impl Shared {
 /// The russh handler for one outgoing connection. Its callbacks never wait.
 pub(crate) struct Callbacks {
     pub(crate) shared: Arc<Shared>,
+    /// The principal that the host certificate must have.
     pub(crate) expected: String,
     pub(crate) check: HostCheck,
     pub(crate) revoked: RevokedHosts,
@@ -135,6 +137,7 @@ impl Callbacks {
         Ok(())
     }
 
+    /// Passes an event to its channel's inbox, and closes the channel if the inbox overflows.
     fn arrived(
         &self,
         id: ChannelId,

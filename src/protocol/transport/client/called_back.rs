@@ -17,6 +17,7 @@ pub(in crate::transport) async fn log_in_on(
     settings: &Settings,
 ) -> Result<Connection, DialError> {
     let (stream, control) = (Stream::Dialled(stream), SocketControl::default());
+    // This guard aborts the connection if the handshake fails or is cancelled.
     let unfinished = control.abort_on_drop();
     let secured = handshake(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);
     let mut connection = secured.await?;

@@ -252,6 +252,7 @@ impl ExecChannel {
     pub(super) fn new(raw: RawChannel, read: ChannelReadHalf, unread_max: usize) -> ExecChannel {
         let RawChannel { write, inbox } = raw;
         let (queue, input) = mpsc::channel(SEND_QUEUE);
+        // Cancelled when the receiver is dropped, which stops both tasks.
         let unread = CancellationToken::new();
         tokio::spawn(write_input(write, input, inbox.clone(), unread.clone()));
         let shared = Arc::clone(&inbox);

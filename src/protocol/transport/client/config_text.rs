@@ -23,6 +23,7 @@ pub struct Unwritable {
     /// What the text is, such as "the path".
     what: &'static str,
     text: String,
+    /// Describes the part of `text` that cannot be written.
     part: &'static str,
     /// A hint on how to fix the problem.
     next: &'static str,
@@ -237,6 +238,8 @@ pub fn matches_patterns(patterns: &[impl AsRef<str>], name: &str) -> bool {
 /// Matches `name` against a pattern in which `*` matches any text and `?` matches one character.
 fn matches_host(pattern: &str, name: &str) -> bool {
     let (mut pattern, mut name) = (pattern.as_bytes(), name.as_bytes());
+    // The pattern after the last `*`, and the rest of the name from where it was last tried. After
+    // a mismatch, that `*` consumes one more character, and matching starts again.
     let mut after_star: Option<(&[u8], &[u8])> = None;
     loop {
         match (pattern, name, after_star) {

@@ -55,9 +55,11 @@ pub(super) async fn open_stream(
         if let Ok(stream) = tokio::time::timeout(SILENT_AFTER, &mut connecting).await {
             return stream.map(Stream::Dialled);
         }
+        // `SILENCE` is not set if the caller has no other node to try.
         let _has_no_other_node = SILENCE.try_with(|silence| silence.notify_one());
         return connecting.await.map(Stream::Dialled);
     };
+    // Wait if too many recent proxy commands for this node were abandoned during their login.
     unused_login::wait_for_capacity(&endpoint.host, endpoint.port).await;
     let proxy = ProxyProcess::log_in(args, (&endpoint.host, endpoint.port), terminal, stderr);
     let proxy = proxy.await.map_err(|source| {

@@ -152,6 +152,7 @@ pub fn load_identity(
     }
 }
 
+/// Returns whether this is a FIDO security key, with which only an ssh-agent can sign.
 fn is_on_token(algorithm: &Algorithm) -> bool {
     matches!(algorithm, Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256)
 }
@@ -172,6 +173,7 @@ pub fn load_identities(
     fitting
 }
 
+/// Returns false if the identity's certificate is known to belong to a different key.
 fn is_pair(identity: &ClientIdentity) -> bool {
     match identity {
         ClientIdentity::Certificate { key, certificate } => {

@@ -311,6 +311,8 @@ async fn handshake(
         };
         let next = match other {
             ClientIdentity::Agent { socket, key, certificate: None } => {
+                // Fall back to an agent's certificate with a forced command only if the first
+                // identity might have had a forced command too.
                 let may_force = identity.may_force_command();
                 agent::authenticate(&mut handle, socket, key.as_ref(), None, may_force, &target)
                     .await
@@ -337,6 +339,7 @@ fn combine_errors(first: DialError, second: DialError) -> DialError {
     }
 }
 
+/// Tries to log in with one identity.
 async fn offer(
     dialler: Dialler,
     handle: &mut Handle<Callbacks>,

@@ -96,6 +96,7 @@ impl ProxyProcess {
             if let Some(mut proxy) = running.take() {
                 match proxy.process.as_ref().map(|(_, output)| terminal.progress(output)) {
                     Some(Progress::Running) => running = Some(proxy),
+                    // The command was killed for trying to prompt. The loop starts it again later.
                     Some(Progress::NeedsTerminal) => proxy.login = None,
                     Some(Progress::Finished) | None => return Ok(proxy),
                 }
@@ -142,6 +143,7 @@ impl ProxyProcess {
         let before = buf.filled().len();
         let read = Pin::new(output).poll_read(cx, buf);
         if read.is_ready() && self.login.take().is_some() && buf.filled().len() > before {
+            // `NODE_REACHED` is not set if the caller has no other node to try.
             let _has_no_other_node = NODE_REACHED.try_with(|reached| reached.notify_one());
         }
         read

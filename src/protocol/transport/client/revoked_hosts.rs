@@ -154,8 +154,10 @@ impl Revocations {
         Some(all)
     }
 
+    /// Returns whether this file revokes the certificate, its key or its CA.
     fn cover(&self, certificate: &Certificate) -> bool {
         let keys = [certificate.public_key(), certificate.signature_key()].map(encoded);
+        // A key that cannot be encoded cannot be checked, so treat it as revoked.
         let [Some(key), Some(ca)] = keys else { return true };
         let mut of_ca = self.certificates.iter().filter(|it| it.ca.is_empty() || it.ca == ca);
         self.cover_key(&key) || self.cover_key(&ca) || of_ca.any(|it| it.cover(certificate))

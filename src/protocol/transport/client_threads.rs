@@ -36,6 +36,7 @@ thread_local! {
 pub struct ClientThreads {
     node: Handle,
     runtimes: Vec<Handle>,
+    /// The number of client connections so far, which selects the next thread.
     connections: AtomicUsize,
     _running: DropGuard,
 }
@@ -103,6 +104,7 @@ pub fn defer_wake(waker: &Waker) -> bool {
 /// Performs the deferred wake-ups. A single-threaded runtime polls tasks in the order in which they
 /// were woken, so this task runs after all tasks that were already ready.
 async fn flush_wakes() {
+    // Installs `next` as this thread's list, and wakes the tasks on the previous list.
     fn replace(next: Option<DeferredWakes>) {
         DEFERRED
             .replace(next)
@@ -110,6 +112,7 @@ async fn flush_wakes() {
             .flat_map(|deferred| deferred.wakers)
             .for_each(Waker::wake);
     }
+    // When this task is dropped, perform the remaining wake-ups and stop deferring.
     struct Last;
     impl Drop for Last {
         fn drop(&mut self) {
@@ -152,6 +155,7 @@ impl Mailbox {
             jobs.push(job);
             reader.take()
         };
+        // Defer the wake-up of the mailbox's thread if possible, and otherwise wake it now.
         reader.filter(|reader| !defer_wake(reader)).into_iter().for_each(Waker::wake);
     }
 

@@ -13,6 +13,7 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// that accepts connections.
 const SERIES_GAP: Duration = Duration::from_secs(5);
 
+/// A series of `accept` failures, with the latest error.
 #[derive(Debug)]
 struct Failures {
     first: Instant,
@@ -23,10 +24,12 @@ struct Failures {
 #[derive(Debug, Default)]
 pub struct LoginFaults {
     accept: Mutex<Option<Failures>>,
+    /// The latest start of validity among the accepted certificates, in Unix seconds.
     newest_start: AtomicU64,
 }
 
 impl LoginFaults {
+    /// Locks the current series of failures, after discarding a series that has ended.
     fn accept(&self, now: Instant) -> MutexGuard<'_, Option<Failures>> {
         let mut failures = self.accept.lock().unwrap_or_else(PoisonError::into_inner);
         failures.take_if(|it| it.last + SERIES_GAP <= now);

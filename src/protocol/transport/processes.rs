@@ -57,6 +57,7 @@ pub struct LinkFindings {
 struct Process {
     latest: Presence,
     location: Option<Location>,
+    /// When the first presence message arrived. All times are measured from `Processes::started`.
     first_seen: Duration,
     last_seen: Duration,
     /// The latest local time at which the process is known to have been alive.
@@ -129,6 +130,7 @@ impl Peer {
 
     fn findings(&self) -> LinkFindings {
         let mut found = LinkFindings { duplicate: self.duplicate(), ..LinkFindings::default() };
+        // Whether the process was still sending presence messages `ONE_WAY_AFTER` after `since`.
         let has_lasted = |it: &Process, since: Duration| it.last_seen >= since + ONE_WAY_AFTER;
         match self.outgoing {
             Some(Outgoing::Down { since, fault }) => {

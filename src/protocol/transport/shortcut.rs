@@ -23,6 +23,7 @@ type Writing = BoxFuture<'static, ()>;
 /// Writes directly to one channel.
 pub struct Shortcut {
     write: Box<dyn Fn(Bytes) -> Writing + Send + Sync>,
+    /// Returns whether enough of the flow-control window is available for a direct write.
     has_window: Box<dyn Fn() -> bool + Send + Sync>,
     state: Mutex<State>,
     has_unfinished: Notify,
@@ -91,6 +92,7 @@ impl Shortcut {
             return false;
         }
         let mut writing = (self.write)(bytes);
+        // Poll the write once. `unconstrained` keeps Tokio from forcing it to yield.
         if unconstrained(&mut writing).now_or_never().is_none() {
             *state = State { holds: 1, unfinished: Some(writing) };
             self.has_unfinished.notify_one();

@@ -87,6 +87,7 @@ pub(crate) struct SocketControl {
     throttle: Arc<AtomicU32>,
     abort: CancellationToken,
     traffic: Arc<OnceLock<Traffic>>,
+    /// The connection's memory budget, which is set once a user has logged in.
     holder: Arc<OnceLock<ConnectionBudget>>,
     pub(super) upload: Upload,
 }
@@ -151,8 +152,10 @@ pub(super) struct Socket<S> {
     stream: S,
     /// The borrowed read buffer. It is empty when there is no unread data.
     read_ahead: Vec<u8>,
+    /// The unread data is `read_ahead[read_from..read_to]`.
     read_from: usize,
     read_to: usize,
+    /// The write buffer. The bytes before `unsent_from` have been sent already.
     unsent: Vec<u8>,
     unsent_from: usize,
     unsent_max: usize,
@@ -161,6 +164,7 @@ pub(super) struct Socket<S> {
     control: SocketControl,
     abort: WhenWoken<WaitForCancellationFutureOwned>,
     pause: Option<Pin<Box<Sleep>>>,
+    /// The timer for `CLOSE_DRAIN`. It starts if a shutdown finds unsent data.
     closing: Option<Pin<Box<Sleep>>>,
     /// The timer for the remote end to close. It starts when this end shuts down.
     hung_up: Option<Pin<Box<Sleep>>>,
@@ -266,6 +270,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let mut ahead = ReadBuf::new(&mut self.read_ahead);
         let read = Pin::new(&mut self.stream).poll_read(context, &mut ahead);
         (self.read_from, self.read_to) = (0, ahead.filled().len());
+        // Do this even if the read is pending or has failed, because it returns the spare buffer.
         self.copy_out(out);
         ready!(read)?;
         self.control.received(self.read_to);
@@ -286,6 +291,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         context: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // Report EOF if the remote end has not closed within `HANG_UP`.
         if let Some(hung_up) = &mut self.hung_up
             && hung_up.as_mut().poll(context).is_ready()
         {
@@ -314,6 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Poll::Ready(Ok(())) => Pin::new(&mut self.stream).poll_write(context, bytes),
             Poll::Pending => Poll::Pending,
         };
+        // If the stream accepts nothing at the moment, buffer the bytes and report them as written.
         match stuck {
             Poll::Pending if self.unsent_bytes() < self.unsent_max => {
                 return Poll::Ready(Ok(self.buffer(bytes)));

@@ -41,6 +41,7 @@ read -r finished || end "$1"
 /// shell ignores these signals, and its descendants inherit that.
 const STOPPABLE: &str = "--default-signal=TTIN,TTOU";
 
+/// Whether some login of this process owns the terminal.
 static IS_OWNED: AtomicBool = AtomicBool::new(false);
 
 /// The state of a login that has been started.
@@ -57,6 +58,7 @@ pub enum Progress {
 pub struct TerminalLogin {
     terminal: File,
     is_owner: bool,
+    /// Whether the login has tried to prompt in the background, and must wait to become the owner.
     needs_terminal: bool,
     process: Option<Pid>,
     /// Runs while this login owns the terminal and has not finished.
@@ -111,12 +113,14 @@ impl TerminalLogin {
     pub fn progress(&mut self, output: impl AsFd) -> Progress {
         let mut readable = [PollFd::new(&output, PollFlags::IN)];
         if poll(&mut readable, Some(&Timespec::default())).is_ok_and(|ready| ready > 0) {
+            // The newline tells the watchdog script to exit without killing the login.
             if let Some(mut watchdog) = self.watchdog.take() {
                 let _has_exited = watchdog.stdin.as_mut().map(|input| input.write_all(b"\n"));
                 let _reaped_elsewhere = watchdog.wait();
             }
             return Progress::Finished;
         }
+        // If a background login has been stopped by a signal, it has tried to prompt.
         let Some(pid) = self.process.filter(|_| !self.is_owner) else { return Progress::Running };
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         if !matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_))) {

@@ -54,6 +54,7 @@ pub struct LoginAttempt {
     started: Instant,
 }
 
+/// Returns the unused logins that count towards `RECENT_MAX`.
 fn recent() -> MutexGuard<'static, Vec<LoginAttempt>> {
     static UNUSED: Mutex<Vec<LoginAttempt>> = Mutex::new(Vec::new());
     let mut unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner);

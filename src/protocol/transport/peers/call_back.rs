@@ -97,6 +97,7 @@ pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<
 /// Makes the call-backs that one peer requests. It is reused when the link to the peer reconnects.
 pub(super) struct Caller {
     call_backs: Arc<CallBacks>,
+    /// Limits the call-backs that have not been authenticated yet.
     unfinished: Arc<Semaphore>,
 }
 
@@ -135,6 +136,7 @@ impl Caller {
     fn call_back(&self, ticket: Ticket, peer: SocketAddr, limit: Duration) {
         let call_backs = Arc::clone(&self.call_backs);
         let permit = Arc::clone(&self.unfinished).try_acquire_owned();
+        // Ignore the ticket if too many call-backs are pending, or the setting `dials_out` is off.
         let Some(unfinished) = permit.ok().filter(|_| *call_backs.dials_out.borrow()) else {
             return debug!(%peer, "ignoring a call-back request");
         };
@@ -171,5 +173,6 @@ fn read_tickets(
             _ => return None,
         }
     }
+    // An incomplete frame that is longer than any valid message is rejected early.
     (decoder.awaited() <= PRESENCE_BYTES_MAX).then_some(tickets)
 }

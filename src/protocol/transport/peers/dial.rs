@@ -51,6 +51,7 @@ pub(crate) struct LinkContext {
     pub(super) processes: Arc<Processes>,
 }
 
+/// A connection to a peer (a *link*) on which the hello frames have been exchanged.
 pub(crate) struct OpenLink {
     pub(crate) connection: Connection,
     pub(crate) channel: RawChannel,
@@ -195,6 +196,7 @@ impl LinkContext {
                 }
             }
         };
+        // Start with the call-back if the peer was last reached that way and still offers it.
         let outcome =
             if self.routes.was_called_back(peer) && call_backs.ticket_queue(peer).is_some() {
                 Box::pin(race(called_back, direct)).await.map_err(|(why, failure)| (failure, why))
@@ -276,6 +278,7 @@ impl LinkContext {
         // For a permanent link, read the presence message, and report the negotiated protocol
         // version to this node's event handler. Skip both for a short-lived gossip connection.
         if let Some(protocol) = protocol.filter(|_| Lane::from_subsystem(subsystem).is_some()) {
+            // Older protocol versions have no presence message.
             if protocol >= HEALTH_PROTOCOL {
                 let second = read_frame(&channel, &mut unread).await?;
                 presence = Some(decode_presence(&second.body).map_err(|e| e.to_string())?);

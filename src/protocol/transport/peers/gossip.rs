@@ -99,6 +99,7 @@ pub(super) fn size_error(decoder: &FrameDecoder) -> Option<String> {
 pub(crate) struct GossipReceiver {
     replies: mpsc::Sender<Bytes>,
     limiter: GossipLimiter,
+    /// Whether the peer's latest message exceeded the rate limit.
     is_flooded: bool,
     _open: DropGuard,
 }
@@ -233,6 +234,7 @@ impl GossipLink {
         let mut decoder = FrameDecoder::new();
         let mut limiter = GossipLimiter::new();
         loop {
+            // `Ok` is a message to send, and `Err` is an event from the peer.
             let next = async {
                 tokio::select! {
                     body = self.waiting.recv() => Ok(body),

@@ -54,6 +54,7 @@ pub(crate) struct Link {
     /// The link's traffic class, or `None` for a gossip connection.
     lane: Option<Lane>,
     decoder: FrameDecoder,
+    /// Whether the peer's hello frame has been accepted.
     greeted: bool,
     /// The channel's write half, which is kept here until this node sends its hello frame.
     write: Option<ChannelWriteHalf<Msg>>,
@@ -146,6 +147,7 @@ impl Link {
 
     /// Records the sender's presence, and responds with the presence of this process.
     fn on_presence(&mut self, presence: Presence, context: &ServerContext) {
+        // The peer sends its presence only on the consensus link, the one link that has `offers`.
         let Some((processes, (intake, _))) = context.processes.get().zip(self.offers.as_ref())
         else {
             return;
@@ -153,6 +155,7 @@ impl Link {
         processes.record(self.from, presence, Some(Location::Source(self.source.to_canonical())));
         self.is_ignored =
             presence.is_fenced && processes.is_linked_to_other(self.from, presence.incarnation);
+        // A clone of the peer may have overwritten this link's offer, so record it again.
         if let Some(offer) = self.last_offer.as_ref().filter(|_| !presence.is_fenced) {
             intake.restore(offer);
         }
@@ -165,6 +168,7 @@ impl Link {
         check_hello(&ours, theirs, self.from)?;
         let mut out = BytesMut::new();
         frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
+        // Protocol versions that have presence messages expect one directly after the hello.
         if self.lane.is_some() && ours.common_protocol(theirs) >= Some(HEALTH_PROTOCOL) {
             let presence = context.processes.get().map(|it| it.presence(self.from, 0));
             let body = encode_presence(&presence.unwrap_or_default());
@@ -172,6 +176,7 @@ impl Link {
         }
         let greeting = out.freeze();
         self.greeted = true;
+        // Only the consensus link and gossip connections send anything after the greeting.
         match (self.lane, self.write.take()) {
             (Some(lane), write) => {
                 match (write, context.call_backs.get().cloned()) {

@@ -23,12 +23,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// removed.
 const FILE: &str = "store/last-addresses";
 
+/// For each node, the addresses of each of its host names.
 type Known = BTreeMap<NodeId, BTreeMap<String, Vec<SocketAddr>>>;
 
 #[derive(Default)]
 struct State {
     known: Known,
+    /// Whether `known` has changes that no write has picked up yet.
     is_changed: bool,
+    /// Whether a background task is writing the file.
     is_writing: bool,
 }
 
@@ -93,6 +96,7 @@ impl LastAddresses {
         }
     }
 
+    /// Returns the next text to write. If there is none, records that the writing task has ended.
     fn take_change(&self) -> Option<String> {
         let mut state = self.state();
         state.is_writing = std::mem::take(&mut state.is_changed);

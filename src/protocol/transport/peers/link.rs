@@ -101,7 +101,9 @@ pub(crate) struct LinkTask {
     pub(crate) nudge: Arc<Notify>,
     pub(crate) context: Arc<LinkContext>,
     pub(crate) stop: CancellationToken,
+    /// Reports this task's progress to the watchdog.
     pub(crate) beat: Beat,
+    /// Makes the call-backs that the peer requests.
     pub(super) caller: Caller,
 }
 
@@ -137,6 +139,7 @@ impl LinkTask {
         self.record_linked(false);
     }
 
+    /// Publishes the consensus link's address if this node dialled it, and otherwise withdraws it.
     fn record_linked(&self, is_dialled: bool) {
         if self.lane == Lane::Consensus {
             let used = self.last.as_ref().filter(|_| is_dialled).map(|(_, used)| used.as_str());
@@ -154,6 +157,7 @@ impl LinkTask {
     /// fails or the link breaks, and the peer requests them again.
     async fn dial_on_demand(&mut self) {
         loop {
+            // Accept chunks although there is no link yet, because the first chunk starts the dial.
             self.outbox.set_up(true);
             self.beat.idle();
             self.outbox.until_busy().await;
@@ -173,6 +177,7 @@ impl LinkTask {
         }
     }
 
+    /// Keeps the link open, and redials with backoff whenever it is down.
     async fn maintain(&mut self) {
         let mut failures = 0_u32;
         let mut last_text = String::new();
@@ -247,6 +252,7 @@ impl LinkTask {
         }
         let sends_presence = presence.is_some() && lane == Lane::Consensus;
         let configured = self.address.borrow().clone();
+        // A link that was not dialled at the peer's configured address may lead to a clone.
         let is_elsewhere = self.last.as_ref().is_none_or(|(own, used)| own != used);
         let replacement = find_replacement(&self.context, &configured, lane, incarnation);
         let may_offer = takes_offers && lane == Lane::Consensus;
@@ -275,6 +281,7 @@ impl LinkTask {
         self.outbox.set_up(false);
         self.record_linked(false);
         self.record_unlinked(DialFault::Unreachable);
+        // Closing an idle snapshot link is not a failure.
         if why != UNUSED {
             self.context.counters.links_down.increment();
         }
@@ -361,6 +368,7 @@ impl LinkTask {
             },
             found = Box::pin(until_at_source(&context, &peer, lane)) => found,
         };
+        // A call-back says nothing about the address at which the peer can be dialled.
         if link.is_call_back() {
             self.last = None;
             return Ok(link);
@@ -373,6 +381,7 @@ impl LinkTask {
     /// Dials each known address of the peer. If all fail, returns the error for its configured
     /// address.
     async fn open_known(&mut self) -> Result<OpenLink, LinkFailure> {
+        // `own` is the peer's configured address. Its fallback addresses (`hints`) are tried last.
         let mut tried = self.likely_addresses();
         let own = self.address.borrow().address.clone();
         tried.extend((!tried.contains(&own)).then(|| own.clone()));

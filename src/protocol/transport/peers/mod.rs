@@ -96,6 +96,7 @@ pub struct Peers {
 struct Member {
     address: watch::Sender<PeerAddress>,
     outboxes: [Arc<Outbox>; Lane::ALL.len()],
+    /// Wakes each lane's task if it is waiting to redial.
     nudges: [Arc<Notify>; Lane::ALL.len()],
     stop: CancellationToken,
 }
@@ -156,6 +157,7 @@ impl Peers {
         let members = self.members.lock().expect("no holder of this lock panics");
         let Member { address, outboxes, .. } = members.get(&peer)?;
         let socket_bytes = self.context.counters.labelled.received_from(&address.borrow().name);
+        // The largest number of recent disconnects on any lane.
         let breaks = outboxes.iter().map(|outbox| outbox.breaks()).max().unwrap_or(0);
         let [consensus, bulk] =
             [Lane::Consensus, Lane::Bulk].map(|lane| outboxes[lane as usize].receipts());

@@ -36,6 +36,7 @@ pub(crate) struct Outbox {
 struct OutboxState {
     bodies: VecDeque<Bytes>,
     bytes: usize,
+    /// Whether the connection is up, so that the queue accepts messages.
     up: bool,
     /// Whether the last batch returned by `take` is still being written.
     writing: bool,
@@ -63,6 +64,7 @@ impl Outbox {
         breaks.filter(|(_, last)| last.elapsed() < BREAKS_RESET_AFTER).map_or(0, |(count, _)| count)
     }
 
+    /// Locks the record of the peer's acknowledgements on this connection.
     pub(super) fn receipts(&self) -> MutexGuard<'_, Receipts> {
         self.receipts.lock().expect("no holder of this lock panics")
     }
@@ -92,6 +94,7 @@ impl Outbox {
         self.ready.notify_one();
     }
 
+    /// Records whether the connection is up. Unless it stays up, all queued messages are dropped.
     pub(super) fn set_up(&self, up: bool) {
         let mut state = self.lock();
         if up && state.up {

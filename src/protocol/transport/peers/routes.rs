@@ -121,6 +121,7 @@ impl Routes {
         locked(&self.called_back).contains(&peer)
     }
 
+    /// Records whether a call-back (`has_won`) or a direct dial made the last connection to `peer`.
     pub(super) fn set_called_back(&self, peer: NodeId, has_won: bool) {
         let mut peers = locked(&self.called_back);
         if has_won {
@@ -134,6 +135,7 @@ impl Routes {
     /// take effect without a reload.
     pub(super) async fn hints(&self, peer: NodeId) -> Vec<String> {
         let text = self.read_addresses().await;
+        // `written` is from the controller's address file, and `set` is from the node's settings.
         let written = numbered(text.lines()).filter(|(id, _)| *id == peer).map(|(_, at)| at);
         let set = self.hints.get().into_iter().flat_map(|(peers, _)| peers);
         let set = set.filter(|hint| hint.id == peer).map(|hint| hint.address.as_str());
@@ -234,6 +236,7 @@ pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAdd
         Some(Some((_, true))) => return Reach::Reached,
         Some(Some((_, false))) => return Reach::Unreached,
         None if trials.len() < TRIALS_MAX => trials.insert(key.clone(), None),
+        // The trial is still running, or has to wait because of `TRIALS_MAX`.
         Some(None) | None => return Reach::Trying,
     };
     let (context, peer) = (Arc::clone(context), peer.clone());

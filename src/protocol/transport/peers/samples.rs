@@ -34,12 +34,14 @@ const RESPONSE_AGE_MAX: Duration = Duration::from_secs(2);
 /// The size limit of a response. Even a sample from the largest possible cluster is much smaller.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
+/// A peer's latest sample and its time of arrival, or `None` if the last request failed.
 type LatestSample = Option<(Instant, Bytes)>;
 
 /// The connections to peers for `paxos top`.
 pub struct SampleLinks {
     context: Arc<LinkContext>,
     runtime: Handle,
+    /// For each peer, the queue of requests to its `serve` task, and that task's latest result.
     links: BTreeMap<NodeId, (mpsc::Sender<PeerAddress>, watch::Receiver<LatestSample>)>,
 }
 
@@ -92,6 +94,7 @@ async fn serve(
                 Ok(Err(SampleError::Broken)) | Err(_) => {}
             }
         }
+        // After a failure, close the connection, so that the next request dials again.
         connection.take_if(|_| sample.is_none()).inspect(Connection::cut);
         responder.send_replace(sample);
     }

@@ -155,6 +155,7 @@ impl<'a> Writer<'a> {
             Lane::Consensus | Lane::Bulk => RECEIPT_AFTER_BYTES,
             Lane::Snapshots => SLICE_BYTES,
         };
+        // Announce a large write on an idle bulk lane with a small first slice.
         let is_announced =
             self.lane == Lane::Bulk && self.awaited.is_empty() && bytes.len() > slice_bytes;
         let mut first = is_announced.then_some(FIRST_BYTES);
@@ -184,6 +185,8 @@ impl<'a> Writer<'a> {
     }
 
     fn is_receipt_due(&self) -> bool {
+        // `RECEIPT_AFTER_BYTES` applies to every lane, and the intervals only to the consensus
+        // lane.
         let interval = match self.bytes {
             RECEIPT_AFTER_BYTES.. => return true,
             FIRST_BYTES.. if self.awaited.len() > 1 => QUEUED_RECEIPT_INTERVAL,
@@ -238,6 +241,7 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Waits for `work`, and records the receipts that arrive meanwhile.
     async fn collect_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
@@ -247,6 +251,7 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Returns the result of `work`, or `None` if an outstanding receipt completes first.
     async fn next_receipt_or<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

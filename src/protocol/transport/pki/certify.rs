@@ -175,6 +175,7 @@ pub fn with_passphrase(
     {
         *rounds = *chosen;
     }
+    // OpenSSH's key format uses this random number to detect a wrong passphrase.
     let check = rand::rng().next_u32();
     key.encrypt_with(Cipher::Aes256Ctr, kdf, check, passphrase).map_err(failed)
 }
@@ -292,6 +293,7 @@ struct Unsigned {
     key_id: String,
     principals: Vec<String>,
     options: Vec<(&'static str, String)>,
+    /// See `person_certificate_after`.
     revocation_stamps: Option<String>,
 }
 

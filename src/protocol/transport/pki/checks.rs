@@ -56,6 +56,8 @@ pub(super) fn check_algorithms(
     check_algorithm(&what("signature"), &signature, PERSON_ALGORITHMS)
 }
 
+/// Checks that one of `ca_keys` has signed the certificate. `role` and `cluster` are used only in
+/// the error message.
 pub fn check_signature<'a>(
     certificate: &Certificate,
     ca_keys: impl Iterator<Item = &'a PublicKey>,

@@ -37,6 +37,7 @@ impl Delegation {
         format!("{SUBSYSTEM}{} {}", self.rights, self.user.as_str())
     }
 
+    /// Parses a subsystem name. Returns `None` unless it is a valid delegation.
     pub fn of_subsystem(name: &str) -> Option<Delegation> {
         let (rights, user) = name.strip_prefix(SUBSYSTEM)?.split_once(' ')?;
         let rights = Some(rights).filter(|text| text.len() <= PERMISSIONS_BYTES_MAX)?;

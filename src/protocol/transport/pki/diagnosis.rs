@@ -131,6 +131,7 @@ fn verify(
         let accepted = trust.accept_certificate(certificate, source, now);
         return accepted.map(|principal| describe(&principal));
     }
+    // Check a host certificate as if the host that it names had been dialled.
     let name = certificate.valid_principals().first().cloned().unwrap_or_default();
     trust.accept_host(certificate, &name, now).map(|()| format!("the host {name}"))
 }
@@ -172,6 +173,7 @@ fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     let prints = [certificate.public_key(), certificate.signature_key()]
         .map(|key| key.fingerprint(HashAlg::Sha256).to_string());
     let issue = bundle.revokes_certificate(role, certificate);
+    // Revocations by serial, key ID or name do not apply to a certificate from an external CA.
     let issue = issue.filter(|_| trust.user_ca_of(certificate).is_none());
     let line = issue.or_else(|| prints.iter().find_map(|print| bundle.revokes_key(print)));
     line.map(ToString::to_string)

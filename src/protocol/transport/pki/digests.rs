@@ -9,7 +9,7 @@ use crate::wire::show::access::AccessReport;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
-/// Enough to tell accidental differences apart.
+/// The length to which a SHA-256 sum is cut. It is enough to detect accidental differences.
 const DIGEST_BYTES: usize = 8;
 
 fn digest(lines: impl Iterator<Item = String>) -> String {

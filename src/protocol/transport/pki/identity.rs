@@ -111,9 +111,12 @@ pub struct ListedKey {
 #[derive(Debug, Clone)]
 pub struct Trust {
     bundle: Bundle,
+    /// A cache of `bundle`, converted to the type that the API of release 0.4 returns.
     pub(crate) released_bundle: ReleasedCopy,
+    /// The users who may log in with a plain key.
     pub(super) people: BTreeMap<KeyData, ListedKey>,
     accounts: Accounts,
+    /// The external CAs, with one entry for each principal that gets permissions.
     pub(super) user_cas: Vec<CaPrincipal>,
     member_certificates: Vec<Certificate>,
     members: BTreeMap<NodeId, String>,
@@ -521,6 +524,7 @@ impl Trust {
         }
     }
 
+    /// Checks the dates, but accepts a member's expired certificate under `PeerExpiry::Warn`.
     fn check_member_dates(
         &self,
         certificate: &Certificate,

@@ -292,6 +292,7 @@ fn any_private_key_of((text, mode): (String, u32)) -> Result<PrivateKey, Private
     PrivateKey::from_openssh(text).map_err(PrivateKeyFault::Malformed)
 }
 
+/// Like `any_private_key_of`, but rejects an encrypted key.
 fn private_key_of(file: (String, u32)) -> Result<PrivateKey, PrivateKeyFault> {
     let key = any_private_key_of(file)?;
     if key.is_encrypted() { Err(PrivateKeyFault::Encrypted) } else { Ok(key) }
@@ -322,6 +323,7 @@ fn read_text(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
+/// Reads a text file. A missing file counts as empty.
 pub(crate) fn read_optional(path: &Path) -> Result<String, TrustError> {
     match read(path) {
         Err(TrustError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {

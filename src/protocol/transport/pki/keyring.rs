@@ -139,6 +139,7 @@ pub type Numbers<T> = Vec<(&'static str, &'static str, T)>;
 #[derive(Debug)]
 pub struct Keyring {
     directory: PathBuf,
+    /// The path of the saved bundle.
     kept: PathBuf,
     /// The root key that was in the keys directory at startup.
     root: PublicKey,
@@ -151,9 +152,11 @@ pub struct Keyring {
     /// Serializes updates. Status queries do not take this lock, because it is held during disk
     /// I/O.
     update_lock: Mutex<()>,
+    /// This field and the next two are the counters that `totals` describes.
     reloads: AtomicU64,
     refused: AtomicU64,
     from_log: AtomicU64,
+    /// What is known about the bundles in the log.
     seen: Arc<BundleStats>,
     /// The expiry time of each of the node's certificates.
     expiry: Labelled<Gauge>,
@@ -178,6 +181,7 @@ impl Keyring {
             error!(epoch = trust.epoch(), problem, "starting with the saved trust bundle");
         }
         save_bundle(&kept, &signed);
+        // `early` is set if the new certificates are not yet valid, and the previous ones are used.
         let (keys, early) = last_valid::choose(directory, keys, None, SystemTime::now());
         let early = early.inspect(|error| error!(%error, "starting with the saved certificates"));
         let problem = problem.or(early.map(|error| error.to_string()));
@@ -294,6 +298,7 @@ impl Keyring {
         if bundle.epoch <= active.epoch()
             || may_replace(active.trust_bundle(), &bundle, PathBuf::new()).is_err()
         {
+            // Keep a bundle that has a new revocation, so that `paxos-ctl` can merge it.
             if active.trust_bundle().lacks_revocation_of(&bundle).is_some() {
                 self.seen.unmerged.store(Some(Arc::new(Published { bundle, signed })));
             }
@@ -316,6 +321,7 @@ impl Keyring {
     #[doc(hidden)] // Internal.
     pub fn access_report(&self) -> AccessReport {
         let (trust, unmerged) = (self.trust.load(), self.seen.unmerged.load_full());
+        // Report a refused bundle only while the active bundle lacks one of its revocations.
         let unmerged =
             unmerged.filter(|it| trust.trust_bundle().lacks_revocation_of(&it.bundle).is_some());
         let unmerged_bundle = unmerged.map(|it| it.signed.clone());
@@ -431,6 +437,7 @@ fn newest(
         warn!("ignoring the saved trust bundle, because it belongs to another cluster");
         return Ok((delivered, None));
     }
+    // A revoked root key disqualifies the delivered bundle, whatever its epoch.
     let problem = match may_replace(&kept.0, &delivered.0, directory.join(identity::BUNDLE)) {
         _ if kept.0.revokes_key(&fingerprint(root)).is_some() => {
             ReloadError::RevokedRoot { path: directory.join(identity::ROOT) }

@@ -37,6 +37,7 @@ pub(super) fn choose(
     };
     let before = active.cloned().or_else(|| kept(directory).ok());
     let is_valid = |keys: &NodeKeys| dates(keys, now).iter().all(|(_, dates)| dates.is_ok());
+    // Without valid previous certificates, there is nothing to fall back to.
     let Some(before) = before.filter(is_valid) else { return (delivered, None) };
     let reason = format!(
         "by this host's clock it is not valid for another {}, so the node keeps its valid \
@@ -64,6 +65,7 @@ fn save_copies(directory: &Path, keys: &NodeKeys) {
     }
 }
 
+/// Loads the saved copies of the certificates, with their private keys.
 fn kept(directory: &Path) -> Result<NodeKeys, TrustError> {
     let [host, peer] = COPIES.map(|name| -> Result<_, TrustError> {
         let certificate = certificate_in(directory, name)?;

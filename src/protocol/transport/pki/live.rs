@@ -136,6 +136,7 @@ impl ClientLogin {
     /// Waits until the client's certificate from an external CA expires, and returns a message. For
     /// any other kind of login, this waits forever.
     pub(crate) async fn until_expired(&self) -> String {
+        // The name of an external CA's user has the prefix `ca:`, so it fails `is_person_name`.
         let end = match (&self.credential, &self.principal) {
             (Credential::Certificate(certificate), Principal::Person { name, .. })
                 if !is_person_name(name) =>

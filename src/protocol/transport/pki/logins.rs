@@ -66,7 +66,9 @@ impl AccountAccess {
 pub struct Accounts {
     users: BTreeMap<u32, Rights>,
     groups: BTreeMap<u32, Rights>,
+    /// The permissions that every account has.
     all: Option<Rights>,
+    /// Whether the file has the line `all none`.
     hides_status: bool,
 }
 
@@ -173,6 +175,7 @@ fn within_limit(name: String) -> String {
     if name.len() <= PRINCIPAL_BYTES_MAX {
         return name;
     }
+    // Leave space for `%%` and for the hash in hexadecimal.
     let kept = &name[..name.floor_char_boundary(PRINCIPAL_BYTES_MAX - 2 - 2 * HASH_BYTES)];
     let hash = Sha256::digest(&name);
     hash[..HASH_BYTES].iter().fold(format!("{kept}%%"), |text, byte| format!("{text}{byte:02x}"))

@@ -68,6 +68,7 @@ impl Confined {
         Confined::at(fs::CWD, path, path.to_owned(), OFlags::empty())
     }
 
+    /// Opens the directory `name` relative to `from`. `links` is `NOFOLLOW` or empty.
     fn at(from: impl AsFd, name: &Path, path: PathBuf, links: OFlags) -> io::Result<Confined> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | links;
         let directory = fs::openat(from.as_fd(), name, flags, Mode::empty()).map_err(|error| {

@@ -82,6 +82,7 @@ pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
 /// Fails if an existing key is unusable, or a new key cannot be written.
 pub fn ensure(directory: &Confined, comment: &str) -> Result<PublicKey, IssueError> {
     let key = ensure_at(directory, NODE_KEY, comment)?;
+    // During a rotation, the key in use may already be the next key.
     let in_use = line_in_use(directory).ok().flatten();
     let in_use = in_use.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
     Ok(in_use.unwrap_or(key))
@@ -102,6 +103,7 @@ pub fn ensure_next(directory: &Confined, comment: &str) -> Result<PublicKey, Iss
     ensure_at(directory, NEXT_NODE_KEY, comment)
 }
 
+/// Creates the private key file `name` if it is missing, and writes its `.pub` file.
 fn ensure_at(directory: &Confined, name: &str, comment: &str) -> Result<PublicKey, IssueError> {
     let key = match private_key_in(directory, name) {
         Ok(key) => key,

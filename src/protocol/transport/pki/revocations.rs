@@ -5,7 +5,8 @@
 //! bundles that have diverged with their union.
 //!
 //! Only the revocations of names have an order, because a node reads only the last line for a name.
-//! If no bundle has seen all revocations of a name, the union therefore gets a further line.
+//! If two bundles have revoked the same name independently, neither line covers the other. The
+//! union then ends with a new line for that name, which stands for both.
 
 use super::bundle::{CaRole, fingerprint};
 use super::revoked_names::RevokedName;
@@ -49,12 +50,14 @@ impl Bundle {
 struct NameHistory<'a> {
     /// The revocations that an operator has signed, without those that merges have added.
     signed: BTreeSet<&'a RevokedName>,
+    /// The name's last line, which is the one that nodes enforce.
     last: Option<&'a RevokedName>,
 }
 
 /// Returns the union of the bundles' revocations. What it revokes depends neither on the order of
 /// the bundles, nor on which of them were merged before.
 pub fn merged_revocations(bundles: &[&Bundle]) -> Vec<Revocation> {
+    // For each revoked name, its history in each bundle, by the bundle's index.
     let mut names: BTreeMap<&str, BTreeMap<usize, NameHistory<'_>>> = BTreeMap::new();
     for (index, bundle) in bundles.iter().enumerate() {
         for line in bundle.revocations.iter().filter_map(Revocation::as_name) {
@@ -63,6 +66,8 @@ pub fn merged_revocations(bundles: &[&Bundle]) -> Vec<Revocation> {
             history.last = Some(line);
         }
     }
+    // Reuse a name's last line if the bundles that have all of its signed revocations agree on that
+    // line. Otherwise derive a new line from all of them.
     let last_line = |(name, histories): (&&str, &BTreeMap<usize, NameHistory<'_>>)| {
         let all: BTreeSet<_> = histories.values().flat_map(|it| it.signed.clone()).collect();
         let complete = histories.values().filter(|it| it.signed == all);
@@ -72,6 +77,7 @@ pub fn merged_revocations(bundles: &[&Bundle]) -> Vec<Revocation> {
         }
     };
     let last_lines: Vec<Revocation> = names.iter().map(last_line).collect();
+    // List all other lines once, and put the last lines at the end, where they take effect.
     let mut seen: HashSet<&Revocation> = last_lines.iter().collect();
     let others = bundles.iter().flat_map(|it| &it.revocations).filter(|line| seen.insert(line));
     others.chain(&last_lines).cloned().collect()

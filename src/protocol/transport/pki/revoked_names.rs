@@ -34,7 +34,7 @@ const STAMPS_MAX: usize = 16;
 
 const SEPARATOR: &str = " before-epoch ";
 
-/// How the stamp of a merge begins. No bundle has the epoch 0.
+/// The prefix of a stamp that was created by merging two bundles. No bundle has the epoch 0.
 const MERGE_PREFIX: &str = "0-";
 
 /// The revocation of a person's or an application's name.

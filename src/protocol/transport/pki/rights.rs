@@ -40,6 +40,7 @@ impl Grant {
     fn common_with(&self, other: &Grant) -> Option<Grant> {
         let is_within = |inner: &Grant, outer: &Grant| match inner.prefix.as_deref() {
             None => outer.prefix.is_none(),
+            // A path such as `/app1` stands for that key, and for the keys under `/app1/`.
             Some(path) if inner.is_path && !path.ends_with('/') => {
                 outer.covers(KeyRange::Key(path.as_bytes()))
                     && outer.covers(KeyRange::Prefix(format!("{path}/").as_bytes()))
@@ -182,6 +183,7 @@ impl Rights {
     #[doc(hidden)] // Internal.
     pub fn covers(&self, other: &Rights) -> bool {
         let has_all = |access| {
+            // `None` means all keys, which is the empty prefix.
             let ranges = other.ranges(access).unwrap_or_else(|| vec![KeyRange::prefix("")]);
             ranges.iter().all(|keys| self.has(access, |grant| grant.covers(keys.borrowed())))
         };
@@ -263,6 +265,7 @@ impl Rights {
         self.ranges(Access::Read)
     }
 
+    /// Returns the key ranges for which `access` is granted, or `None` for all keys.
     fn ranges(&self, access: Access) -> Option<Vec<KeyRange>> {
         let mut ranges = Vec::new();
         for grant in self.grants.iter().filter(|grant| grant.access >= access) {

@@ -15,6 +15,7 @@ pub struct AddressList(Vec<Block>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Block {
     network: IpAddr,
+    /// The prefix length, such as 8 in `10.0.0.0/8`.
     bits: u32,
 }
 

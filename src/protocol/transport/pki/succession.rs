@@ -49,6 +49,7 @@ pub(crate) struct BundleStats {
 #[derive(Debug)]
 pub struct Succession {
     trust: Arc<LiveTrust>,
+    /// The root key from the keys directory. It is used only if a bundle lists no root key.
     pinned: PublicKey,
     /// The newest valid bundle, which may not be active yet.
     newest: Option<Bundle>,
@@ -68,8 +69,10 @@ impl Succession {
     /// is valid, and newer than both the active bundle and all earlier valid bundles.
     pub fn judge(&mut self, epoch: u64, signed: &[u8]) -> Option<Published> {
         let active = self.trust.load();
+        // Verify against the active bundle, or against a newer one that is about to be activated.
         let newest = self.newest.as_ref().filter(|newest| newest.epoch > active.epoch());
         let newest = newest.unwrap_or_else(|| active.trust_bundle());
+        // A signed bundle that may not follow `newest` is kept if it has a new revocation.
         let follows = verify(newest, &self.pinned, epoch, signed).and_then(|published| {
             let Err(error) = may_follow(newest, &published.bundle) else { return Ok(published) };
             let is_own = published.bundle.cluster_id == newest.cluster_id;
@@ -87,6 +90,7 @@ impl Succession {
                     published
                 })
             }
+            // An older bundle is expected, for example during log replay, and is not counted.
             Err(_) if epoch < newest.epoch => None,
             Err(error) => {
                 // Log only the first rejection, because a client could send many invalid bundles.

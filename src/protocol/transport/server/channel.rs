@@ -36,6 +36,7 @@ pub(super) const EXIT_OVERFLOW: u32 = 75;
 pub(super) const TRICKLE_WINDOW: u32 = 2;
 
 pub(super) struct ServerChannel {
+    /// The channel's write half, until a session or a link takes it.
     pub write: Option<ChannelWriteHalf<Msg>>,
     pub terminal: Option<Terminal>,
     pub variables: Variables,
@@ -60,6 +61,7 @@ impl ServerChannel {
     pub(super) fn pause(&self) -> Duration {
         match &self.purpose {
             Purpose::Session { stdin, life, .. } if stdin.needs_backpressure() => {
+                // Pause longer if the client's memory budget is also under pressure.
                 if life.holder.has_backpressure() { LOW_MEMORY_PAUSE } else { THROTTLE_PAUSE }
             }
             Purpose::Link(link) => link.pause(),

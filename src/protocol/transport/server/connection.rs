@@ -40,7 +40,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::SetOnce;
 
-/// The russh handler for one accepted connection.
 pub(crate) struct SshHandler {
     context: Arc<ServerContext>,
     source: SocketAddr,
@@ -148,6 +147,7 @@ impl SshHandler {
         let terminal = channel.terminal.as_ref().filter(|_| is_text);
         let pty = terminal.map(|terminal| terminal.pty.clone());
         let write = Arc::new(write);
+        // Keep back part of an OpenSSH client's window, to detect that its reader has exited.
         let has_reserve = is_text && is_needed_for(session.remote_sshid());
         let shortcut = terminal.is_none().then(|| shortcut_to(&write, has_reserve));
         let (mut opened, far) =
@@ -206,7 +206,6 @@ impl SshHandler {
     ) -> Result<(), russh::Error> {
         let Some(channel) = self.channels.get_mut(&id) else { return Ok(()) };
         match &mut channel.purpose {
-            // Discard data that arrives before a command or subsystem has been requested.
             Purpose::Idle => Ok(()),
             Purpose::Session { life, .. } if life.is_closed() => Ok(()),
             Purpose::Session { stdin, life, keyboard } => {

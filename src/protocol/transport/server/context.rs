@@ -18,6 +18,7 @@ pub(crate) struct ServerContext {
     pub(crate) peers: Arc<dyn PeerEvents>,
     pub(crate) sessions: Arc<dyn Sessions>,
     pub(crate) counters: Arc<Counters>,
+    /// Tracks the memory that the node uses for its clients' buffers.
     pub(crate) holdings: Arc<BufferBudget>,
     /// The state for call-backs. If this node cannot dial a peer, it can ask the peer to open the
     /// connection instead. If this field is not set, a peer's offer to call back is ignored.

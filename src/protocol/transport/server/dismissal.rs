@@ -26,6 +26,7 @@ const RESET_SCREEN: &[u8] = b"\x1b[0m\x1b[?1049l";
 struct Open {
     id: ChannelId,
     life: Lifecycle,
+    /// A session in raw terminal mode is taken to be a live view.
     mode: RawMode,
 }
 
@@ -87,6 +88,7 @@ impl OpenSessions {
                 let _gone = handle.eof(id).await;
                 let _gone = handle.close(id).await;
             }
+            // Wait for the full timeout, so that the client has time to display the message.
             std::future::pending::<()>().await;
         };
         let _time_is_up = tokio::time::timeout(MESSAGE_TIMEOUT, sending).await;

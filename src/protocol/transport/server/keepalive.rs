@@ -24,6 +24,7 @@ const PROBES_MAX: u32 = 127;
 pub(super) fn configure(socket: &impl AsFd, settings: &Settings) -> io::Result<()> {
     let every = settings.client_keepalive.max(SECOND);
     let silence = settings.client_silence_max.max(every * 2);
+    // The first interval is the idle time before the first probe.
     let times = silence.as_secs() / every.as_secs() - 1;
     sockopt::set_tcp_keepidle(socket, every)?;
     sockopt::set_tcp_keepintvl(socket, every)?;

@@ -59,6 +59,7 @@ pub(crate) struct Admission {
 
 #[derive(Debug, Default)]
 struct AdmissionState {
+    /// The sequence number of the latest connection.
     next: u64,
     connections: usize,
     /// The unauthenticated connections, in order of arrival.
@@ -69,6 +70,7 @@ struct AdmissionState {
 #[derive(Debug)]
 struct PendingLogin {
     source: IpAddr,
+    /// Cancelled to evict the connection.
     cut: CancellationToken,
 }
 
@@ -80,6 +82,7 @@ pub(crate) struct ConnectionPermit {
     cut: CancellationToken,
     /// Whether the connection was admitted beyond the limit.
     is_spare: bool,
+    /// The connection's entry in `Admission::users`. Revoking it aborts the connection.
     loan: Option<RevocablePermit>,
 }
 
@@ -122,6 +125,7 @@ impl Admission {
         }
         let most = self.connections_max();
         let is_spare = state.connections >= most;
+        // A spare login is useful only if some user has several connections (`is_uneven`).
         if is_spare && (state.connections >= most + SPARE_LOGINS_MAX || !self.users.is_uneven()) {
             return Entry::Full;
         }
@@ -152,6 +156,7 @@ impl Admission {
 }
 
 impl AdmissionState {
+    /// Evicts the oldest eligible unauthenticated connection. Returns the number evicted, 0 or 1.
     fn evict_oldest(&mut self, eligible: impl Fn(&PendingLogin) -> bool) -> usize {
         let oldest = self.pending.iter().find(|(_, login)| eligible(login));
         let Some(number) = oldest.map(|(number, _)| *number) else { return 0 };
@@ -185,6 +190,7 @@ impl ConnectionPermit {
         let (most, mut state) = (self.admission.connections_max(), self.admission.lock());
         state.forget(self.number);
         let (users, tenant) = (&self.admission.users, Tenant::named(user.unwrap_or_default()));
+        // A spare connection needs an eviction if the authenticated ones now exceed the limit.
         let is_over = self.is_spare && state.connections - state.pending.len() > most;
         if is_over && !users.evict_for(&tenant) {
             Activity::of(&tenant).refused(Resource::Connections);

@@ -228,6 +228,7 @@ impl Server {
         }
         let mut listeners = Vec::new();
         for address in &addresses {
+            // Whether this IPv6 socket shares its port with a separate socket for all of IPv4.
             let shared = has_all_of_ipv4(&addresses, address.port()) && address.is_ipv6();
             match listen_on(*address, shared) {
                 Ok(listener) => listeners.push(listener),
@@ -553,12 +554,14 @@ async fn close_gracefully(
 
 const TOO_SLOW: &str = "it did not authenticate in time";
 
+/// Returns why an unauthenticated connection must be closed. Never returns after a login.
 async fn until_login_aborted(
     settings: &Settings,
     call: Option<OwnedSemaphorePermit>,
     evicted: &CancellationToken,
     login: &SetOnce<ClientLogin>,
 ) -> &'static str {
+    // The other end of a call-back is a node, which needs no time to type a passphrase.
     let grace = if call.is_some() { settings.dial_timeout } else { settings.login_grace };
     tokio::select! {
         // The client has authenticated.

@@ -47,6 +47,7 @@ pub(super) async fn write_output(
     let shortcut = shortcut.as_deref();
     let writing = async {
         let mut next = next_queued(&mut queue, shortcut).await;
+        // The bytes that have been written, but not yet released with `Shortcut::release`.
         let mut written = 0;
         let exit = loop {
             if let Some(shortcut) = shortcut {
@@ -64,6 +65,7 @@ pub(super) async fn write_output(
                 break EXIT_UNREAD;
             }
             written += length;
+            // A direct write would disturb the reserve's probes, so hold the shortcut meanwhile.
             let is_probing = reserve.as_ref().is_some_and(WindowReserve::is_probing);
             if let Some(shortcut) = shortcut.filter(|_| !is_probing) {
                 shortcut.release(std::mem::take(&mut written));
@@ -123,6 +125,7 @@ fn gather(
     queue: &mut mpsc::Receiver<OutputEvent>,
     holder: &ConnectionBudget,
 ) -> (Bytes, Option<OutputEvent>) {
+    // `gathered` stays empty until there is a second chunk, so that a single chunk is not copied.
     let mut gathered = BytesMut::new();
     loop {
         let more = match queue.try_recv() {

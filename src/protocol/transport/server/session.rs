@@ -90,6 +90,7 @@ pub enum OutputEvent {
 pub struct Output {
     queue: mpsc::Sender<OutputEvent>,
     life: Lifecycle,
+    /// Writes directly to the SSH channel. `None` for a terminal or the local socket.
     shortcut: Option<Arc<Shortcut>>,
     /// Checks that the SSH client is responsive. `None` for the local socket.
     probe: Option<Probe>,
@@ -131,6 +132,7 @@ impl Output {
     /// Finishes the session. The client receives any queued output and the exit status, and the
     /// channel then closes. This method does not wait for delivery.
     pub async fn finish(self, exit: u32) {
+        // Disable direct writes permanently, so that no output can follow the exit status.
         self.hold(1);
         let _gone = self.put(OutputEvent::Exit(exit)).await;
     }
@@ -220,6 +222,7 @@ impl Output {
     }
 
     async fn send(&self, bytes: Bytes, make: fn(Bytes) -> OutputEvent) -> Result<(), Gone> {
+        // Charge the bytes to the connection's memory budget until they are dropped.
         let mut bytes = self.life.holder.count(bytes);
         self.hold(bytes.len());
         while !bytes.is_empty() {

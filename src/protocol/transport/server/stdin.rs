@@ -39,6 +39,7 @@ struct InputBuffer {
     is_raw: bool,
     /// See [`Stdin::divert`].
     sink: Option<Sink>,
+    /// Charges the buffered input to the connection's memory budget.
     held: Reservation,
 }
 
@@ -183,6 +184,7 @@ impl StdinFeed {
         if buffer.reader_dropped || buffer.ended || chunk.is_empty() {
             return Ok(());
         }
+        // Pass the chunk straight to the sink, unless it would overtake buffered input.
         if buffer.chunks.is_empty()
             && let Some(Sink(sink)) = &mut buffer.sink
         {

@@ -153,6 +153,7 @@ impl Editor {
         match key {
             _ if !self.echoes => {}
             b'\n' | b'\t' => echo.push(key),
+            // Show a control character in caret notation, such as `^C`.
             control if is_control(control) => echo.extend([b'^', control ^ 0x40]),
             other => echo.push(other),
         }
@@ -160,6 +161,7 @@ impl Editor {
 
     /// Erases the last character, which may span several UTF-8 bytes.
     fn erase(&mut self, echo: &mut Vec<u8>) {
+        // Whether `byte` is a UTF-8 continuation byte.
         let within = |byte: u8| byte & 0xc0 == 0x80;
         let Some(mut last) = self.line.pop() else { return };
         while within(last)
@@ -168,6 +170,7 @@ impl Editor {
             last = before;
         }
         if self.echoes {
+            // A control character was echoed as two columns. Overwrite each column with a space.
             let columns = if is_control(last) && last != b'\t' { 2 } else { 1 };
             echo.extend(b"\x08 \x08".repeat(columns));
         }

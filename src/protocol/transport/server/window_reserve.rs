@@ -56,6 +56,7 @@ pub(super) fn is_needed_for(version_line: &[u8]) -> bool {
 
 /// The part of a channel's window that is kept back for a probe.
 pub(super) struct WindowReserve {
+    /// Notified when the client extends the window.
     granted: Arc<Notify>,
     /// The client's maximum packet size, or 0 before the first write.
     packet: usize,
@@ -86,11 +87,13 @@ impl WindowReserve {
             // russh reports the available window capped at the maximum packet size.
             let window = write.writable_packet_size().await;
             self.packet = self.packet.max(window);
+            // A whole packet fits. Use at most half of it, which leaves the reserve.
             if window == self.packet {
                 (self.probed, self.has_prompted) = (None, false);
                 return Some((window / 2).max(1));
             }
             if timeout_at(probe_at, self.granted.notified()).await.is_err() {
+                // The window was not extended in time. The first such timeout sends the early byte.
                 if !std::mem::replace(&mut self.has_prompted, true) {
                     if window > 0 {
                         return Some(1);
@@ -98,6 +101,7 @@ impl WindowReserve {
                     probe_at += PROBE_INTERVAL;
                     continue;
                 }
+                // Each later timeout sends a probe; see `PROBES_COMPARED`.
                 let (before, sent) = self.probed.unwrap_or((window, 0));
                 let is_due = sent == PROBES_COMPARED;
                 self.probed = Some(if is_due { (window, 1) } else { (before, sent + 1) });

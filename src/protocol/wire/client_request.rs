@@ -63,6 +63,7 @@ impl ClientRequest {
     /// Validates the request against the limits. Fails with the error code `usage` or `too_large`.
     pub fn check(&self) -> Result<(), Failure> {
         self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
+        // The requests of cluster version 1 have no transactions or leases.
         if self.request.properties().cluster_version > 1 {
             check_txn_and_leases(&self.request)?;
         }
@@ -77,6 +78,7 @@ impl ClientRequest {
     }
 }
 
+/// Converts a limit error to a failure. Keys, notes and values have messages of their own.
 fn too_long(error: LimitError) -> Failure {
     let LimitError::TooLong { what, bytes, bytes_max } = error else { return empty_key() };
     let known = match what {

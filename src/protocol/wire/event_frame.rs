@@ -59,6 +59,7 @@ impl<'a> EventsFields<'a> {
                 version,
                 lease: lease.map(LeaseId),
             };
+            // Consecutive events of the same user share one string.
             if *last != *user {
                 last = user.into();
             }

@@ -215,6 +215,7 @@ impl<'a> Flat<'a> for Cow<'a, [u8]> {
 impl<'a> Flat<'a> for &'a str {
     #[inline]
     fn pack(&self, out: &mut Vec<u8>) {
+        // The markers from `FIXSTR` up to `NIL` stand for the string lengths 0 to 31.
         if self.len() < usize::from(NIL - FIXSTR) {
             out.push(FIXSTR + self.len() as u8);
         } else {

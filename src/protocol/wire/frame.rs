@@ -165,8 +165,10 @@ pub fn put_frame(out: &mut BytesMut, kind: FrameKind, body: &[u8]) {
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     header: [u8; HEADER_BYTES],
+    /// The number of header bytes received so far.
     header_bytes: usize,
     body: Vec<u8>,
+    /// The full size of the body, according to the header.
     body_bytes: usize,
     failed: Option<FrameError>,
 }
@@ -321,6 +323,7 @@ impl<'de> Visitor<'de> for HelloVisitor {
             next(&mut fields, 4)?,
             next(&mut fields, 5)?,
         );
+        // Skip any fields that a later release has added.
         while fields.next_element::<IgnoredAny>()?.is_some() {}
         Ok(known)
     }

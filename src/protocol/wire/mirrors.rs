@@ -92,6 +92,7 @@ impl<T: Mirrored> Mirrored for Box<T> {
     }
 }
 
+// A lease and its TTL in seconds, as an import lists them.
 impl Mirrored for (LeaseId, u64) {
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         (self.0.0, self.1).serialize(to)

@@ -40,6 +40,7 @@ const RESPONSE: &str = "rpc response";
 /// The format version of requests and responses. There is only one so far.
 pub(crate) const RPC_VERSION: u8 = 1;
 
+// The kinds of requests.
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const GET: u8 = 3;
@@ -47,6 +48,7 @@ const LIST: u8 = 4;
 pub(crate) const ANY_REQUEST: u8 = 5;
 const POLL_WITH_CREDIT: u8 = 6;
 
+// The kinds of responses. `FAILED_EXACTLY` has the specific error codes of `Dialect::Second`.
 const WRITTEN: u8 = 1;
 const VALUE: u8 = 2;
 const LISTED: u8 = 3;
@@ -338,6 +340,7 @@ pub(crate) fn encode_framed(
                 ListFields(id, timeout, prefix, after, *limit, *detail == Detail::Keys, local);
             encode(RPC_VERSION, LIST, &fields, out);
         }
+        // A request that has no dedicated format.
         newer => {
             let fields = AnyRequestFields(id, timeout, request_id, newer.clone());
             encode(RPC_VERSION, ANY_REQUEST, &fields, out);
@@ -486,6 +489,7 @@ pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>),
             let FailedFields(id, code, message, hint, revision) = decode(RESPONSE, fields)?;
             // A newer node may send an unknown error code, which must still count as a failure.
             let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
+            // In the first dialect, the start of the message identifies the specific code.
             let code = if kind == FAILED { general::exact(code, message) } else { code };
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure::decoded(code, message, hint, revision))))

@@ -95,6 +95,7 @@ pub fn may_have_parts(body: &[u8]) -> bool {
 /// # Errors
 /// Fails if the body is not valid MessagePack, or contains a type that no request uses.
 pub fn refusal(body: &[u8]) -> Result<Option<(u64, Failure)>, super::DecodeError> {
+    // Skip the version and kind bytes.
     let mut reader = rmp_serde::Deserializer::from_read_ref(body.get(2..).unwrap_or_default());
     reader.set_max_depth(NESTING_MAX);
     let mut counter = Counter::default();

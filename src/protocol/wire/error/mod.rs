@@ -208,6 +208,7 @@ impl<'de> Deserialize<'de> for Failure {
         let unknown = || de::Error::custom(format!("unknown error code {code}"));
         let code = general::exact(Code::from_name(&code).ok_or_else(unknown)?, &message);
         let failure = Failure::decoded(code, message, hint, revision);
+        // Without a field `reason`, keep the reason that `decoded` has inferred from the message.
         let reason = reason.map_or(failure.reason, |name| Reason::from_name(&name));
         Ok(Failure { reason, ..failure })
     }
@@ -226,7 +227,7 @@ impl Failure {
         self.reason == Some(Reason::RateLimited)
     }
 
-    /// Creates a failure for `reason`, whose words `message` must contain.
+    /// Creates a failure with a reason. `message` must contain the text of `Reason::words`.
     #[doc(hidden)] // Internal.
     pub fn because(reason: Reason, message: String, hint: impl Into<String>) -> Failure {
         assert!(message.contains(reason.words()), "released clients look for these words");

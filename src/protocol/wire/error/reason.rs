@@ -17,7 +17,7 @@ pub enum Reason {
     Replaced,
     /// A rate limit refused the write.
     RateLimited,
-    /// The node refused a poll because it has fallen behind another node.
+    /// The node refused a watch's poll for events, because it has fallen behind another node.
     Behind,
     /// The request needs a higher cluster version than the node has applied.
     Version,

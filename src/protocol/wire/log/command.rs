@@ -44,6 +44,7 @@ const DELETE_BY: u8 = 9;
 /// write. Requires cluster version 5.
 const SCOPED_REQUEST: u8 = 10;
 
+// The kinds of `WireCondition`.
 const ALWAYS: u8 = 0;
 const ABSENT: u8 = 1;
 const VALUE: u8 = 2;
@@ -196,6 +197,7 @@ fn user_of(command: &Command) -> &str {
     command.requester.as_ref().map_or("", |client| &client.user)
 }
 
+/// Encodes a write. `is_new_cluster` means that the cluster version is at least 4.
 fn encode_request(
     envelope: Envelope<'_>,
     request: &Request,
@@ -267,6 +269,7 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()?;
     let envelope = match kind {
+        // `planted!` enables a deliberate bug that tests must detect. It is false in normal builds.
         OPEN_SESSION if planted!(SessionOpenedTwice) => return None,
         OPEN_SESSION => {
             let OpenSession(_, nonce) = decode(COMMAND, fields).ok()?;
@@ -341,6 +344,7 @@ pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
         found => return Err(DecodeError::Kind { what: COMMAND, found }),
     };
     let command = envelope.with(requester, operation);
+    // The dedicated put and delete formats keep the smaller value limit of cluster version 1.
     let most = if matches!(kind, ANY_REQUEST | SCOPED_REQUEST) {
         LARGE_VALUE_BYTES_MAX
     } else {

@@ -38,6 +38,7 @@ use std::time::Duration;
 
 const COMMAND: &str = "command";
 
+/// The format version. The constants after it are the kinds.
 const LAYOUT: u8 = 2;
 
 const MARKED: u8 = 0;
@@ -133,7 +134,7 @@ pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     }
 }
 
-/// Encodes an internal command as the payload of a log entry.
+/// Encodes an internal command (`Upkeep`) as the payload of a log entry.
 pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
     let mut out = Vec::new();
     match upkeep {

@@ -17,7 +17,9 @@ pub(crate) struct MemberText {
     name: String,
     id: u64,
     address: String,
+    // A proposer's id.
     proposer: Option<u64>,
+    // An acceptor's voter generation, which is the random id of its log.
     acceptor: Option<String>,
     learner: bool,
 }

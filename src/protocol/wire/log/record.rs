@@ -80,6 +80,7 @@ impl<'a> WirePoint<'a> {
             configuration.check().map(|configuration| (Slot(first), configuration))
         });
         let configurations = governing.collect::<Result<Vec<_>, _>>()?;
+        // The configurations must be in order, and the first must apply to the slot after `slot`.
         let is_sorted = configurations.is_sorted_by(|(a, _), (b, _)| a < b);
         let next = slot.checked_add(1);
         let governs_next = configurations.first().is_some_and(|(first, _)| Some(first.0) <= next);

@@ -153,6 +153,7 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
         it.has_stepped_down,
         it.link_rate,
     );
+    // A peer that is older than protocol 7 gets the first layout.
     if protocol < HEALTH_PROTOCOL {
         return encode(VERSION, CONDITION, &fields, out);
     }

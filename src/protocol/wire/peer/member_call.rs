@@ -31,6 +31,7 @@ const SPACE: u8 = 68;
 pub(super) const FIRST_KIND: u8 = KNOWN;
 pub(super) const LAST_KIND: u8 = SPACE;
 
+// The kinds of `WireChange`.
 const ADD: u8 = 0;
 const PROMOTE: u8 = 1;
 const DEMOTE: u8 = 2;
@@ -39,11 +40,13 @@ const REPLACE: u8 = 4;
 const ADDRESS: u8 = 5;
 const QUORUMS: u8 = 6;
 
+// The kinds of `WireProgress`.
 const FOLLOWS: u8 = 0;
 const WAITS: u8 = 1;
 const DONE: u8 = 2;
 const REFUSED: u8 = 3;
 
+// The bits in a set of roles.
 const LEARNER: u64 = 1;
 const ACCEPTOR: u64 = 2;
 const PROPOSER: u64 = 4;

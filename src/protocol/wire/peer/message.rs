@@ -1,7 +1,8 @@
 //! The encoding of Paxos messages, as bodies of `FrameKind::Message` frames.
 //!
 //! Each `Wire*` struct holds the fields of one message, in the listed order. The fields themselves
-//! are documented on `Pledge` and `Statement` in `paxos::message`.
+//! are documented on `Pledge` and `Statement` in `paxos::message`. A *pledge* is a promise or a
+//! vote, which must be durable before it is sent. A *statement* is any other message.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -200,6 +201,7 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends a message, either with the fast codec (`flat`) or with serde (`fields`).
 struct Writer<'a>(&'a mut Vec<u8>);
 
 impl Writer<'_> {

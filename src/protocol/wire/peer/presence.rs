@@ -58,6 +58,7 @@ pub(crate) struct Presence {
     /// A random id that the process generates at startup. `None` if the process only accepts SSH
     /// connections and never connects to peers itself.
     pub(crate) incarnation: Option<NonZeroU64>,
+    /// Whether the sender's acceptor is barred from voting.
     pub(crate) is_fenced: bool,
     /// The sender's monotonic clock, in microseconds.
     pub(crate) clock: u64,

@@ -203,6 +203,8 @@ pub(super) fn encode_sites(message: &SiteMessage, protocol: u16, out: &mut Vec<u
             encode(VERSION, RELAYED, &(origin.0, wire_distances(it)), out);
         }
         SiteMessage::Placed(it) => {
+            // A reason is encoded as its kind, the previous leader, and the two latencies. Only the
+            // extended layout has the basis.
             let (reason, basis) = match it.reason {
                 Reason::Operator => ((0_u8, 0, 0, 0), 0),
                 Reason::Zone { from } => ((1, from.0, 0, 0), 0),

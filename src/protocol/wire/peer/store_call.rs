@@ -334,12 +334,14 @@ pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec
             let fields = WireFound(*token, *page, found.revision, records.collect(), found.ended);
             encode(VERSION, FOUND, &fields, out);
         }
+        // Protocols 1 and 2 cannot express this refusal, so report it as a `busy` failure.
         StoreAnswer::Answered { token, answer: Answer::Refused(Refusal::OverBudget(_)) }
             if protocol < QUERIES_PROTOCOL =>
         {
             let why = "the transaction compares too many keys or values; split it";
             encode(VERSION, UNREADABLE, &(token, 0, true, why), out);
         }
+        // Those protocols have no `Answered` either, so embed the answer in a `Found`.
         StoreAnswer::Answered { token, answer } if protocol < QUERIES_PROTOCOL => {
             let (token, found) = (*token, store_question::to_legacy_result(answer));
             encode_response(&StoreAnswer::Found { token, page: 0, found }, protocol, out);

@@ -8,6 +8,7 @@
 use super::snapshot_call::SnapshotMessage;
 use crate::paxos::ballot::Slot;
 
+// The first two flags are fields of `HeldSnapshot`. The other two select a `StoreClaim`.
 const COPY: u64 = 1 << 63;
 const DISPUTED: u64 = 1 << 62;
 const DURABLE: u64 = 1 << 61;

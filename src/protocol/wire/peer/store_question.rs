@@ -109,6 +109,7 @@ impl From<WireQuery> for Question {
     }
 }
 
+// The encoding of an `Answer`.
 #[derive(Serialize, Deserialize)]
 pub(super) enum WireResponse {
     Response(#[serde(with = "ResponseMirror")] Response),

@@ -84,6 +84,7 @@ impl Seeds {
 
 fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     let mut seeds = Seeds::default();
+    // Skip reads, because a command in the log cannot hold one.
     seeds.add(COMMAND, "command", |(command, left): (Command, _)| {
         let is_valid = command.operation.properties().is_none_or(|facts| facts.writes());
         is_valid.then(|| encode_command(&command, left))

@@ -13,6 +13,7 @@ use crate::wire::log::snapshot_head::FileHead;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
+// Each line names a type, and the function that builds it from a generated number.
 conversions! {
     ClusterId = ClusterId;
     ClusterTime = ClusterTime;
@@ -83,6 +84,7 @@ impl Generate for Configuration {
             members.insert(id, Member { name: format!("n{index}"), address: source.any(), roles });
         }
         let acceptors = members.values().filter(|it| it.roles.acceptor.is_some()).count() as u16;
+        // Pick sizes whose sum exceeds the number of acceptors, so that the quorums intersect.
         let phase1 = 1 + source.below(acceptors.into()) as u16;
         let phase2 = acceptors - source.below(phase1.into()) as u16;
         let quorums = QuorumSystem::flexible(acceptors, phase1, phase2).expect("they intersect");

@@ -33,6 +33,7 @@ const MOMENT_MAX: u64 = 253_402_300_799_999_999;
 /// those bits.
 const PACKED_MAX: u64 = u64::MAX >> 8;
 
+// Each line names a type, and the function that builds it from another generated value.
 conversions! {
     Buckets = Buckets;
     Digest = Digest;
@@ -41,6 +42,7 @@ conversions! {
     OutcomeCode = |outcome| OutcomeCode::of(outcome, NEWEST);
 }
 
+// Each type lists its variants and fields. `field = function` selects a custom generator.
 generators! {
     enum PeerMessage {
         Paxos(message),
@@ -170,6 +172,7 @@ fn padding(source: &mut Source) -> usize {
     source.below(300) as usize
 }
 
+/// The context is not encoded, so only its default value survives a round trip.
 fn set_by_receiver(_: &mut Source) -> NodeContext {
     NodeContext::default()
 }

@@ -97,7 +97,8 @@ fn check_credit(id: u64, poll: Poll, credit: Option<Credit>) {
     check_decoding(&frame.slice(HEADER_BYTES..), decode_framed, &expected);
 }
 
-/// Checks that a continued page decodes like a last page, and can be distinguished from one.
+/// Checks that a page of watch events that more pages will follow decodes like a last page, and can
+/// be distinguished from one.
 fn check_continued(id: u64, page: Events) {
     let continued = written(|out| put_continued(id, &page, out)).slice(HEADER_BYTES..);
     let response = Response::Events(page);
@@ -158,6 +159,7 @@ fn check_peer_message(message: &PeerMessage) {
     for protocol in PROTOCOL_VERSIONS.0..=PROTOCOL_VERSIONS.1 {
         let case = (encode_peer(message, protocol), as_received(message.clone(), protocol));
         match &case {
+            // Skip a version whose encoding and expected value equal those of the previous one.
             _ if checked.as_ref() == Some(&case) => {}
             (bytes, Some(expected)) => check_decoding(bytes, decode_peer, expected),
             (bytes, None) => assert!(decode_peer(bytes).is_ok(), "{message:?}"),

@@ -36,7 +36,7 @@ fn no_reason(_: &mut Source) -> Option<Reason> {
     None
 }
 
-// Requests.
+// Requests. Each type lists its variants and fields. `field = function` selects a custom generator.
 generators! {
     enum Dialect { First, Second }
     struct RequestFrame { id, timeout = timeout, client_request, credit = no_credit }
@@ -178,7 +178,7 @@ generators! {
     struct Renewal { batch, leases }
 }
 
-/// Only a poll can have credit, so credit has a property test of its own.
+/// Only a watch poll can have flow-control credit, which has a property test of its own.
 fn no_credit(_: &mut Source) -> Option<Credit> {
     None
 }

@@ -170,6 +170,7 @@ impl CommandResult {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
+            // `more` has the statistics of the history, watches and leases.
             CommandResult::Status(report, more, backup, placement, margin, relay, _) => {
                 let backup = backup.map(|backup| ("backup", backup.to_string()));
                 let placed = placement.as_ref().map(|it| ("placed", it.to_string()));

@@ -93,6 +93,7 @@ pub(crate) fn event_fields(event: &Event) -> Fields {
 /// Formats an event as a tab-separated line: type, revision, key, value and previous value.
 pub(crate) fn event_row(event: &Event) -> String {
     let mut row = format!("{}\t{}\t{}", event_type(event), event.revision, visible(&event.key));
+    // Omit trailing value columns. A delete with a previous value keeps an empty value column.
     let columns = match (&event.item, &event.previous) {
         (None, None) => 0,
         (_, None) => 1,

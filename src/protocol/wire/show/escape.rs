@@ -10,6 +10,7 @@ use std::fmt::Write;
 /// Escapes a key or a name. Combining accents are escaped too. Otherwise, `e` followed by a
 /// combining accent would look the same as `é`, although they are different keys.
 pub fn visible(bytes: &[u8]) -> String {
+    // `escape_debug` yields a single character only if the character is printable by itself.
     shown(bytes, |character| is_plain(character) || character.escape_debug().len() == 1)
 }
 
@@ -73,6 +74,7 @@ fn without_control(text: &str, kept: &[char]) -> String {
     shown
 }
 
+/// Escapes `bytes`, except for the characters that `shows` accepts.
 fn shown(bytes: &[u8], shows: impl Fn(char) -> bool) -> String {
     let inner = bytes.trim_ascii();
     let first = bytes.len() - bytes.trim_ascii_start().len();

@@ -243,6 +243,8 @@ impl Columns {
     pub fn for_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Columns {
         let widths: Vec<usize> = names.into_iter().map(|name| name.chars().count()).collect();
         let node = widths.iter().copied().max().unwrap_or(0);
+        // Each name is followed by a space. The longest list lacks the shortest name and its space,
+        // and has no trailing space.
         let all: usize = widths.iter().map(|width| width + 1).sum();
         let least = widths.iter().copied().min().unwrap_or(0);
         Columns {

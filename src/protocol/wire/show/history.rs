@@ -91,6 +91,7 @@ impl HistoryTable {
 
     /// Formats and removes the finished rows.
     pub(crate) fn take(&mut self) -> String {
+        // Put the header before the first row of the first page.
         if let Some(columns) = self.rows.first().map(Vec::len).filter(|_| self.widths.is_empty()) {
             self.rows.insert(0, HEAD[..columns].iter().map(|&name| name.to_owned()).collect());
             self.widths = vec![0; columns];
@@ -110,6 +111,7 @@ impl HistoryTable {
     pub(crate) fn finish(mut self, page: &Changes, more: bool) -> String {
         self.close_row();
         let rows = self.take();
+        // If no header was ever printed, there were no rows.
         let before = match (self.widths.is_empty(), more) {
             (true, _) => "no changes; ",
             (_, true) => "more changes follow; ",

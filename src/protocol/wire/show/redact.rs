@@ -29,6 +29,8 @@ pub fn without_private_keys(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let (mut kept, mut rest) = (String::new(), text);
+    // In each iteration, `label` is the text between a marker's opening dashes and `PEM_MARK`, such
+    // as `BEGIN OPENSSH `.
     let mut is_after_begin = false;
     while let Some((before, after)) = rest.split_once(PEM_MARK) {
         let (before, label) = before.rsplit_once("-----").unwrap_or((before, ""));

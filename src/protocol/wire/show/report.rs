@@ -320,6 +320,8 @@ impl StatusReport {
         self.table_with(Vec::new())
     }
 
+    /// Like `to_table`, with the additional rows `newer` from the optional sections of the status.
+    /// They are inserted before the rows `uptime` and `health`.
     pub(super) fn table_with(&self, newer: Vec<(&'static str, String)>) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let q = &self.quorum;

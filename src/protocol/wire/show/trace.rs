@@ -122,6 +122,7 @@ impl TraceReport {
 fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
     let mut proposals: Vec<ProposalReport> = Vec::new();
     let mut votes: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
+    // The time of the first proposal.
     let mut begun = None;
     for event in events {
         let Some(ballot) = event.ballot else { continue };

@@ -32,6 +32,7 @@ pub struct UserRow {
     pub leases: Option<u64>,
     pub requests_per_second: u64,
     pub bytes_per_second: u64,
+    // The rate at which the user's requests process rows of the store.
     pub rows_per_second: u64,
     pub refusals_per_second: u64,
     pub refusals: u64,

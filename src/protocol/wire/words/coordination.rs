@@ -354,6 +354,7 @@ fn parse_grant(args: &Arguments<'_>, ttl_seconds: u64) -> Result<Request, Failur
 fn parse_prune(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let user = args.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
     let with_keys = args.has("--with-keys");
+    // Reject an empty user name, and `--with-keys` without `--user`.
     if user.as_ref().map_or(with_keys, String::is_empty) {
         return Err(Failure::usage(
             "no user specified",
@@ -421,6 +422,7 @@ pub(super) fn empty_command() -> Failure {
     Failure::usage("the command after -- is empty", "add a command, or omit -- to run none")
 }
 
+/// Parses a `lock` or `elect` that acquires the lock. `value` is set only for an election.
 fn parse_hold(
     args: &Arguments<'_>,
     value: Option<Bytes>,
@@ -525,6 +527,7 @@ pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
             },
         };
     };
+    // `--client-certs` requires both of these flags.
     let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !args.has(flag));
     if let Some(flag) = lacking.filter(|_| args.has("--client-certs")) {
         return Err(missing_flag("--client-certs", flag));

@@ -21,6 +21,7 @@ pub struct DataVerb {
 /// The operand that is read from standard input if it is given as `-`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Input {
+    /// The operand's index.
     pub(super) operand: usize,
     /// A placeholder value, used to parse the command before standard input has been read.
     pub(super) placeholder: &'static [u8],

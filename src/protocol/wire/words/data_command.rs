@@ -22,6 +22,7 @@ pub struct DataCommand {
     pub client_request: ClientRequest,
     /// Whether to print the value without a trailing newline.
     pub raw: bool,
+    /// The original arguments, separated into subcommand, flags and operands.
     pub(super) sorted: Sorted,
     /// Whether the value still has to be read from standard input.
     reads_stdin: bool,
@@ -42,6 +43,7 @@ impl DataCommand {
         self.client_request.request.properties().kind
     }
 
+    /// Returns the operand that may be read from standard input, if the subcommand has one.
     fn value_mut(&mut self) -> Option<&mut Vec<u8>> {
         let input = data::verb(self.kind()).input?;
         self.sorted.operands.get_mut(input.operand)

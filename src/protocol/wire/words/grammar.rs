@@ -378,6 +378,7 @@ pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
     let mut args = args.iter();
     let mut flags_ended = false;
     while let Some(word) = args.next() {
+        // `--version` looks like a flag, but stands for the verb `version`.
         let is_verb = sorted.verb.is_none() && is_version_flag(word);
         let is_flag = !flags_ended && !is_verb && word.len() > 1 && word[0] == b'-';
         if is_flag && word == b"--" {
@@ -439,6 +440,7 @@ fn find_flag<'w>(
         if spec.long.as_bytes() == name || short == Some(name) {
             return Ok((spec, value));
         }
+        // The value may follow a short flag directly, as in `-ojson`.
         if let (Some(short), Some(_)) = (short, spec.value)
             && let Some(rest) = word.strip_prefix(short)
         {
@@ -512,6 +514,7 @@ fn check_value(
     let mut known = verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS);
     let is_next =
         |it: &FlagSpec| it.short.into_iter().chain([it.long]).any(|it| it.as_bytes() == value);
+    // An empty prefix is valid. A value that is attached with `=` cannot be the next flag.
     let is_missing = match value {
         [] => name != "PREFIX",
         [b'-', ..] => !is_attached && (value == b"--" || known.any(is_next)),

@@ -82,6 +82,7 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
         }
     };
     let prefix = prefix.unwrap_or_default();
+    // An empty `--prefix` may come from an unset shell variable, so it also requires `--all`.
     match (goal, prefix.is_empty(), args.has("--all")) {
         (Goal::To(revision), true, false) => {
             let hint = paxos_hint!("to restore every key, run: {}", "undo --all --to {revision}");

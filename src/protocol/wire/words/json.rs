@@ -134,6 +134,8 @@ impl Object {
         }
     }
 
+    /// Removes the field `name`, if it exists, and converts it with `read`. `kind` describes the
+    /// expected type in the error message.
     fn take<T>(
         &mut self,
         name: &str,

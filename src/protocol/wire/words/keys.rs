@@ -130,6 +130,7 @@ pub(super) fn delete_request(args: &Arguments<'_>) -> Result<Request, Failure> {
     let word = operand(args, 0);
     check_conflicts(args, "--prefix", &["--if-value", "--if-revision"])?;
     let hint = || format!("to delete every key, add {}", (args.spelling)("--all"));
+    // `--all` is required for an empty prefix, and is invalid in every other case.
     match (args.has("--prefix"), args.has("--all"), word.is_empty()) {
         (false, false, _) => {
             Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(args)? })

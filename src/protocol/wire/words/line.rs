@@ -41,9 +41,11 @@ impl ParsedCommand {
 /// Parses the arguments of a data subcommand, such as `put` or `lock`.
 pub(crate) fn parse_data_verb(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
     let verb = data::verb(kind);
+    // An omitted value, as in a bare `txn`, is read from standard input.
     if verb.input.is_some_and(|input| input.operand == sorted.operands.len()) {
         sorted.operands.push(STDIN.to_vec());
     }
+    // Standard input has not been read yet. Parse with a placeholder, and then restore the `-`.
     let stdin = verb.input.filter(|input| sorted.operands[input.operand] == STDIN);
     stdin.iter().for_each(|input| sorted.operands[input.operand] = input.placeholder.to_vec());
     let meaning = (verb.parse)(&Arguments::from_cli(&sorted))?;
@@ -111,6 +113,7 @@ fn check_command(
     args: &[Vec<u8>],
     operands: &[Vec<u8>],
 ) -> Result<(), Failure> {
+    // The number of operands that belong to the subcommand itself.
     let own = if matches!(kind, Kind::Elect | Kind::Register) { 2 } else { 1 };
     let Some(dashes) = args.iter().position(|word| word == b"--") else {
         // Like etcdctl, `lock` and `elect` also accept a program without `--`.
@@ -118,12 +121,14 @@ fn check_command(
         return if is_valid { Ok(()) } else { Err(too_many(spec, &operands[own..])) };
     };
     let behind = &args[dashes + 1..];
+    // The number of operands before the first `--`.
     let before = operands.len().saturating_sub(behind.len());
     let has_second_dashes = operands.get(own).is_some_and(|word| word == b"--");
     let has_no_program =
         operands.len() <= own && (before == 0 || behind.iter().any(|word| word.starts_with(b"-")));
     match before.cmp(&own) {
         Ordering::Greater => Err(too_many(spec, &operands[own..before])),
+        // The first `--` only protects operands that start with a dash.
         Ordering::Less if has_second_dashes || has_no_program => Ok(()),
         // ssh turns `watch --prefix -- ''` into `watch --prefix --`.
         _ if kind == Kind::Watch && operands == [b""] => Ok(()),
@@ -224,6 +229,7 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, 
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch supports only JSON output", "leave out -o table"));
     }
+    // Of the multi-step commands (recipes), only those with a single response are allowed.
     let has_one_response = matches!(&request.verb, Verb::Recipe(it, _) if !it.is_stream());
     let is_view = matches!(request.verb, Verb::Top(..));
     if is_view || (request.verb.ignores_timeout() && !has_one_response) {

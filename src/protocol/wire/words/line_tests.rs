@@ -580,6 +580,7 @@ fn command_lines(spec: &grammar::VerbSpec) -> Vec<Vec<(String, Option<String>)>>
         let value = flag.value.map(|it| (sample(it).to_owned(), Some(flag.long.to_owned())));
         Vec::from_iter([(flag.long.to_owned(), None)].into_iter().chain(value))
     };
+    // `..3` leaves out `--help`.
     let flags = spec.flags.iter().chain(&grammar::COMMON_FLAGS[..3]).map(flag);
     let flags = Vec::from_iter(flags.chain([Vec::new()]));
     let mut lines = Vec::new();
@@ -597,7 +598,8 @@ fn command_lines(spec: &grammar::VerbSpec) -> Vec<Vec<(String, Option<String>)>>
     lines
 }
 
-/// The slips that still parse, by reason. Each names the subcommand and the argument.
+/// A *slip* is an argument that comes from an unset or empty shell variable. This lists the slips
+/// that still parse, by reason. Each has the form `SUBCOMMAND ARGUMENT unset|empty`.
 const INTENDED_SLIPS: &[(&str, &str)] = &[
     (
         "a value may be empty",
@@ -633,6 +635,7 @@ fn an_unset_or_empty_argument_is_refused_unless_that_is_intended() {
     let mut accepted = std::collections::BTreeMap::new();
     for spec in grammar::VERBS {
         for line in command_lines(spec) {
+            // Returns the line with the word at index `at` replaced by `slip`.
             let typed = |at: usize, slip: &str| {
                 let words = line.iter().enumerate();
                 let words = words.map(|(index, (word, _))| if index == at { slip } else { word });
@@ -641,6 +644,7 @@ fn an_unset_or_empty_argument_is_refused_unless_that_is_intended() {
             let names = line.iter().enumerate().filter_map(|(at, it)| Some((at, it.1.as_ref()?)));
             // An argument in brackets is optional.
             let required = names.filter(|(_, name)| !name.starts_with('['));
+            // Skip lines that are invalid even without a slip. `usize::MAX` replaces no word.
             for (at, name) in required.filter(|_| parse(&typed(usize::MAX, "")).is_ok()) {
                 for (slip, kind) in [("", "unset"), ("''", "empty")] {
                     match parse(&typed(at, slip)) {

@@ -16,6 +16,8 @@ const FLAGS: [&str; 5] = ["--id", "--address", "--to", "--phase1", "--phase2"];
 pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operands: Vec<&[u8]> = sorted.operands.iter().map(Vec::as_slice).collect();
     let name = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    // `taken` lists the flags that the subcommand accepts. Without a change, the members are
+    // listed.
     let (taken, change): (&[&str], _) = match operands[..] {
         [] => (&[], None),
         [b"add", node] => {

@@ -89,6 +89,7 @@ pub(crate) fn large_value(bytes: &str) -> Failure {
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
 }
 
+/// Parses a lease id, which is hexadecimal and nonzero.
 pub fn parse_lease(word: &[u8]) -> Result<LeaseId, Failure> {
     let digits =
         std::str::from_utf8(word).ok().filter(|t| t.bytes().all(|b| b.is_ascii_hexdigit()));

@@ -94,6 +94,7 @@ pub(crate) fn subcommand(verb: &str, word: &str) -> Option<String> {
 
 /// Returns a hint if `name`, which includes its leading dashes, is a flag of another tool.
 pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
+    // `COMMAND` stands for a missing subcommand, both in the patterns and in the hints.
     let verb = verb.unwrap_or("COMMAND");
     let hint = match (verb, name.trim_start_matches('-')) {
         ("list", "prefix") => "pass the prefix as an argument, as in: list PREFIX",

@@ -166,6 +166,7 @@ pub struct WatchPlan {
     pub from: Option<u64>,
     /// Whether to first report the keys that existed before the start revision, as put events.
     pub initial: bool,
+    /// Whether events include the key's previous value.
     pub previous: bool,
     /// The number of events after which the watch exits.
     pub limit: Option<u64>,
@@ -215,7 +216,9 @@ pub struct HistoryPlan {
 pub struct UndoPlan {
     pub(crate) goal: Goal,
     pub(crate) prefix: Bytes,
+    /// Whether `--yes` was given. Otherwise the keys are only counted.
     pub(crate) is_confirmed: bool,
+    /// Whether to skip keys that have changed again, instead of failing.
     pub(crate) skips_changed: bool,
     /// A file in which to save the old values first.
     pub(crate) save: Option<PathBuf>,
@@ -227,6 +230,7 @@ pub struct LockPlan {
     pub name: Bytes,
     /// The value that a candidate publishes in an election, or `None` for a plain lock.
     pub value: Option<Bytes>,
+    /// The number of clients that may hold the lock at the same time.
     pub holders: u64,
     /// How long to wait for the lock, or `None` to wait indefinitely.
     pub wait: Option<Duration>,
@@ -271,6 +275,7 @@ impl LockPlan {
 pub struct HoldPlan {
     pub lock: LockPlan,
     pub ttl_seconds: u64,
+    /// The minimum time to hold the lock, even if the child command exits sooner.
     pub at_least: Duration,
     /// A description of the holder that other clients can see, or `None` for the default text.
     pub note: Option<String>,

@@ -46,6 +46,7 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
 pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let (command, line) = (command_after(args, 2)?, args.value("--check"));
     let interval = args.duration("--check-every")?;
+    // There is "no check to run" if `--check` is blank, or if `--check-every` is given without it.
     if command.is_empty() {
         let hint = usage(&REGISTER);
         return Err(Failure::usage("missing command after -- for `register`", hint));

@@ -55,6 +55,7 @@ pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
 /// Parses an administrative subcommand.
 pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operand = |index: usize| sorted.operands.get(index).map(Vec::as_slice);
+    // Only `usage` accepts an empty operand, which is the prefix of all keys.
     if spec.name != "usage" && sorted.operands.iter().any(Vec::is_empty) {
         return Err(Failure::usage(
             format!("an argument of `{}` is empty", spec.name),

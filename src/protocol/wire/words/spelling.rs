@@ -58,6 +58,7 @@ impl ArgsBuilder {
                 self.option("--window", window.to_string().as_bytes());
                 self.switch("--raw", *raw);
             }
+            // `--` ends the flags, so that the prefix may start with a dash.
             Verb::Usage(prefix) => self.option("--", prefix),
             Verb::Probe(probe) => self.switch(probe.flag(), true),
             Verb::Metrics(MetricsFormat::Prometheus) => self.option("--format", b"prometheus"),

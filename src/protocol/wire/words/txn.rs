@@ -91,6 +91,8 @@ pub(crate) fn at(location: &str, failure: Failure) -> Failure {
 
 fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
     let line = line.strip_prefix(BOM).unwrap_or(line).trim_ascii();
+    // With CR-only line endings, a comment would hide the rest of the file. Such a line is passed
+    // on to `split_words`, which rejects it.
     if line.starts_with(b"#") && !line.contains(&b'\r') {
         return Ok(());
     }
@@ -123,6 +125,7 @@ fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
 fn parse_compare(words: &[Vec<u8>]) -> Result<Compare, Failure> {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let whole = |word| number(word, "a comparison", 0, u64::MAX);
+    // A missing key has create revision 0, and a key without a lease has lease 0.
     let (key, relation, target) = match words[..] {
         [b"absent", key] => (key, &b"="[..], Target::CreateRevision(0)),
         [b"exists", key] => (key, &b">"[..], Target::CreateRevision(0)),
@@ -152,6 +155,7 @@ fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
         "--keys-only",
         "--count",
     ];
+    // Parse the line like a subcommand, but allow only `FLAGS`.
     let sorted = grammar::sort(words)?;
     if let Some((flag, _)) = sorted.flags.iter().find(|(flag, _)| !FLAGS.contains(&flag.long)) {
         let hint = paxos_hint!(

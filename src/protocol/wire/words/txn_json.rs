@@ -36,6 +36,7 @@ fn txn(object: &mut Object) -> Result<Txn, Failure> {
     })
 }
 
+/// Parses each object in the array `name` with `read`. An error gets the prefix `name[index]`.
 fn each<T>(
     object: &mut Object,
     name: &str,
@@ -64,6 +65,7 @@ fn keys(object: &mut Object) -> Result<KeyRange, Failure> {
 
 fn compare(object: &mut Object) -> Result<Compare, Failure> {
     let keys = keys(object)?;
+    // A missing key has create revision 0.
     if let Some(absent) = object.flag("absent")? {
         let relation = if absent { Relation::Equal } else { Relation::Greater };
         return Ok(Compare { keys, relation, target: Target::CreateRevision(0) });

@@ -21,6 +21,7 @@ fn listed(forms: &[String]) -> String {
 /// `word` begins some of the usage lines, the fault is in the arguments after it.
 pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
     let (verb, word) = (spec.name, printable(word));
+    // An upper-case word in a usage line is a placeholder, and must not match literally.
     let begins = |form: &&str| {
         form.split(' ').next() == Some(&*word)
             && !word.contains(char::is_uppercase)
@@ -41,6 +42,7 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
     if (fewest..=most).contains(&operands.len()) {
         return Ok(());
     }
+    // A character that only looks like a space or a quote can change the number of operands.
     let lookalike = other_tools::lookalike_hint(operands.iter().map(Vec::as_slice));
     if operands.len() < fewest {
         return Err(Failure::usage(

@@ -83,6 +83,7 @@ pub enum SnapshotCommand {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveTo {
     pub path: PathBuf,
+    /// If `path` is a directory, the number of backups to keep in it.
     pub keep: Option<u64>,
     pub consistency: Consistency,
 }

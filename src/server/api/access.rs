@@ -35,6 +35,7 @@ pub struct Access {
 /// The identity of a client on a local socket.
 #[derive(Default)]
 pub(crate) struct LocalClient {
+    /// The login name that the client has reported, or the name of a sidecar's user.
     pub(crate) login: Option<LoginName>,
     /// The UID and its permissions. `None` for root and the node's own account, which are
     /// unrestricted.
@@ -86,6 +87,7 @@ impl Access {
                 (person_name(name).to_owned(), Grant::Rights(rights.clone()))
             }
         };
+        // `writable` is `None` for all keys. `visibility` limits what is shown about lease holders.
         let reader =
             |readable: Option<Vec<KeyRange>>| Visibility::Reader(readable.as_ref().map(Scope::of));
         let (writable, visibility) = match &grant {
@@ -145,6 +147,7 @@ impl Access {
     /// unchanged.
     fn hint(&self, permission: &str, with_key: String) -> String {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
+        // A client with a login name but no Unix account is a user of a sidecar.
         let Some((number, allowance)) = self.account.as_deref() else {
             let for_user =
                 |_| format!("grant the {permission} permission to both the user and its sidecar");
@@ -244,6 +247,7 @@ impl Access {
             Part::Compacts => self.require(Rights::may_compact, "compact the history", "compact"),
             Part::PrunesLeases => self.check_admin("prune leases"),
             Part::Imports => self.check_admin("import keys with their revisions"),
+            // `Reads` and `Writes` have passed the guards above. The others need no permission.
             Part::Reads(_)
             | Part::Writes(_)
             | Part::Adds(..)
@@ -266,6 +270,7 @@ impl Access {
         if self.may(has) {
             return Ok(());
         }
+        // If several permissions would do, as in "backup or admin", suggest the first.
         let word = permission.split(' ').next().unwrap_or(permission);
         let hint = self.hint(word, format!("use a key with the {permission} permission"));
         Err(self.refuse(format!("{} may not {what}", self.display_name()), hint))
@@ -415,6 +420,7 @@ impl Access {
         self.hint(permission, hint)
     }
 
+    /// Records the denial in the user's statistics, and returns the failure.
     fn refuse(&self, message: String, hint: String) -> Failure {
         self.caller().activity().refused_by("denied", &format_args!("denied: {message}"));
         Failure::new(Code::Denied, message, hint)

@@ -27,6 +27,7 @@ struct Input<B> {
     /// A large line that must be parsed on a worker thread. The following lines are not processed
     /// until this line's request has started.
     large: Option<InputLine>,
+    /// Whether such a large line is waiting for a worker thread, or is being parsed there.
     is_parsing: bool,
     /// The memory reserved for a long line that is still arriving.
     reserved: Option<Reservation>,
@@ -35,6 +36,7 @@ struct Input<B> {
 /// What the reader does next.
 enum Next {
     Parse(InputLine),
+    /// Reserves memory for a long line before accepting more input.
     Reserve,
     Wait,
 }
@@ -44,6 +46,7 @@ impl<B: Backend> Input<B> {
         self.lines.waiting_bytes() > INLINE_REQUEST_BYTES_MAX
     }
 
+    /// Returns whether a long line is arriving for which no memory has been reserved yet.
     fn lacks_memory(&self) -> bool {
         self.is_long() && !self.lines.has_line() && self.reserved.is_none()
     }
@@ -59,6 +62,7 @@ impl<B: Backend> Input<B> {
         chunk.len()
     }
 
+    /// Starts the requests of the buffered lines, as far as the window allows.
     fn begin_lines(&mut self) {
         while !self.is_parsing && self.lines.has_line() && self.batch.may_begin() {
             if self.burst_lines == BURST_LINES_MAX {
@@ -74,6 +78,7 @@ impl<B: Backend> Input<B> {
                 self.batch.begin(job, self.lines.has_line());
             }
         }
+        // Release the memory that was reserved for a long line.
         if !self.is_long() && self.reserved.take().is_some() {
             self.lines.shrink();
         }
@@ -112,6 +117,8 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     };
     let input = Arc::new(Mutex::new(input));
     let consumer = Arc::clone(&input);
+    // The connection's task passes each chunk straight to `take`. The loop below handles only what
+    // that task cannot: large lines, memory reservations, backpressure and EOF.
     stdin.divert(move |chunk| lock(&consumer).take(chunk));
     loop {
         lock(&input).begin_lines();

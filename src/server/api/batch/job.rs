@@ -64,6 +64,7 @@ impl Job {
     }
 
     fn of(id: LineId, request: Result<ParsedCommand, Failure>, line: Vec<u8>) -> Job {
+        // `parts` is the memory that the parsed request needs in addition to the line.
         let (parts, is_read) = match request.as_ref().map(|request| &request.verb) {
             Ok(Verb::Data(args)) => {
                 (size::of_parts(&args.client_request.request), !args.client_request.writes())

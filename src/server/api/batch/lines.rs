@@ -82,6 +82,7 @@ impl Lines {
         let rest = &self.buffer[self.searched..];
         self.searched += memchr::memchr(b'\n', rest).unwrap_or(rest.len());
         self.is_truncated |= self.searched - self.consumed > LINE_BYTES_MAX;
+        // Discard all of an overlong line except its beginning.
         if self.is_truncated {
             self.buffer.drain(self.consumed + HEAD_BYTES..self.searched);
             self.searched = self.consumed + HEAD_BYTES;

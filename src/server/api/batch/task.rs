@@ -61,6 +61,7 @@ impl<B: Backend> Batch<B> {
                     Some(result) if !done.size.is_large() => {
                         write_line(&mut out, Some(&done.id), result.as_ref());
                     }
+                    // The response is large, or was discarded to save memory.
                     _ => out = Box::pin(self.write_large(done, out)).await,
                 }
                 if out.len() >= OUTPUT_BYTES {
@@ -97,6 +98,7 @@ impl<B: Backend> Batch<B> {
         executor.admit_counted(&self.access, request)?;
         let _permit = self.lists.acquire().await;
         let (started, deadline) = (Instant::now(), Instant::now() + timeout);
+        // A list at a given revision is served as a single query, not page by page.
         if request.request.properties().scan().is_none() {
             return executor.run_admitted(&self.access, args, deadline).await;
         }
@@ -105,7 +107,7 @@ impl<B: Backend> Batch<B> {
         Ok(CommandResult::of(args.client_request.request, listed?, args.raw))
     }
 
-    /// Appends a large response to `out`.
+    /// Appends a large response to `out`. It is formatted on a worker thread.
     ///
     /// `done` may be a read whose result was discarded to save memory. In that case, this function
     /// first executes the read again.

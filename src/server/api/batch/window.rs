@@ -47,7 +47,9 @@ pub(super) struct Entry {
     /// zero if the response is small.
     bytes: usize,
     pub(super) size: Size,
+    /// Charges the request and its response to the connection's memory budget.
     pub(super) held: Reservation,
+    /// Set while the request is waiting for the node's event loop.
     call: Option<Call>,
 }
 
@@ -109,6 +111,7 @@ pub(super) struct Batch<B> {
     pub(super) access: Access,
     pub(super) options: BatchOptions,
     pub(super) output: Output,
+    /// Limits the number of concurrent list requests.
     pub(super) lists: Semaphore,
     window: Mutex<Window>,
     /// These three signals wake the input reader, the runner of deferred commands, and the response
@@ -165,6 +168,7 @@ impl<B: Backend> Batch<B> {
         }
     }
 
+    /// Starts a line's request. `has_more` says whether further lines may be waiting.
     pub(super) fn begin(self: &Arc<Self>, job: Job, has_more: bool) {
         let Job { id, request, is_admitted, read, bytes } = job;
         let held = if bytes > SMALL_BYTES {
@@ -197,6 +201,7 @@ impl<B: Backend> Batch<B> {
         }
     }
 
+    /// Appends `entry` to the window, and returns its ticket.
     fn enter(&self, entry: Entry, has_more: bool) -> u64 {
         let window = &mut *self.lock();
         if entry.call.as_ref().is_some_and(|call| window.alarm.bring_forward(call.overdue)) {
@@ -208,6 +213,8 @@ impl<B: Backend> Batch<B> {
         window.ticket + window.entries.len() as u64 - 1
     }
 
+    /// Submits a request to the node's event loop. If `is_admitted`, its limits and permissions
+    /// have been checked already.
     fn call(
         self: &Arc<Self>,
         ticket: u64,
@@ -238,6 +245,7 @@ impl<B: Backend> Batch<B> {
     /// Completes a request. Does nothing if the request has already timed out.
     pub(super) fn complete(&self, ticket: u64, result: Result<CommandResult, Failure>) {
         let (window, holder) = (&mut *self.lock(), self.output.holder());
+        // A response may bypass the writer only if the writer has nothing else to do.
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);
         let index = ticket.checked_sub(window.ticket);
@@ -252,6 +260,8 @@ impl<B: Backend> Batch<B> {
             window.pop();
             return;
         }
+        // If memory is short, neither branch keeps a large read result, and the writer repeats the
+        // read.
         let may_drop = entry.read.is_some() && self.options.window > 1;
         if size.total() <= SMALL_BYTES {
             entry.result = Some(result);
@@ -265,6 +275,7 @@ impl<B: Backend> Batch<B> {
         }
     }
 
+    /// Writes a small response straight to the channel. Returns `false` if that is not possible.
     fn send_directly(
         &self,
         id: &LineId,

@@ -44,6 +44,7 @@ struct Open {
     /// grace period, this time is in the future. The sequence number orders connections with equal
     /// times.
     idle_since: Option<(Instant, u64)>,
+    /// Cancelled when the connection is evicted.
     lost: CancellationToken,
 }
 
@@ -51,6 +52,7 @@ struct Open {
 #[derive(Debug)]
 pub struct HttpPermit {
     connections: Arc<Connections>,
+    /// The connection's key in `OpenConnections::open`.
     number: u64,
     lost: CancellationToken,
 }

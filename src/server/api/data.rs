@@ -60,6 +60,7 @@ impl<B: Backend> Executor<B> {
             (self.backend(), access.caller(), RequestSummary::of(&request));
         let facts = request.properties();
         match facts.effect {
+            // A simple write: `respond` builds its response from the new revision alone.
             Effect::Write { respond: Some(respond) } => {
                 let reply = move |outcome| {
                     done(match outcome {
@@ -86,9 +87,12 @@ impl<B: Backend> Executor<B> {
             | Effect::Query(_)
             | Effect::Watch(_)
             | Effect::Renew(_) => {
+                // `attempt` only selects the error's hint, which for a read suggests
+                // `--consistency`.
                 let is_query = matches!(facts.effect, Effect::Query(_));
                 let is_read = is_query && subject.is_about_keys();
                 let attempt = if is_read { Attempt::Read } else { Attempt::Other };
+                // The outer error comes from the node, and the inner one is the store's refusal.
                 let reply = move |result| {
                     done(match result {
                         Ok(Ok(Response::Missing)) => Err(not_found(&subject.key)),

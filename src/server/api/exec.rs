@@ -40,6 +40,8 @@ pub(super) async fn serve<B: Backend>(
     session: ExecSession,
 ) {
     let ExecSession { mut request, stdin, output, pty, .. } = session;
+    // A client can prefix its command with `IF_QUORUM`, so that a node without a quorum fails at
+    // once. A node with a quorum sends `HAS_QUORUM`, and runs the rest of the command.
     if let ExecRequest::Exec(command) = &mut request
         && let Some(rest) = command.strip_prefix(line::IF_QUORUM)
     {
@@ -54,6 +56,8 @@ pub(super) async fn serve<B: Backend>(
         }
     }
     let request = forced_command(&session.principal).unwrap_or(request);
+    // A sidecar opens an RPC channel on behalf of one of its users, whom the subsystem's name
+    // identifies. `output.holder()` is the memory budget of the client's connection.
     if let ExecRequest::Subsystem(name) = &request
         && let Some(user) = Delegation::of_subsystem(name)
     {
@@ -151,6 +155,7 @@ async fn serve_command<B: Backend>(
         let options = batch::BatchOptions { window, raw, timeout: request.timeout };
         return batch::serve(executor, access, options, stdin, output).await;
     }
+    // A recipe is a command that takes several requests, such as a watch or a lock.
     let ended = if let Verb::Recipe(recipe, _) = &request.verb {
         let invocation = (recipe, request.timeout, format);
         match Box::pin(recipes::serve(executor, access, invocation, stdin, &output)).await {
@@ -300,6 +305,8 @@ async fn run_with_input<B: Backend>(
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;
         let Some(chunk) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
         input.extend_from_slice(&chunk);
+        // Once the input is large, wait until the budget has room for the largest allowed input. A
+        // small input is only counted (`hold`), which never waits.
         if input.len() > INLINE_REQUEST_BYTES_MAX && held.bytes() < limit {
             held = budget.reserve(limit).await;
         } else if input.len() > held.bytes() {
@@ -314,6 +321,7 @@ async fn run_with_input<B: Backend>(
         held.set(bytes + size::of_parts(&args.client_request.request));
         return executor.run(access, Verb::Data(args), Instant::now() + timeout).await;
     }
+    // Parse and check a large input on a worker thread.
     let (node, client) = (Arc::clone(executor), access.clone());
     let parse = move || {
         args.set_value(input)?;
@@ -353,7 +361,9 @@ pub(crate) async fn read_value(
         let since = Instant::now();
         match tokio::time::timeout(STDIN_STALL_MAX, value.unless_stalled(stdin.next())).await {
             Ok(Some(Some(chunk))) => value.push(&chunk).await?,
+            // The input has ended.
             Ok(Some(None)) => break,
+            // The client paused while other requests were waiting for memory, or paused too long.
             Ok(None) | Err(_) => return Err(stalled(since.elapsed())),
         }
     }

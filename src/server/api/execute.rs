@@ -54,6 +54,8 @@ impl<B: Backend> Executor<B> {
                 let request = call.request.clone();
                 Ok(CommandResult::of(request, self.run_data(access, call, deadline).await?, raw))
             }
+            // A recipe is a command that takes several requests. These two have a single response:
+            // `Take` acquires a lock, and `Show` lists its holder and waiters.
             Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let node = RecipeClient::new(self, access, timeout);
@@ -259,6 +261,7 @@ impl<B: Backend> Executor<B> {
         let bundle = self.active_bundle()?;
         let response =
             |epoch: u64| CommandResult::Text { name: "bundle_epoch", text: epoch.to_string() };
+        // The epoch is a bundle's version number. Skip the write if the log is already up to date.
         let in_log = self.backend().status().keys.as_ref().and_then(|keys| keys.in_log);
         if in_log.is_some_and(|in_log| in_log >= bundle.epoch) {
             return Ok(response(bundle.epoch));

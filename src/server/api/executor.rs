@@ -54,10 +54,13 @@ pub(super) struct Executor<B> {
     pub(super) imports: Arc<Pool>,
     /// The permits for admins, who must not wait for hours behind rate-limited imports.
     pub(super) admin_imports: Arc<Pool>,
+    /// The request metrics of each command, by command name.
     verbs: Vec<(&'static str, VerbMetrics)>,
     pub(super) coordination: CoordinationMetrics,
     pub(super) last_backup: LastBackup,
+    /// The members' statistics for `paxos top`.
     pub(super) samples: Arc<Samples>,
+    /// The open `paxos top` sessions.
     pub(super) views: Views,
 }
 
@@ -115,6 +118,7 @@ impl<B: Backend> Executor<B> {
     }
 }
 
+/// Runs `work`, and fails with the error from `overdue` once `deadline` and `GRACE` have passed.
 pub(super) async fn with_deadline<T, E>(
     deadline: Instant,
     work: impl Future<Output = Result<T, E>>,

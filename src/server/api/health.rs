@@ -64,6 +64,7 @@ impl Health {
         let check = match (&**self.stage.load(), probe) {
             (Stage::Runs(node), Probe::Ready) => return report(probe, &node.requested_status()),
             (Stage::Runs(node), _) => return report(probe, &node.node_status()),
+            // `Check::new` takes the check's name and its problem, so `None` means that it passes.
             (_, Probe::Live) => Check::new("loops", None),
             (Stage::WaitsForKeys(missing), Probe::Startup) => {
                 Check { why: format!("{waiting}: {missing}"), ..Check::new("keys", None) }

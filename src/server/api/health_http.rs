@@ -72,6 +72,7 @@ pub fn metrics_page(page: String, request: &Request) -> Response {
     with_methods(http::with_header(response, header::VARY, "Accept"), request)
 }
 
+/// Adds the `Allow` header if the request is an OPTIONS request.
 fn with_methods(response: Response, request: &Request) -> Response {
     match *request.method() {
         Method::OPTIONS => http::with_header(response, header::ALLOW, METHODS),

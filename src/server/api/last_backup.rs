@@ -21,6 +21,7 @@ const FILE: &str = "store/last-backup";
 #[derive(Debug)]
 pub(super) struct LastBackup {
     file: PathBuf,
+    /// The time of the last confirmed backup in Unix seconds, or 0 if there was none.
     seconds: Gauge,
 }
 

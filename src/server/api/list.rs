@@ -47,6 +47,7 @@ pub(super) struct Listing<'a, B: Backend> {
     source: Source<'a, B>,
     access: &'a Access,
     prefix: Bytes,
+    /// The next page starts after this key.
     after: Option<Bytes>,
     /// The value that `after` had before the latest page was read.
     before_page: Option<Bytes>,
@@ -58,11 +59,13 @@ pub(super) struct Listing<'a, B: Backend> {
     ready: Option<Found>,
     /// Whether more keys follow the pages read so far.
     more: bool,
+    /// The revision that all pages reflect, or 0 until the first page has been read.
     revision: u64,
 }
 
 /// Where pages come from.
 enum Source<'a, B: Backend> {
+    /// A view of the store, which the node may revoke if it keeps too much old data in memory.
     View(OldView<Arc<B::View>>),
     /// The store's history. The duration is the timeout for each page.
     History(&'a Executor<B>, At, Consistency, Duration),
@@ -149,6 +152,8 @@ impl<B: Backend> Listing<'_, B> {
             Source::View(view) => view.with(|view| view.here()).flatten(),
             Source::History(..) => None,
         };
+        // Look up the leases directly if the view is in this node's memory, and otherwise request
+        // them.
         let leases = if let Some(store) = store {
             let leased = |it: &Record| store.lease_of(&it.key).map(|id| (it.key.clone(), id));
             page.iter().filter_map(leased).collect()
@@ -171,8 +176,9 @@ impl<B: Backend> Listing<'_, B> {
         while let Some(page) = self.next_page().await? {
             let keys = result.items.len() + page.len();
             if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_RESPONSE_BYTES_MAX) {
-                // Most lists are short and need no reservation. For a long list, reserve the
-                // largest size that the response could reach.
+                // Most lists are short and need no reservation. For a long list, first reserve the
+                // size limit of a response. If that is outgrown, add the per-key overhead of a full
+                // response, whose number of keys is extrapolated from the keys so far.
                 let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(RESPONSE_KEYS_MAX);
                 let rest = if held.bytes() == 0 { 0 } else { keys * ITEM_BYTES };
                 held = budget.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;

@@ -42,7 +42,8 @@ const FOLLOW_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Lines are combined into writes of about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// Sends the requested lines. With `--follow`, continues until the client disconnects.
+/// Sends the requested lines. With `--follow`, continues until the client disconnects. The outer
+/// error means that the client is gone, and the inner error must be reported to the client.
 pub(super) async fn serve<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -255,6 +256,7 @@ fn whole_lines(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1)
 }
 
+/// Reads the last `LOG_BYTES_MAX` bytes of the log, including rotated files if necessary.
 fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, ReadPosition)> {
     let current = File::open(path)?;
     let file = current.metadata()?.ino();
@@ -277,6 +279,7 @@ fn continuation(path: &Path, position: ReadPosition) -> std::io::Result<Option<(
         let was_truncated = metadata.len() < position.offset;
         return Ok(Some((current, if was_truncated { 0 } else { position.offset })));
     }
+    // The log has been rotated. Find the old file by its inode. `newer` is the file after it.
     let mut newer = None;
     for file in newest_first(path).iter().skip(1).filter_map(|path| File::open(path).ok()) {
         let metadata = file.metadata()?;
@@ -290,6 +293,7 @@ fn continuation(path: &Path, position: ReadPosition) -> std::io::Result<Option<(
         }
         newer = Some(file);
     }
+    // The old file has been deleted.
     Ok(Some((current, 0)))
 }
 

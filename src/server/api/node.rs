@@ -336,6 +336,7 @@ impl Reads for ReadView {
     ) -> Result<Found, RequestError> {
         match self {
             ReadView::Here(view) => {
+                // Read one row more than `limit`, to find out whether the list ends here.
                 let mut rows =
                     view.list(prefix, after.map(|after| &after[..]), limit.saturating_add(1));
                 let ended = rows.len() <= limit;

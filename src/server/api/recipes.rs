@@ -35,8 +35,8 @@ const IMPORT_GROWTH: usize = 4;
 /// finishes well within this time, unless a rate limit slows it down.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// A stream is warned again only if the node has refused no poll for this long, and thus had caught
-/// up in between.
+/// A client is warned that this node is behind only if no poll of its watch was refused for this
+/// long. A longer gap means that the node had caught up in between.
 const WARNING_GAP: Duration = Duration::from_secs(30);
 
 /// Sends requests to this node with one client's permissions.
@@ -56,8 +56,9 @@ impl<'a, B: Backend> RecipeClient<'a, B> {
         RecipeClient { executor, access, timeout, output: None, refused: Mutex::default() }
     }
 
-    /// Sends a poll. If the node has fallen behind, a client that can fail over gets that error.
-    /// Any other client gets a warning, and the events that the node has.
+    /// Polls for the next events of a watch. A node that has fallen behind refuses polls from time
+    /// to time. A client that can fail over gets that error. Any other client is *tied* to this
+    /// node: it gets a warning, and the poll is retried.
     async fn poll(&self, poll: Request, timeout: Duration) -> Result<Response, Failure> {
         let is_tied = self.output.is_some_and(|output| !output.can_fail_over());
         loop {
@@ -128,6 +129,7 @@ impl<B: Backend> KvClient for RecipeClient<'_, B> {
     }
 }
 
+/// The client's standard input and output, as a recipe uses them.
 struct Session<'a> {
     stdin: Mutex<Stdin>,
     output: &'a Output,
@@ -147,6 +149,8 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
+    /// Counts `bytes` more input, and waits for a permit once the import is large. If that wait
+    /// times out, this never returns, and `serve` cancels the import.
     async fn charge(&self, bytes: usize) {
         let (held, permit) = &mut *self.held.lock().await;
         if permit.is_some() {

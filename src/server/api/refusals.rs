@@ -17,10 +17,13 @@ use bytes::Bytes;
 pub(super) struct RequestSummary {
     pub(super) key: Bytes,
     kind: Kind,
+    /// The cluster version that the error names if the cluster's version is too low.
     needs_version: u16,
     /// The lease that the request refers to, if there is exactly one.
     lease: Option<LeaseId>,
+    /// Whether a value exceeds `VALUE_BYTES_MAX`, the limit below `HISTORY_VERSION`.
     has_large_value: bool,
+    /// Whether the request concerns the resource usage of the cluster's users.
     is_about_tenants: bool,
 }
 
@@ -28,6 +31,8 @@ impl RequestSummary {
     pub(super) fn of(request: &Request) -> RequestSummary {
         let facts = request.properties();
         let (mut lease, mut has_several, mut has_large_value) = (None, false, false);
+        // `facts.cluster_version` is the lowest cluster version that supports the request. Leases
+        // and large values require `HISTORY_VERSION`, so a request that needs less has neither.
         if facts.cluster_version >= HISTORY_VERSION {
             request.parts(&mut |part| match part {
                 Part::UsesLease(id) => has_several |= *lease.get_or_insert(id) != id,
@@ -112,8 +117,11 @@ impl RequestSummary {
         }
     }
 
+    /// Builds the error for a request that the cluster does not support at its current `version`.
     fn too_new(&self, version: u16) -> Failure {
         match self.kind {
+            // Transactions and lease requests need a higher version whatever the size of their
+            // values, so the advice to split the value would not help them.
             kind if self.has_large_value && !matches!(kind, Kind::Txn | Kind::Lease) => {
                 let message = format!(
                     "the value has more than {VALUE_BYTES_MAX} bytes, the limit of cluster version \
@@ -136,6 +144,8 @@ impl RequestSummary {
                 );
                 Failure::new(Code::ConditionFailed, message, format!("upgrade, and {RAISE}"))
             }
+            // The version may be this low only because a running deployment has not raised it yet.
+            // `Reason::Deploying` tells the client that a retry may succeed.
             _ if version < HISTORY_VERSION => {
                 let message = format!(
                     "this request needs cluster version {}, and the cluster is at {version}: \
@@ -192,6 +202,7 @@ fn unknown_result() -> Failure {
     Failure::new(Code::Internal, "the request has an unknown result", "report this as a defect")
 }
 
+/// The error for a request id that refers to an invalid session of the client.
 fn no_client_session() -> Failure {
     Failure::new(
         Code::SessionExpired,
@@ -201,6 +212,7 @@ fn no_client_session() -> Failure {
     )
 }
 
+/// The error for a write that the node proposed in its own session, after that session had expired.
 fn session_expired() -> Failure {
     let message = "the session of this write has expired; nothing was written";
     Failure::new(Code::SessionExpired, message, "retry the write")

@@ -51,6 +51,7 @@ pub(super) async fn run(
     // report a reload that timed out as having an unknown outcome.
     let overdue = if is_reload { Code::UnknownOutcome } else { Code::Busy };
     let changes = read_exclusively(lock, deadline, overdue, read).await?;
+    // An error in the rate limits may quote user names, which only admins may see.
     let changes = changes.map_err(|error| match error.without_tenants() {
         Some(hidden) if !is_admin => Failure::from(&hidden),
         _ => Failure::from(&error),

@@ -64,7 +64,8 @@ pub(super) fn run(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Command
     })
 }
 
-/// Streams a backup, only as fast as the client reads it.
+/// Streams a backup, only as fast as the client reads it. The outer error means that the client is
+/// gone, and the inner error must be reported to the client.
 pub(super) async fn save<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -82,6 +83,8 @@ pub(super) async fn save<B: Backend>(
     // takes a millisecond. Dropping the snapshot takes much longer, because it frees the old values
     // of all keys that were overwritten during the backup.
     let making = tokio::task::spawn_blocking(move || {
+        // `with` returns `None` if the node has revoked the snapshot, and the thread then returns
+        // false. The thread owns the permit, so that the backup counts until the thread is done.
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
                 return (true, permit);

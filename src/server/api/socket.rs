@@ -121,6 +121,7 @@ impl Access {
     }
 }
 
+/// Returns whether the UID is that of root or of this process.
 pub(super) fn is_owner(user: u32) -> bool {
     user == 0 || user == rustix::process::geteuid().as_raw()
 }

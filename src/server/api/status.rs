@@ -216,6 +216,7 @@ pub(super) fn coordination(
     metrics: &CoordinationMetrics,
     is_admin: bool,
 ) -> Option<CoordinationReport> {
+    // Set while one user's writes crowd other changes out of the history. Holds that user's name.
     let most = metrics.history_crowded_by.load_full();
     let count = |gauge: i64| u64::try_from(gauge).unwrap_or_default();
     let report = CoordinationReport {

@@ -71,6 +71,8 @@ impl<B: Backend> Executor<B> {
             .collect()
     }
 
+    /// Fills in how much of `quota` is used. Leaves it unset if the client may not list the prefix,
+    /// or if the query fails.
     async fn count_quota(
         &self,
         access: &Access,

@@ -70,6 +70,7 @@ pub(super) async fn read(
         }
     }
     Ok(match intake.finish() {
+        // Replace the reservation with a charge that lasts until the bytes are dropped.
         (bytes, Some(_replaced)) => memory.hold(bytes),
         (bytes, None) => bytes.into(),
     })
@@ -78,6 +79,7 @@ pub(super) async fn read(
 /// A response body.
 #[derive(Default)]
 pub(super) struct Outgoing {
+    /// The chunks to send next.
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Vec<Bytes>>>,
     /// This connection's permit under the server's connection limit, and how long after the last

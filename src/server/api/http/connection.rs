@@ -110,6 +110,7 @@ async fn serve_http(state: &HttpConnection) {
 async fn must_close(state: &HttpConnection) -> Duration {
     let mut wait = CONNECTION_TIME_MAX;
     while tokio::time::timeout(wait, state.stop.cancelled()).await.is_err() {
+        // If only `state` itself holds `busy`, no response is in progress.
         if Arc::strong_count(&state.busy) == 1 {
             return LAST_RESPONSE_TIMEOUT;
         }
@@ -153,6 +154,7 @@ async fn respond(state: &HttpConnection, request: hyper::Request<Incoming>) -> R
     let memory = (state.limits.body_bytes_max, &state.requests);
     let (status, why) =
         match body::read(&head, body, memory, permit, state.grace.before_first).await {
+            // The connection was evicted while the body was being read.
             Ok(_) if !permit.set_used() => {
                 (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
             }
@@ -161,6 +163,8 @@ async fn respond(state: &HttpConnection, request: hyper::Request<Incoming>) -> R
                 return text(StatusCode::OK, "");
             }
             Ok(body) => {
+                // While the client waits, `peer` may send harmless filler bytes to detect a
+                // disconnect.
                 state.peer.set_filler(Some(Filler::StatusLine));
                 head.extensions.insert(Arc::clone(&state.unread));
                 return service.answer(Request::from_parts(head, body)).await;

@@ -28,6 +28,7 @@ pub(crate) fn refusal(method: &Method, headers: &HeaderMap) -> Option<(StatusCod
     ))
 }
 
+/// Returns the comma-separated items of all headers called `name`.
 fn codings(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     let lines = headers.get_all(name).into_iter();
     let codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));

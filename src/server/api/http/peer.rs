@@ -82,13 +82,15 @@ pub(crate) struct Peer(Arc<Mutex<State>>);
 
 struct State {
     stream: Box<dyn Io>,
+    /// Whether a disconnect shows only after data has been sent, as on TCP.
     hides_close: bool,
+    /// Input that was read ahead, and that the HTTP server has not consumed yet.
     ahead: BytesMut,
     /// The filler to use while the client waits for output, or `None` if it is not waiting.
     filler: Option<Filler>,
-    /// The number of filler bytes sent since response data was last written. The next field,
-    /// `silent_since`, records when response data or filler was last written.
+    /// The number of filler bytes sent since response data was last written.
     filled: usize,
+    /// When response data or filler was last written.
     silent_since: Instant,
     /// How many bytes at the start of the next write have already been sent as filler.
     sent_early: usize,

@@ -8,7 +8,9 @@ const WEIGHT_MAX: u16 = 1000;
 /// How specifically a media range in `Accept` matches a media type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
+    /// The range is `*/*`.
     Any,
+    /// The range has the form `text/*`.
     Family,
     Named,
 }

@@ -26,6 +26,8 @@ impl Reader {
         Reader { decoder: FrameDecoder::new(), held: budget.hold(0) }
     }
 
+    /// Consumes `input` up to the end of the next frame, and returns the frame's body. Returns
+    /// `None` if the input ends before the frame does.
     pub(in crate::api) fn next(&mut self, input: &mut &[u8]) -> Result<Option<Bytes>, Failure> {
         let before = input.len();
         let Some(Frame { kind, body }) = self.decoder.next(input).map_err(|it| corrupt(&it))?
@@ -46,6 +48,8 @@ pub(in crate::api) fn is_large(body: &[u8]) -> bool {
     body.len() > INLINE_REQUEST_BYTES_MAX && rpc_size::may_have_parts(body)
 }
 
+/// Returns whether a frame is a lease renewal. The size and the format rule out most frames without
+/// decoding them: a renewal always has the general format that `may_have_parts` detects.
 pub(in crate::api) fn is_renewal(body: &Bytes) -> bool {
     let renews = |framed: RequestFrame| {
         matches!(framed.client_request.request.properties().effect, Effect::Renew(_))

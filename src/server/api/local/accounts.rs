@@ -72,6 +72,7 @@ struct ConnectedAccount {
 }
 
 impl Login for ConnectedAccount {
+    // The time of the login is irrelevant, because `verify` ignores it.
     fn at(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH
     }
@@ -104,6 +105,9 @@ impl AccountSocket {
         let permits = |count| Arc::new(Semaphore::new(count));
         let [of_owners, of_all, refusals] =
             [CONNECTIONS_MAX, ALL_ACCOUNTS_MAX, REFUSALS_MAX].map(permits);
+        // The semaphore of each connected account, by UID. An owner (root or the node's own
+        // account) needs a permit from `of_owners`. Any other account needs one from here and one
+        // from `of_all`.
         let mut of_accounts: BTreeMap<u32, Weak<Semaphore>> = BTreeMap::new();
         loop {
             let accepted = self.socket.accept().await;
@@ -146,6 +150,7 @@ impl Host {
         peer: Credentials,
         api: Api<B>,
     ) {
+        // The memory budget cancels `cut` if it has to disconnect this client.
         let (changes, cut) = (self.trust.changes(), CancellationToken::new());
         let (name, is_owner) = (account_user(peer.user, &self.node), socket::is_owner(peer.user));
         let (allowance, client) = if is_owner {
@@ -171,12 +176,14 @@ impl Host {
     }
 }
 
+/// Represents a Unix account as a user without a certificate.
 fn person(name: String, allowance: &AccountAccess) -> Principal {
     let rights =
         if let AccountAccess::Rights(it) = allowance { it.clone() } else { Rights::default() };
     Principal::Person { name, serial: None, rights, force_command: None }
 }
 
+/// Tells a client that a connection limit was reached, in its command's output format.
 async fn refuse(stream: UnixStream) {
     let message = format!(
         "too many commands in progress: this node allows {PER_ACCOUNT_MAX} per account and \

@@ -152,6 +152,8 @@ impl LocalSocket {
     }
 }
 
+/// Reads the client's command, passes its session to `start`, and then relays the session's input
+/// and output. `holder` is the connection's memory budget.
 async fn serve_connection(
     stream: UnixStream,
     (principal, holder): (Principal, ConnectionBudget),
@@ -191,6 +193,7 @@ async fn serve_connection(
     let write_output = async {
         while let Some(event) = output.next().await {
             let written = tokio::time::timeout(WRITE_WAIT_MAX, write_event(&mut to, event));
+            // The result is true once the exit status has been written.
             if written.await.map_err(io::Error::from)?? {
                 return to.shutdown().await;
             }
@@ -230,6 +233,7 @@ async fn read_opening(
         let mut name = vec![0; length];
         from.read_exact(&mut name).await?;
         login = LoginName::new(&name);
+        // Acknowledge the name with an empty frame of the same kind.
         to.write_all(&claim_header(0)).await?;
         from.read_exact(&mut header).await?;
     }

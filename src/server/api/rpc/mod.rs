@@ -80,6 +80,7 @@ struct Replies {
 struct Calls<B> {
     executor: Arc<Executor<B>>,
     access: Access,
+    /// The version of the RPC protocol that the client uses.
     dialect: Dialect,
     output: Output,
     state: Mutex<State>,
@@ -101,6 +102,8 @@ impl<B: Backend> Calls<B> {
             let may_start = {
                 let mut state = self.lock();
                 state.is_paused = state.has_queue() || !state.has_space(&self.output);
+                // While input is paused, frames are still queued up to this many bytes. If the node
+                // is short of memory, queueing stops after one frame.
                 let most =
                     || if self.output.holder().has_backpressure() { 1 } else { WAITING_BYTES_MAX };
                 if (state.is_paused && state.waiting_bytes >= most()) || state.corrupt.is_some() {
@@ -127,6 +130,8 @@ impl<B: Backend> Calls<B> {
         self.wake_task.notify_one();
     }
 
+    /// Starts a frame at once or queues it. `may_start` is whether the channel has capacity and an
+    /// empty queue. `has_more` is whether more input follows the frame.
     fn take_frame(
         self: &Arc<Self>,
         body: Bytes,
@@ -207,6 +212,8 @@ impl<B: Backend> Calls<B> {
         self.lock().is_decoding = false;
     }
 
+    /// Starts a decoded request, or fails it at once. `bytes` is its memory use, and `admitted` is
+    /// the result of the limit and permission checks.
     fn start(
         self: &Arc<Self>,
         RequestFrame { id, timeout, client_request: request, credit }: RequestFrame,
@@ -272,6 +279,7 @@ impl<B: Backend> Calls<B> {
         let (overdue, size) = (Some(deadline + GRACE), Size::default());
         let call = Call { id, bytes: 0, name, writes: false, started, overdue, role, size };
         let ticket = self.enter(call, false);
+        // If the client has sent a newer poll for this watch, end this one with an empty page.
         if is_replaced {
             return self.end(ticket, Ok(Response::Events(Events { events: Vec::new(), next })));
         }
@@ -281,6 +289,7 @@ impl<B: Backend> Calls<B> {
         }
     }
 
+    /// Registers a running request, and returns its ticket: its key in `State::running`.
     fn enter(&self, call: Call, has_more: bool) -> u64 {
         let state = &mut *self.lock();
         if call.overdue.is_some_and(|overdue| state.alarm.bring_forward(overdue)) {
@@ -319,8 +328,10 @@ impl<B: Backend> Calls<B> {
                     let none = Events { events: Vec::new(), next: *next };
                     (result, size) = (result.map(|_| Response::Events(none)), Size::default());
                 }
+                // Discard the continuation unless the poll has credit for another page.
                 push.take_if(|push| !state.pushes.advance(push, &result, size.shared));
             }
+            // Drop the response, and queue the read to be repeated later.
             Handling::Read(body) if is_too_much => {
                 state.bytes -= call.bytes;
                 state.enqueue(std::mem::take(body), true);
@@ -355,6 +366,7 @@ impl<B: Backend> Calls<B> {
         self.wake_task.notify_one();
     }
 
+    /// Tries to send a small response without the channel's task. Returns whether it was sent.
     fn send_direct(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
         bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);

@@ -1,8 +1,9 @@
 //! Decides whether a watch poll continues after a page of events.
 //!
-//! A poll that carries [`Credit`] may get several pages. After each page, the channel polls the
-//! driver again on the client's behalf. It does so only when the page has been handed to the
-//! connection. The pages therefore stay in order, and the channel holds at most one for each watch.
+//! A poll that carries [`Credit`] (an allowance of pages and bytes) may get several pages. After
+//! each page, the channel polls the driver (the node's event loop) again on the client's behalf. It
+//! does so only when the page has been handed to the connection. The pages therefore stay in order,
+//! and the channel holds at most one for each watch.
 
 use crate::store::events::Poll;
 use crate::store::request::Response;
@@ -32,7 +33,8 @@ pub(super) struct Push {
 pub(super) struct Pushes(BTreeMap<u64, u64>);
 
 impl Pushes {
-    /// Registers a client's poll, which replaces any earlier poll of the same watcher.
+    /// Registers a client's poll, which replaces any earlier poll of the same watcher. Returns
+    /// `None` if the poll has no credit.
     pub(super) fn start(
         &mut self,
         id: u64,

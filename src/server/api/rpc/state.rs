@@ -26,8 +26,11 @@ const REPEATS_MAX: usize = 4;
 
 /// A request whose response has not been sent yet.
 pub(super) struct Call {
+    /// The id that the client chose for the request.
     pub(super) id: u64,
+    /// The memory that the request uses, without its response.
     pub(super) bytes: usize,
+    /// The command name for the metrics.
     pub(super) name: &'static str,
     pub(super) writes: bool,
     pub(super) started: Instant,
@@ -131,6 +134,7 @@ pub(super) struct State {
     pub(super) has_more: bool,
     /// Whether input is paused until the channel has capacity.
     pub(super) is_paused: bool,
+    /// When to check next for overdue requests.
     pub(super) alarm: Alarm,
     /// The decoding error that stopped the input, if there was one.
     pub(super) corrupt: Option<Failure>,
@@ -155,6 +159,7 @@ impl State {
         self.waiting_bytes > 0 || self.is_decoding
     }
 
+    /// Queues a frame. `is_dropped` marks a read that must be repeated.
     pub(super) fn enqueue(&mut self, body: Bytes, is_dropped: bool) {
         let bytes = WAITING_FRAME_BYTES + body.len();
         self.waiting_bytes += bytes;

@@ -50,7 +50,9 @@ pub(super) struct NodeTenants {
 /// The cluster-wide totals for each tenant, in descending order of load.
 pub(super) struct Census {
     rows: Vec<(Tenant, UserRow)>,
+    /// Whether some node left tenants out of its sample.
     more: bool,
+    /// The names of the nodes that sent no statistics.
     silent: Vec<String>,
 }
 
@@ -128,6 +130,7 @@ impl Census {
     ) -> Census {
         let rates = Rate::by_tenant(limits);
         let (mut rows, mut more, mut silent) = (BTreeMap::new(), false, Vec::new());
+        // A tenant without leases shows 0 if the leases were counted, and otherwise no value.
         let no_leases = leases.as_ref().map(|_| 0);
         let limit = |tenant: &Tenant| {
             let rate = rates.get(tenant)?;

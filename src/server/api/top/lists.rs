@@ -64,6 +64,7 @@ pub(super) async fn protocol(
 ) -> Result<Vec<ProtocolEvent>, Failure> {
     access.check_protocol_events()?;
     let newest = async {
+        // Asking for events beyond the newest one reveals where the recorded events end.
         let end = backend.recall(u64::MAX).await?.end;
         backend.recall(end.saturating_sub(ROWS_MAX as u64)).await
     };
@@ -161,6 +162,7 @@ pub(super) async fn locks<B: Backend>(
     prefix: &[u8],
     deadline: Instant,
 ) -> Result<Locks, Failure> {
+    // Only the error matters: it rejects a client that may not list any keys.
     access.visible_prefix(b"")?;
     let here = match executor.backend().status().revision {
         Some(_) => executor.view(Consistency::Local, deadline).await?.here(),
@@ -188,7 +190,9 @@ pub(super) async fn locks<B: Backend>(
     found.ok_or_else(|| Failure::new(Code::Busy, message, "close some views, or try again later"))
 }
 
+/// Lists the locks and leases under `prefix`. The locks are found through the keys of all leases.
 fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
+    // `left` is how many more leases and keys may be examined.
     let (mut names, mut leases, mut left) = (BTreeSet::new(), Vec::new(), EXAMINED_MAX);
     let mut lease_of = BTreeMap::new();
     for (lease, keys) in store.leases_with_keys() {
@@ -282,6 +286,7 @@ fn beginning(bytes: &[u8], most: usize) -> &[u8] {
     if bytes.len() <= most {
         return bytes;
     }
+    // UTF-8 continuation bytes have the form `10xxxxxx`, and a character has at most three.
     let starts_character = |at: &usize| bytes[*at] & 0xc0 != 0x80;
     &bytes[..(most - 3..=most).rfind(starts_character).unwrap_or(most)]
 }

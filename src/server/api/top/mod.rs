@@ -101,6 +101,8 @@ impl<B: Backend> Source for NodeSource<'_, B> {
                 locks.map(|locks| report.locks = Some(locks))
             }
         };
+        // If only the tab's data is unavailable, show the error in the report, and keep the view
+        // open.
         Ok(Report { refused: filled.err(), ..report })
     }
 }

@@ -50,7 +50,9 @@ const FAILURES: [Code; 5] =
     [Code::NoQuorum, Code::UnknownOutcome, Code::Busy, Code::NoSpace, Code::Internal];
 
 struct Gathered {
+    /// The connections over which peers are queried.
     links: Option<SampleLinks>,
+    /// The cache: when it was filled, this node's sample, and the peers' samples.
     last: Option<(Instant, Sample, Vec<Sample>)>,
 }
 
@@ -85,6 +87,7 @@ impl Samples {
         let own = backend.status();
         let mut status = status::report(&own);
         let member_count = status.members.len();
+        // Put the members that have a role first, so that truncation drops the others.
         status.members.sort_by_key(|member| member.roles.is_empty());
         status.members.truncate(ROWS_MAX);
         let count = |gauge: i64| u64::try_from(gauge).unwrap_or_default();
@@ -154,6 +157,7 @@ fn address(member: &MemberStatus) -> PeerAddress {
     PeerAddress { id: member.id, name: member.name.clone(), address: member.address.clone() }
 }
 
+/// Adds up histograms that have the same bucket bounds.
 fn merged(histograms: &[Histogram]) -> Latencies {
     let mut all = Latencies::default();
     for histogram in histograms {

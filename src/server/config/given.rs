@@ -231,7 +231,7 @@ fn section_keys(section: &str) -> Vec<&'static str> {
     DEFINITIONS.iter().filter_map(|definition| part(&definition)).collect()
 }
 
-/// Returns the error message for an unknown key.
+/// Returns the error message for an unknown key. `shown` formats the suggested setting's name.
 fn unknown_key_error(key: &str, shown: impl Fn(&Definition) -> String) -> String {
     let name = key.escape_debug();
     match suggest_setting(key) {

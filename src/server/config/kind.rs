@@ -335,6 +335,7 @@ fn nodes(node: &Node, type_error: &dyn Fn(&str) -> String) -> Result<Vec<PeerHin
     let (mut names, mut ids, mut addresses) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (at, item) in items(node).iter().enumerate() {
         let peer = peer(item, type_error)?;
+        // Each `insert` returns the index of an earlier node that has the same value.
         let earlier = [
             names.insert(peer.name.clone(), at),
             ids.insert(peer.id, at),

@@ -131,6 +131,7 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
 pub fn overlaps(address: SocketAddr, listen: &str) -> bool {
     listen.parse::<SocketAddr>().is_ok_and(|other| {
         let is_any = |it: SocketAddr| it.ip().is_unspecified();
+        // A wildcard address conflicts with every address of the same IP version.
         let is_alike = address.is_ipv4() == other.is_ipv4() && (is_any(address) || is_any(other));
         address.port() == other.port() && address.port() != 0 && (is_alike || address == other)
     })
@@ -183,6 +184,7 @@ fn colocated_nodes(settings: &Settings) -> u64 {
     local(&settings.members).max(1 + local(&settings.peers)) as u64
 }
 
+/// Converts raw values into `Settings`, and collects the errors in `raw.problems`.
 struct Reader {
     raw: RawSettings,
     settings: Settings,
@@ -286,6 +288,8 @@ impl Reader {
                 let label = host.split('.').next().unwrap_or_default();
                 (called(host).or_else(|| called(label)), format!("\"{host}\" (this host's name)"))
             }
+            // There is no host name during `paxos config check`, so check the file for the first
+            // member.
             (false, None) => (Some(first), String::new()),
         };
         let Some(me) = me else {
@@ -328,7 +332,8 @@ impl Reader {
         }
     }
 
-    /// Reports settings that contradict each other.
+    /// Reports settings that contradict each other. Each rule consists of a condition that must
+    /// hold, the settings involved, and the error message.
     fn check_consistency(&mut self) {
         if !self.raw.problems.is_empty() {
             return;

@@ -76,6 +76,7 @@ fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (controllers, path) = (parts.next()?, parts.next()?);
     let (top, files): (_, &[&str]) = match controllers {
+        // An empty list of controllers means cgroup v2. The next arm is for cgroup v1.
         "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
         of_first if of_first.split(',').any(|name| name == "memory") => {
             ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"])

@@ -42,8 +42,11 @@ pub(crate) struct Assembled {
     pub(crate) handle: NodeHandle,
     pub(super) api: Arc<Api<NodeHandle>>,
     pub(super) server: Server,
+    /// The outgoing connections to peers.
     pub(super) links: Arc<Peers>,
+    /// The node's event loop.
     pub(super) runner: Runner<DiskLog, Departures, SystemWorld>,
+    /// The nodes to stay connected to, which change with the membership.
     pub(super) contacts: watch::Receiver<Contacts>,
 }
 

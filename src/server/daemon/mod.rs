@@ -94,6 +94,8 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Resu
         true => pod::with_hint_for_pods(failure, is_of_settings),
         false => failure,
     };
+    // If the settings are valid except that they do not list this host as a member, `start` is
+    // `Err` with those settings. The node then waits to be added, instead of exiting.
     let start = match SettingsReloader::open(config, log) {
         Ok(live) => Ok(live),
         Err(error) => match pod::hostless_settings(config).filter(|_| waits_for_keys) {

@@ -159,6 +159,7 @@ pub(crate) fn prepare(
     let (mut log, mut recovered) = opened.map_err(|error| log_failure(&error))?;
     let me = settings.node_id();
     let here = (settings.data_dir.as_path(), me);
+    // On the first start, copy the genesis file into the log.
     genesis::found(here, &mut log, &mut recovered, &startup_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.begin_loading();
@@ -226,6 +227,7 @@ fn open_snapshots(
             warn!(%error, "no snapshot can be used");
             None
         }
+        // The log has never been truncated, so no snapshot is needed.
         Err(error) if recovered.truncation_point <= Slot(1) => {
             warn!(%error, "rebuilding the store from the log alone");
             None

@@ -69,6 +69,8 @@ pub(super) async fn wait_for_membership(config: &Path, hostless: &Settings) -> R
 /// owner may use `chmod`, and the pod's UID may have changed since the file was created.
 pub(super) fn protect_private_keys(keys_dir: &Path) {
     for path in [NODE_KEY, NEXT_NODE_KEY].map(|name| keys_dir.join(name)) {
+        // Repair only the mode that the kubelet sets: read and write for the group, nothing for
+        // others.
         let is_of_group = |mode: u32| mode & 0o077 == 0o060;
         if !fs::symlink_metadata(&path).is_ok_and(|found| is_of_group(found.mode())) {
             continue;

@@ -132,9 +132,11 @@ pub(crate) struct LogProgress {
     pass: Mutex<Pass>,
 }
 
+/// The state of reading through the log's files.
 struct Pass {
     /// The offset at which each segment would start if all segments were concatenated.
     begins: BTreeMap<OsString, u64>,
+    /// The total size of all segments.
     bytes: u64,
     /// The times of the first read and of the most recent report.
     reported: Option<(Instant, Instant)>,

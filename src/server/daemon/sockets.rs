@@ -17,6 +17,8 @@ use crate::wire::error::{Code, Failure};
 use futures::future::OptionFuture;
 use std::sync::Arc;
 
+/// Binds the private socket. Entering the workers' runtime registers the socket with that runtime,
+/// so that it keeps working while the node's thread is blocked.
 pub(super) fn bind_own(settings: &Settings, threads: &Threads) -> Result<LocalSocket, Failure> {
     let _polled_there = threads.workers().enter();
     LocalSocket::bind(&settings.data_dir).map_err(|error| Failure::of(Code::Busy, &error))

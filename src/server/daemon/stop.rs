@@ -85,7 +85,9 @@ impl Running {
 /// The signals that stop a node. In a container the node is PID 1, which ignores these signals
 /// unless it has handlers. The handlers are therefore installed early in startup.
 pub(crate) struct StopSignals {
+    /// A task that completes when a signal arrives.
     received: JoinHandle<()>,
+    /// Whether startup has finished.
     runs: Arc<AtomicBool>,
 }
 

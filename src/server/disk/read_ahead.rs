@@ -16,6 +16,7 @@ pub fn read_ahead<T: Send, E: Send>(
     mut read: impl FnMut() -> Result<Option<T>, E> + Send,
     mut take: impl FnMut(T) -> Result<(), E>,
 ) -> Result<(), E> {
+    // False if the file is small or no thread could be started. The loop below then does the work.
     let is_done = is_large
         && std::thread::scope(|scope| {
             let (sender, parts) = sync_channel(PARTS_AHEAD);

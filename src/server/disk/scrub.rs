@@ -75,6 +75,7 @@ pub(crate) struct LogScrub {
     storage: Arc<dyn Storage>,
     pace: ScrubPace,
     pass: Option<Pass>,
+    /// When `check_names` last ran.
     names_checked: Duration,
 }
 
@@ -82,6 +83,7 @@ struct Pass {
     /// The segments that this pass has not finished. The first of them is being read.
     left: Extent,
     reader: Option<SegmentReader>,
+    /// The bytes that this pass has read so far.
     bytes: u64,
 }
 
@@ -128,6 +130,7 @@ impl LogScrub {
             false
         });
         if !has_more {
+            // Continue with the next segment, skipping any that have become obsolete meanwhile.
             pass.left.first_segment = self.shared.extent().first_segment.max(segment + 1);
         }
         if pass.left.first_segment > pass.left.last_segment {

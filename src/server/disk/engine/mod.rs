@@ -185,6 +185,7 @@ impl ReadEngine for MemoryEngine {
 
     fn scan(&self, space: Space, from: Bound<&[u8]>, mut visit: impl FnMut(&[u8], &Row) -> bool) {
         let mut whole = Vec::new();
+        // `all` is used only to stop as soon as `visit` returns false.
         self.space(space).range(from).all(|(TreeKey(prefix, suffix), row)| {
             whole.clear();
             whole.extend_from_slice(prefix);

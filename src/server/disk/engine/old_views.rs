@@ -54,6 +54,7 @@ pub struct ViewOrigin {
 trait Revocable: Send + Sync {
     /// Marks the view as revoked, without blocking or freeing memory.
     fn revoke(&self);
+    /// Drops the view's data, waiting first for any reader that is using it.
     fn free(&self);
 }
 
@@ -136,6 +137,9 @@ impl ViewOrigin {
     pub(crate) fn trim(&self) -> Option<RevokedViews> {
         let mut registry = lock(&self.views.0);
         registry.held.retain(|(_, holder)| holder.strong_count() > 0);
+        // Walk from the newest view to the oldest, and add up the retained memory in `kept`. `next`
+        // is the `replaced` counter of the next newer view. `largest` is the store's largest size
+        // so far.
         let (mut next, mut kept, mut largest) = (self.age.replaced, 0, self.age.memory);
         let too_old = registry.held.iter().rposition(|(age, _)| {
             kept += next.saturating_sub(age.replaced).min(age.memory);

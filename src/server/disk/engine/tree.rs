@@ -161,6 +161,7 @@ impl TreeNode {
         self.keys.view().search(at, key)
     }
 
+    /// Returns the index of the child whose subtree would contain `key`.
     fn child_for(&self, key: &[u8]) -> usize {
         self.search(1, key).unwrap_or_else(|after| after - 1)
     }
@@ -251,6 +252,7 @@ impl TreeNode {
         before
     }
 
+    /// Adds `leaf` as the last leaf below this inner node.
     fn append(&mut self, leaf: Arc<TreeNode>) {
         let last = self.children.len() - 1;
         self.rows_below += leaf.rows();
@@ -359,6 +361,7 @@ impl Tree {
         }
     }
 
+    /// Makes the root the only child of a new root, and returns the new root.
     fn add_root(&mut self) -> &mut TreeNode {
         let child = std::mem::take(&mut self.0);
         let root = Arc::make_mut(&mut self.0);
@@ -387,6 +390,7 @@ pub(crate) struct TreeRows<'a> {
     /// The unvisited children at each level of the tree.
     path: Vec<std::slice::Iter<'a, Arc<TreeNode>>>,
     keys: KeysView<'a>,
+    /// The unvisited values of the current leaf. They belong to the last keys in `keys`.
     values: std::slice::Iter<'a, Value>,
 }
 

@@ -52,6 +52,7 @@ impl<'a> TreeKey<'a> {
 /// A borrowed view of [`TreeKeys`], split into the marks and the key bytes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KeysView<'a> {
+    /// Mark 0 belongs to the prefix, and mark `i + 1` to the suffix of key `i`.
     marks: &'a [Mark],
     text: &'a [u8],
 }
@@ -132,6 +133,8 @@ impl TreeKeys {
 
     /// Builds one key for each item of `rests`, by appending the item to `prefix`.
     pub(crate) fn new<'a>(prefix: &[u8], rests: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
+        // `shared` shrinks to the bytes with which all items start. They become part of the stored
+        // prefix.
         let Some(mut shared) = rests.clone().next() else { return TreeKeys::default() };
         let (mut count, mut bytes) = (0, 0);
         for rest in rests.clone() {
@@ -179,6 +182,7 @@ impl TreeKeys {
         if old.len() == range.len() {
             return TreeKeys::new(&[], key.into_iter());
         }
+        // If the new key lacks the common prefix, all keys must be encoded again.
         if key.is_some_and(|key| !key.starts_with(old.prefix())) {
             let mut keys: Vec<_> = self.whole().collect();
             keys.splice(range, key.map(Cow::Borrowed));
@@ -186,6 +190,7 @@ impl TreeKeys {
         }
         let suffix = key.map_or(&[][..], |key| &key[old.prefix().len()..]);
         let (before, after) = (&old.marks[..=range.start], &old.marks[range.end + 1..]);
+        // The bytes `from..to` of the old text are replaced with `suffix`, which ends at `end`.
         let (from, to) = (end_of(&old.marks[range.start]), end_of(&old.marks[range.end]));
         let (end, added) = (from + suffix.len(), usize::from(key.is_some()));
         let count = old.len() - range.len() + added;

@@ -134,6 +134,8 @@ impl Entries {
         chunk: &mut Chunk,
     ) -> Result<Arc<Entry<Bytes>>, LogError> {
         let (segment, offset) = location.in_file();
+        // Read a chunk that starts at the record. If the record is longer than that, read it again
+        // in full.
         if chunk.find(segment, offset).is_none() {
             self.read_chunk(chunk, segment, offset, READ_BYTES)?;
             let claimed = claimed_frame_bytes(&chunk.bytes, 0).unwrap_or(FRAME_HEADER_BYTES);

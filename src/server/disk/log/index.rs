@@ -35,6 +35,7 @@ pub(crate) struct SlotIndex<P> {
 #[derive(Debug, Clone)]
 struct OpenSlot<P> {
     location: P,
+    /// Whether the value comes from a `Learned` record.
     learned: bool,
 }
 

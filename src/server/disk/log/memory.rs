@@ -21,6 +21,7 @@ pub struct MemoryDisk {
 #[derive(Debug, Default)]
 struct MemoryState {
     records: Vec<Record<Bytes>>,
+    /// How many of `records` have been synced.
     durable: usize,
     full: bool,
     /// A counter that increases on every open or crash. Each `MemoryLog` remembers the value at

@@ -111,6 +111,7 @@ impl Default for LogSettings {
 pub(crate) struct FrameLocation(u64);
 
 impl FrameLocation {
+    /// The bit that marks a record as still queued in memory.
     const WAITING: u64 = 1 << 63;
 
     #[inline]
@@ -130,6 +131,7 @@ impl FrameLocation {
         (self.0 >> 32, self.0 & u64::from(u32::MAX))
     }
 
+    /// Returns the log position of a queued record, or `None` if the record is on disk.
     fn position(self) -> Option<LogPosition> {
         (self.0 & FrameLocation::WAITING != 0)
             .then_some(LogPosition(self.0 & !FrameLocation::WAITING))
@@ -269,6 +271,7 @@ fn check_name(owner: &LogOwner) -> Result<(), LogError> {
     Ok(())
 }
 
+/// Creates the directory if it is missing, and checks that other users cannot write to it.
 pub(super) fn prepare_directory(directory: &Path) -> Result<(), LogError> {
     let failed = |action| move |source| LogError::Io { action, path: directory.to_owned(), source };
     if !directory.exists() {
@@ -460,6 +463,7 @@ impl LocationIndex {
         position: LogPosition,
         location: FrameLocation,
     ) {
+        // A record that the index ignored when it was appended is not in `waiting`.
         if self.waiting.pop_front_if(|(first, _)| *first == position).is_none() {
             return;
         }

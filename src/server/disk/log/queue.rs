@@ -54,6 +54,7 @@ struct QueueState {
     is_asleep: bool,
     stopping: bool,
     locations: LocationIndex,
+    /// The range of segments that is durable and still needed.
     extent: Extent,
     /// The number of the newest damaged segment that the log still needs, and details of the
     /// damage.
@@ -67,8 +68,11 @@ struct QueueState {
 /// The metadata that the writer keeps for an encoded record until the record is durable.
 pub(crate) struct WrittenRecord {
     pub position: LogPosition,
+    /// The slot for which the record holds a value, if any.
     pub slot: Option<Slot>,
+    /// The amount that the record contributes to `waiting_bytes`.
     pub bytes: usize,
+    /// The record's offset within its block.
     pub frame_at: usize,
 }
 
@@ -209,6 +213,8 @@ impl SharedLog {
         if segment < state.extent.first_segment {
             return;
         }
+        // Only the newest damaged segment is tracked, because deleting it also deletes all older
+        // ones.
         let is_new = state.damage.is_none_or(|(known, _)| known < segment);
         let fresh = (segment, LogDamage { unreadable: Slot(0), last: None });
         let (known, damage) = state.damage.get_or_insert(fresh);
@@ -233,6 +239,7 @@ impl SharedLog {
                 "a log file cannot be read back; a snapshot will replace it. Do not restart this \
                  node while its status reports the damage, and check its disk"
             );
+            // Wake the writer, so that it handles the damage.
             self.sync();
         }
     }

@@ -133,6 +133,7 @@ impl Reader {
     }
 
     fn read(&mut self, chunk_bytes: usize) -> Option<ReadBack> {
+        // A new request has a budget of `pieces` full chunks.
         let whole = |read: LogRead| (read, read.pieces as usize * CHUNK_BYTES);
         let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
         let LogRead { to, first, chosen, .. } = read;
@@ -209,6 +210,7 @@ impl ReaderThread {
         let thread = std::thread::Builder::new().name("log-reader".into());
         let thread = thread.spawn(move || {
             let _guard = AbortOnPanic;
+            // Dropped when the thread exits, which disconnects `ended`.
             let _ends = ends;
             reader.run(&beat, on_event);
         })?;

@@ -32,6 +32,7 @@ const STALE_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct ReaderPace {
     /// The time of the last sample, and the bytes written to the log by then.
     last_sample: (Duration, u64),
+    /// Whether reads run at full speed, as decided at the last sample.
     is_fast: bool,
 }
 

@@ -75,6 +75,8 @@ pub(crate) fn read(
 ) -> Result<(Replayed, Option<SegmentReader>), LogError> {
     let numbers = segment_numbers(directory, storage)?;
     let Some(oldest) = numbers.first() else { return Ok((Replayed::new(), None)) };
+    // The replayed state and the last segment's reader. It is `None` while replay is looking for a
+    // segment at which to start.
     let mut read: Option<(Replayed, SegmentReader)> = None;
     // The error to report if a skipped segment turns out to be needed.
     let mut damage = missing(directory, oldest.saturating_sub(1));
@@ -96,6 +98,7 @@ pub(crate) fn read(
     }
     let Some((mut replayed, last)) = read else { return Err(damage) };
     replayed.retention.mark_durable();
+    // Check that all skipped segments were really obsolete.
     let Some(first) = replayed.retention.complete_from() else { return Err(damage) };
     let Replayed { recovered, retention, .. } = &mut replayed;
     recovered.check().map_err(|error| contradiction(directory, error))?;

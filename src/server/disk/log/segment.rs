@@ -37,6 +37,8 @@
 //! * **Version 4** is a sparse segment with a checkpoint.
 //!
 //! Decoding never panics, whatever the input. Lengths are validated before they are used.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::disk::LogOwner;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -78,6 +80,7 @@ const TRAILER_BYTES: usize = WORD_BYTES;
 const WORD_BYTES: usize = 8;
 
 const MAGIC: [u8; 8] = *b"PAXOSLOG";
+// The offsets of the cluster name, the checksum and `highest_before` in a segment's header.
 const NAME_AT: usize = 54;
 const CHECKSUM_AT: usize = HEADER_BYTES - 4;
 const HIGHEST_AT: usize = CHECKSUM_AT - 8;
@@ -299,6 +302,7 @@ pub(super) fn checkpoint_block(
     Some(block.bytes)
 }
 
+/// Returns the length of a block after its padding and trailer have been added.
 fn finished_bytes(content_bytes: usize) -> usize {
     (content_bytes + TRAILER_BYTES).next_multiple_of(BLOCK_ALIGNMENT)
 }
@@ -502,6 +506,8 @@ fn shows_pattern(seed: u64, offset: u64, block: &[u8]) -> bool {
         return whole_word;
     };
     let written = trailer(seed, offset, block.len());
+    // `written` is the complete trailer, and `arrived` counts its leading bytes that reached the
+    // disk.
     let arrived = (0..TRAILER_BYTES).take_while(|&byte| found[byte] == written[byte]).count();
     let rest_is_pattern = (arrived..TRAILER_BYTES).all(|byte| found[byte] == !written[byte]);
     whole_word || (arrived < TRAILER_BYTES && rest_is_pattern)

@@ -8,6 +8,8 @@
 //! Only the last block of the last segment can be torn by a crash. That block is dropped, and is
 //! overwritten with the pattern before new blocks are appended. Any other damage is an error, and
 //! the file is left unmodified.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::segment::{
     BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,
@@ -152,6 +154,7 @@ impl SegmentReader {
             let path = self.path.clone();
             LogError::Record { path, offset, error }
         })?;
+        // The checkpoint is not a record, so it must not advance the log position.
         (self.position, self.last_block) = (self.header.first, None);
         self.horizon = sparse::first_horizon(&self.header, self.offset);
         Ok(Some(checkpoint))
@@ -166,6 +169,8 @@ impl SegmentReader {
         let (seed, offset) = (self.header.seed, self.offset);
         let mut start = [0; BLOCK_HEADER_BYTES];
         self.fill(&mut start)?;
+        // In an earlier segment, the pattern marks the end. In the last segment, a torn block may
+        // follow it, so `end` has to examine the rest of the file.
         if !is_last_segment && is_pattern(seed, offset, &start) {
             return Ok(None);
         }
@@ -184,6 +189,7 @@ impl SegmentReader {
         Ok(block)
     }
 
+    /// Returns whether the bytes `start` are a commit mark, even a partly written one.
     fn is_mark(&self, start: [u8; MARK_BYTES]) -> Result<bool, LogError> {
         let mark = sparse::mark(self.header.seed, self.offset);
         if start == mark || !sparse::is_part_of(mark, start) {
@@ -267,6 +273,7 @@ impl SegmentReader {
         let (seed, offset) = (self.header.seed, self.offset);
         let tail = match self.header.is_sparse {
             false => classify_tail(seed, offset, &tail),
+            // The previous block ends at `offset`, so close to the horizon that it needed a mark.
             true if sparse::needs_mark(&self.header, self.horizon, offset) => {
                 Tail::Damaged("the previous block is missing its mark")
             }

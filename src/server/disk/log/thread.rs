@@ -97,6 +97,7 @@ fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
             match make().inspect_err(|_| shared.check_inodes(&directory)) {
                 Ok(spare) => return Some(spare),
                 Err(error) if !is_out_of_space(&error) => return None,
+                // The disk is full. Wait and retry, unless `cancel` is dropped during the wait.
                 Err(_) if needed.recv_timeout(SPARE_RETRY) == Err(RecvTimeoutError::Timeout) => {}
                 Err(_) => return None,
             }

@@ -24,6 +24,8 @@
 //! If the disk is full, the caller must retry the step. Any other error is a [`Failure`], after
 //! which the writer must not be used. The state on disk is then unknown, and an acceptor that may
 //! have lost its votes must not vote again.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::LogSettings;
 use super::queue::{SharedLog, WrittenRecord};
@@ -168,6 +170,7 @@ impl Writer {
         writer
     }
 
+    /// Stores the range of the log that is durable and still needed in `shared`, for the scrubber.
     fn publish_extent(&mut self) {
         let (first_segment, last_segment) =
             (self.retention.first_needed(), self.segment.header.number);
@@ -188,6 +191,7 @@ impl Writer {
             self.shared.damage_ends_at(damaged, last);
             return false;
         }
+        // Rotate only if the new segment would get a checkpoint, and only once per damaged segment.
         self.retention.checkpoint(self.shared.expects_truncation()).is_some()
             && self.left_damaged.replace(damaged) != Some(damaged)
     }
@@ -387,6 +391,8 @@ impl Writer {
         self.after_write(written, WriterState::Unsynced)
     }
 
+    /// Moves to the state `next` if the write succeeded. On a full disk, keeps the state for a
+    /// retry.
     fn after_write(&mut self, written: io::Result<()>, next: WriterState) -> Result<Step, Failure> {
         match written {
             Err(error) if !is_out_of_space(&error) => {

@@ -96,6 +96,7 @@ pub(crate) fn restore_at(
     prepare_directory(directory)?;
     let store = backup.map(|backup| load(backup, &*storage)).transpose()?;
     let store = store.map(|store| {
+        // Keep the keys, but drop the old cluster's sessions, request IDs and trust bundles.
         let store = store.begin_anew(head.cluster_version);
         store.continue_at_revision(revision.unwrap_or_default()).view()
     });

@@ -18,6 +18,8 @@
 //! A node that stores no data uses the same format, but its only rows are the trust bundles (the
 //! signed lists of CAs). These rows come first in every file, so such a node only needs the
 //! beginning of another node's snapshot.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::{Snapshot, StoreView};
 use crate::disk::engine::MemoryEngine;
@@ -129,6 +131,7 @@ pub(crate) struct Encoder {
     taken: Option<u64>,
     next: Next,
     totals: Totals,
+    /// The buffer for the part of the file that was encoded last.
     part: Vec<u8>,
     /// The target block size. The encoder adds rows to a block until the block reaches or exceeds
     /// this size. This bounds the work per block.
@@ -236,6 +239,7 @@ impl Encoder {
                 self.next = Next::Rows(index, Some(key));
                 return;
             }
+            // This space has no more rows, so discard the empty block.
             part.clear();
         }
         self.add_history(0);
@@ -245,6 +249,7 @@ impl Encoder {
     fn add_history(&mut self, first: usize) {
         let Encoder { history, totals, part, block_bytes, .. } = self;
         let (begin, mut next) = (begin_block(HISTORY, part), first);
+        // A block gets at least one row, however small `block_bytes` is.
         while next == first || part.len() < *block_bytes {
             let row = part.len() + ROW_LENGTH_BYTES;
             part.resize(row, 0);

@@ -14,6 +14,8 @@
 //!
 //! A snapshot consists of a *head* (metadata such as the membership) and the store's *rows*. The
 //! head alone is enough for a node to start and vote.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
 use super::worker::write_head;
@@ -174,6 +176,7 @@ impl SnapshotFolder {
             && let Some(head) = self.keep_head(*newest)?
         {
             loaded = Some(head);
+            // That file has been replaced with its valid head, so it must not be renamed below.
             damaged.remove(0);
         }
         for (slot, _) in &damaged {

@@ -102,7 +102,9 @@ impl Pacer {
             self.logged = (logged, now);
         }
         let is_quiet = now.saturating_sub(self.logged.1) >= QUIET_AFTER;
+        // The bytes that would have been written by now at the minimum throughput.
         let due = now.saturating_sub(self.begun).as_secs_f64() * BYTES_PER_SECOND_MIN;
+        // Whether the write ratio is at least `ratio`.
         let is_ahead = |ratio| logged <= HEAD_START_BYTES + written / ratio;
         if !is_ahead(HURRIED_RATIO_MIN) {
             Pace::Urgent

@@ -26,11 +26,15 @@ struct SnapshotQueueState {
     /// would waste memory, because a snapshot holds on to the old value of every row that has
     /// changed since it was taken.
     snapshot: Option<Snapshot>,
+    /// The results of comparing this node's store with its peers' stores, to be written to disk.
     notes: Option<StoreNotes>,
+    /// A received snapshot that the node has decided not to install, and that must be deleted.
     rejected: Option<Slot>,
     /// Whether the startup code may have replaced or removed snapshot files.
     are_files_changed: bool,
+    /// The peers' requests for chunks of this node's snapshots.
     wanted: VecDeque<PieceWanted>,
+    /// The received chunks of a peer's snapshot.
     chunks: VecDeque<SnapshotPiece>,
     /// The slot of the oldest snapshot that must be kept. The log has been truncated, and the node
     /// needs this snapshot in place of the removed entries.
@@ -143,6 +147,7 @@ impl SnapshotQueue {
 
     pub(super) fn rebuild(&self, step: RebuildStep) {
         let mut state = self.state();
+        // The rebuilt store depends on the snapshot at `base`, so that snapshot must be kept.
         if let RebuildStep::Done { base, .. } = step {
             state.needed = state.needed.min(base);
         }

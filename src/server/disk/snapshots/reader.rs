@@ -150,6 +150,7 @@ pub(crate) struct SnapshotReader {
     expected: Option<(ClusterId, Slot)>,
     /// Where the next block begins.
     offset: u64,
+    /// The block that was read last: its kind byte, followed by its body.
     block: Vec<u8>,
     head: Option<FileHead>,
     rows: MemoryEngine,
@@ -159,6 +160,7 @@ pub(crate) struct SnapshotReader {
     history: Option<HistoryLoader>,
     /// The index in [`SPACES`] of the most recently read space.
     space_index: usize,
+    /// The last key read in that space, for checking that the rows are sorted.
     last_key: Option<Vec<u8>>,
     totals: Totals,
     taken: Option<u64>,
@@ -203,6 +205,8 @@ impl SnapshotReader {
             self.check_start()?;
         }
         let is_large = self.purpose == Purpose::Load && end > self.offset + READ_AHEAD_FROM_BYTES;
+        // Move the rows out of `self`, so that one thread can load them while another uses `self`
+        // to read.
         let mut rows = std::mem::take(&mut self.rows);
         let take = |block| {
             load(&mut rows, &block);

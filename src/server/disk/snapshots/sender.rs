@@ -140,6 +140,8 @@ impl SnapshotSender {
         let chunk = self.held.iter_mut().rfind(is_wanted).and_then(|held| {
             held.last_read = Some(now);
             let read = held.read(&self.folder, offset, bytes_max);
+            // A request without a slot starts a transfer. `insert` returns false if this peer has
+            // started one before.
             let is_restart = slot.is_none() && !held.readers.insert(to);
             if is_restart || read.is_err() {
                 held.is_scrubbed = false;
@@ -149,6 +151,7 @@ impl SnapshotSender {
             }
             Some((held.slot, held.bytes, read.ok()?))
         });
+        // If the file is unavailable, send an empty chunk that names the newest usable snapshot.
         let (slot, file_bytes, bytes) = chunk.unwrap_or_else(|| {
             let newest = self.held.iter().rfind(|held| held.is_served());
             let (slot, bytes) = newest.map_or((Slot(0), 0), |held| (held.slot, held.bytes));

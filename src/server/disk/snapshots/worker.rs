@@ -12,6 +12,8 @@
 //!
 //! A snapshot consists of a *head* (metadata) and the store's *rows*. The head alone is enough for
 //! a node to start and vote.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::file::{Encoder, bytes_min};
 use super::folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
@@ -60,6 +62,7 @@ pub struct SnapshotWorker {
     receiving: Option<Receiving>,
     /// The slot of the last snapshot received. Late duplicates of its chunks are ignored.
     received: Option<Slot>,
+    /// The chunk size for writing and sending snapshots.
     part_bytes: usize,
     /// Whether the node is rebuilding its store. See [`RebuildStep`].
     is_rebuilding: bool,
@@ -75,8 +78,10 @@ pub(crate) struct Writing {
     /// [`RESERVED_FROM_BYTES`]).
     snapshot: Option<Snapshot>,
     encoder: Encoder,
+    /// The file's temporary name.
     name: &'static str,
     file: Option<Arc<dyn Handle>>,
+    /// The bytes written so far.
     bytes: u64,
     begun: Duration,
     /// Whether a snapshot file for this slot already exists.
@@ -294,6 +299,8 @@ impl SnapshotWorker {
         self.remove_old(now);
         self.sender.scrub(now);
         self.give_up_transfer(now);
+        // The three tasks, by index: 0 writes a snapshot, 1 reads or verifies one, and 2 receives
+        // one.
         let mut has_work = self.requests.waiting();
         let is_due = |(_, when): &(Snapshot, Duration)| now >= *when + RETRY_AFTER;
         has_work[0] |= self.is_writing() || self.failed.as_ref().is_some_and(is_due);
@@ -402,6 +409,7 @@ impl SnapshotWorker {
             }
             Err(error) => {
                 self.folder.remove_unfinished(WRITTEN);
+                // Make room for the next attempt by deleting the file that was kept for inspection.
                 if matches!(&error, SnapshotError::Io { source, .. } if is_out_of_space(source)) {
                     self.folder.remove_unfinished(DISCARDED);
                 }
@@ -445,6 +453,7 @@ impl SnapshotWorker {
         let mut receiving = match self.receiving.take() {
             Some(receiving) if is_same(&receiving) => receiving,
             _ if offset == 0 => Receiving::new(&self.folder, slot, file_bytes, now)?,
+            // The chunk is from the middle of an unknown file, so ask for the file from its start.
             other => {
                 self.receiving = other;
                 return Ok(SnapshotEvent::Received { slot, next: 0 });
@@ -479,6 +488,8 @@ impl SnapshotWorker {
             self.folder.commit(RECEIVED, slot, self.is_rebuilding)?;
             self.sender.add(slot, file_bytes);
         } else {
+            // Only the start of the peer's file has arrived, so write a complete file with just the
+            // head.
             let snapshot = Snapshot { head: loaded.head.clone(), store: None };
             let mut writing = Writing::new(snapshot, self.part_bytes, RECEIVED, now);
             while !writing.step(&self.folder)? {}

@@ -30,6 +30,7 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 /// The maximum size of a gRPC response. It allows for several hundred values of the maximum size.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
+/// The error for an endpoint at which nothing listens.
 pub const PORT_CLOSED: Status = Status::fixed(UNAVAILABLE, "Connection refused");
 
 /// The maximum size of a plain HTTP response. It is enough for `/v2/keys`, which lists the
@@ -67,12 +68,14 @@ pub struct ResponseStream {
     splitter: Splitter,
 }
 
+/// Builds the TLS configuration. `protocol` is the HTTP version to negotiate with ALPN.
 fn connector(files: &TlsFiles, protocol: &[u8]) -> Result<TlsConnector, String> {
     let path = files.authorities.as_ref().ok_or("TLS requires etcd's CA: pass --cacert")?;
     let verifier = Arc::new(tls::server_verifier(&Pem::read(path)?)?);
     let builder = ClientConfig::builder_with_provider(tls::provider());
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    // rustls calls every custom verifier "dangerous". This one verifies certificates as etcd does.
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match &files.identity {
         None => builder.with_no_client_auth(),
@@ -223,6 +226,7 @@ impl Client {
     ) -> Result<A, Status> {
         let mut responses = self.open(path, stream::iter([Format::Grpc.encode(request)])).await?;
         let response = responses.next().await?;
+        // Read on to the trailers, which may still report an error.
         responses.next::<A>().await?;
         response.ok_or(Status::fixed(INTERNAL, "the response has no message"))
     }

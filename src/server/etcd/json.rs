@@ -172,8 +172,10 @@ impl<T: Json> Json for Box<T> {
 /// Defines protobuf messages with the syntax `Name { NUMBER field: kind, … }`, where `NUMBER` is
 /// the protobuf field number. Use `field as "Name"` to give a field a different name in JSON.
 ///
-/// The macro has no syntax for a protobuf `oneof`. Declare each alternative as an ordinary field,
-/// which has the same wire encoding.
+/// A `kind` is a scalar type, a message name, or `[kind]` for a repeated field. `one of NAMES` is
+/// an enum, `some of NAMES` is a repeated enum, and `boxed Name` is a message in a `Box`. The macro
+/// has no syntax for a protobuf `oneof`. Declare each alternative as an ordinary field, which has
+/// the same wire encoding.
 macro_rules! messages {
     ($($name:ident { $($fields:tt)* })*) => { $(messages!(@fields $name [] $($fields)*);)* };
     (@fields $name:ident [$(($field:ident $json:expr; $type:ty; $names:expr; $($prost:tt)*))*]) => {

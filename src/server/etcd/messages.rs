@@ -3,6 +3,9 @@
 //! If several etcd messages have the same fields, one Rust type represents all of them. For
 //! example, every request without fields is [`Empty`], and every response with only a header is
 //! [`Done`].
+//!
+//! Each field is written as `NUMBER name: kind`. `[kind]` is a repeated field, `one of NAMES` is an
+//! enum with those variants, and `some of NAMES` is a repeated enum. `as` gives the JSON name.
 
 use super::json::{Json, Names, read_field, write_field};
 use bytes::Bytes;
@@ -57,6 +60,7 @@ messages! {
     }
     TxnRequest { 1 compare: [Compare], 2 success: [RequestOp], 3 failure: [RequestOp], }
     TxnResponse { 1 header: Header, 2 succeeded: bool, 3 responses: [ResponseOp], }
+    // etcd's `CompactionRequest` and `HashKVRequest`.
     AtRevision { 1 revision: i64, }
 }
 
@@ -81,6 +85,7 @@ messages! {
 messages! {
     GrantRequest { 1 ttl as "TTL": i64, 2 id as "ID": i64, }
     Lease { 1 id as "ID": i64, }
+    // etcd's `LeaseGrantResponse` and `LeaseKeepAliveResponse`.
     Renewed { 1 header: Header, 2 id as "ID": i64, 3 ttl as "TTL": i64, }
     TimeToLiveRequest { 1 id as "ID": i64, 2 keys: bool, }
     TimeToLiveResponse {
@@ -88,11 +93,13 @@ messages! {
         4 granted_ttl as "grantedTTL": i64, 5 keys: [bytes],
     }
     LeasesResponse { 1 header: Header, 2 leases: [Lease], }
+    // etcd's `LockRequest` and `CampaignRequest`.
     Contend { 1 name: bytes, 2 lease: i64, 3 value: bytes, }
     LockResponse { 1 header: Header, 2 key: bytes, }
     UnlockRequest { 1 key: bytes, }
     LeaderKey { 1 name: bytes, 2 key: bytes, 3 rev: i64, 4 lease: i64, }
     CampaignResponse { 1 header: Header, 2 leader: LeaderKey, }
+    // etcd's `ProclaimRequest` and `ResignRequest`.
     AsLeader { 1 leader: LeaderKey, 2 value: bytes, }
     LeaderRequest { 1 name: bytes, }
     LeaderResponse { 1 header: Header, 2 kv: KeyValue, }
@@ -127,8 +134,11 @@ messages! {
 
 // Users and roles. Only `paxos import --from-etcd` uses these messages.
 messages! {
+    // etcd's `AuthUserGetRequest` and `AuthRoleGetRequest`.
     Named { 1 name: string, }
+    // etcd's `AuthUserListResponse` (user names) and `AuthUserGetResponse` (role names).
     NameList { 2 names: [string], }
     Permission { 1 kind as "permType": one of PERMISSIONS, 2 key: bytes, 3 range_end: bytes, }
+    // etcd's `AuthRoleGetResponse`.
     Role { 2 perm: [Permission], }
 }

@@ -20,6 +20,7 @@ macro_rules! methods {
     };
 }
 
+// Each line has the method's name, its gRPC path, and its JSON gateway paths, if any.
 methods! {
     Range "/etcdserverpb.KV/Range" "kv/range",
     Put "/etcdserverpb.KV/Put" "kv/put",

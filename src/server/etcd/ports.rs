@@ -86,6 +86,7 @@ fn number(address: IpAddr) -> u128 {
     }
 }
 
+/// Parses a CIDR block or a single address into a range of addresses.
 fn network(text: &str) -> Result<RangeInclusive<u128>, String> {
     let parse = || {
         let (address, length) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
@@ -124,7 +125,9 @@ impl Networks {
         Ok(networks)
     }
 
+    /// Returns whether the ranges together include all of `whole`. The ranges must be sorted.
     fn covers(&self, whole: &RangeInclusive<u128>) -> bool {
+        // Advances `next`, the first address that is not known to be covered.
         let past = |next: u128, range: &RangeInclusive<u128>| {
             if range.contains(&next) { range.end().saturating_add(1) } else { next }
         };

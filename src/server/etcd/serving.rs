@@ -48,7 +48,9 @@ pub(crate) fn is_replaced_by(text: &str, listener: SocketAddr) -> bool {
         return false;
     };
     let [theirs, ours] = [address, listener].map(|it| it.ip().to_canonical());
+    // Binding succeeds only for an address of this machine.
     let is_of_this_machine = || UdpSocket::bind((theirs, 0)).is_ok();
+    // The comparison with `format_entry` rejects an entry that has another machine's host name.
     address.port() == listener.port()
         && format_entry(address) == text
         && (theirs == ours

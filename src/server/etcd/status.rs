@@ -121,6 +121,7 @@ impl Status {
         headers
     }
 
+    /// Decodes the status from gRPC headers or trailers. Returns `None` if they contain no status.
     pub(crate) fn of_headers(headers: &HeaderMap) -> Option<Status> {
         let code = headers.get("grpc-status")?.to_str().ok()?.parse().unwrap_or(UNKNOWN);
         let message = headers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();

@@ -71,6 +71,7 @@ impl Pem {
         all.iter().filter_map(|one| Some(*CertFields::of(one)?.validity.end())).collect()
     }
 
+    /// Returns the contents without a leading byte order mark.
     fn text(&self) -> &[u8] {
         self.bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.bytes)
     }
@@ -139,6 +140,7 @@ pub struct Verifier<V: ?Sized> {
     /// The rustls verifier, or `None` if the CA file contains no usable issuer.
     inner: Option<Arc<V>>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// The trusted certificates from the CA file.
     authorities: Vec<CertificateDer<'static>>,
     revoked: Vec<RevocationList>,
 }
@@ -356,6 +358,8 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
                 }
             };
         }
+        // The client's own certificate is in the CA file, so it only has to be well-formed and
+        // suitable.
         ParsedCertificate::try_from(certificate)?;
         let facts = CertFields::of(certificate).ok_or(CertificateError::BadEncoding)?;
         facts.check_for_clients().map_err(ChainRejection::Own)?;

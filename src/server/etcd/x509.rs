@@ -62,6 +62,7 @@ pub enum Restriction {
     UnknownExtension,
 }
 
+/// Returns the elements of an ASN.1 sequence or set, or `None` if it is malformed.
 fn parts(whole: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     let (mut reader, mut parts) = (SliceReader::new(whole.value()).ok()?, Vec::new());
     while !reader.is_finished() {
@@ -126,6 +127,7 @@ impl Extension<'_> {
 impl<'a> CertFields<'a> {
     pub fn of(certificate: &'a [u8]) -> Option<CertFields<'a>> {
         let fields = signed_fields(certificate)?;
+        // Version 1 omits the version field, so it starts with the serial number.
         let is_version_1 = fields.first()?.tag() == Tag::Integer;
         let [serial, _, issuer, validity, subject, key, ..] = fields[usize::from(!is_version_1)..]
         else {
@@ -206,6 +208,7 @@ impl<'a> CertFields<'a> {
         self.issuer == self.subject
     }
 
+    /// Returns whether the certificate has an RSA key that is too short for rustls.
     pub fn has_short_key(&self) -> bool {
         let fields = parts(self.key).unwrap_or_default();
         let [algorithm, key] = fields[..] else { return false };
@@ -245,6 +248,8 @@ impl RevocationList {
     /// Returns `None` if the list cannot be parsed.
     pub(crate) fn of(list: &[u8]) -> Option<RevocationList> {
         let fields = signed_fields(list)?;
+        // The issuer precedes the first date, and the revoked entries are the first sequence after
+        // it.
         let dated = fields.iter().position(|field| seconds(*field).is_some())?;
         let issuer = attributes(*fields[..dated].last()?).unwrap_or_default();
         let entries = fields[dated..].iter().find(|field| field.tag() == Tag::Sequence);

@@ -38,11 +38,14 @@ const TIME_LEFT_DIVISOR: u32 = 4;
 /// That is enough to retry all writes made during a typical timeout.
 const RETRY_BURST: Duration = Duration::from_secs(10);
 
+/// This node's store, or `None` if it has none.
 type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
 
 struct GatedWrite {
     write: Write,
+    /// When the write is refused if it is still queued.
     until: Duration,
+    /// Whether a peer has yet to confirm that the store has space for the write.
     awaits_check: bool,
 }
 
@@ -56,9 +59,13 @@ pub(crate) struct Gate {
     /// * Releases, if this node has no store and so cannot verify that they really are releases.
     ///   Verified releases are never rate limited.
     retry_rates: Rates,
+    /// The queued writes. A `Ticket` is a connection number and a serial number.
     held: BTreeMap<Ticket, GatedWrite>,
+    /// The order in which the writes leave, which is fair among tenants and connections.
     order: FairQueue<Ticket>,
+    /// The number of queued writes of each tenant.
     counts: Shares,
+    /// The serial number of the last ticket.
     issued: u64,
 }
 
@@ -82,6 +89,7 @@ impl Gate {
     pub(crate) fn try_bypass(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) -> bool {
         let Some(request) = write.operation.request() else { return true };
         let tenant = write.caller.tenant();
+        // Without a rate limit, a write only waits for the earlier writes of its own connection.
         if !self.rates.is_limited(tenant) {
             return self.order.first_of(write.caller.lane()).is_none();
         }
@@ -94,6 +102,7 @@ impl Gate {
             self.retry_rates.charge(tenant, request, 0, now);
             return true;
         }
+        // The number of queued writes that share this write's rate limit.
         let ahead = if self.rates.is_certificate_limited(tenant) {
             self.counts.of_certificate(tenant)
         } else {
@@ -149,6 +158,8 @@ impl Gate {
             (write.reply)(Err(overloaded(&write.caller)));
             return None;
         }
+        // A write with a request id may be proposed only for a limited time, which includes this
+        // wait.
         if write.request_id.is_some() {
             write.deadline =
                 write.deadline.min(now + Duration::from_nanos(REQUEST_ID_PROPOSED_MAX));

@@ -25,6 +25,10 @@
 //! stored. The session stores the outcome of each write until the client acknowledges that outcome.
 //! While these outcomes use too much memory, a write is admitted only if its session or its tenant
 //! has few stored outcomes.
+//!
+//! The store reports its `request_ids()` and `outcomes()` as pairs of a count and a size in bytes.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
@@ -99,6 +103,7 @@ impl<'a> IdBudget<'a> {
         IdBudget { store, limit, data: store.memory() - ids, ids }
     }
 
+    /// Returns whether old ids expire even without new writes, which requires cluster version 4.
     fn can_drop_all(&self) -> bool {
         self.store.cluster_version() >= COORDINATION_VERSION
     }
@@ -127,6 +132,7 @@ impl<'a> IdBudget<'a> {
         by_number.min(by_bytes).saturating_sub(pending as u64)
     }
 
+    /// Returns the bytes that ids may use: their own allowance plus what they may borrow.
     fn capacity(&self) -> u64 {
         self.limit / OWN_DIVISOR
             + self.limit.saturating_sub(self.data).min(self.limit / BORROW_DIVISOR)
@@ -167,6 +173,7 @@ impl<'a> IdBudget<'a> {
                 };
                 usage.is_below(factor, self.free(pending.unwrap_or(0)))
             }
+            // The last two arms are for cluster versions below 4.
             Some(writes) => self.admits(self.ids + (writes as u64 + 1) * ID_BYTES, now),
             None => self.admits(self.ids.saturating_sub(self.limit / EXCESS_DIVISOR), now),
         };
@@ -174,6 +181,8 @@ impl<'a> IdBudget<'a> {
     }
 
     /// Returns whether ids may grow to `ids` bytes, under the rule for cluster versions below 4.
+    /// Beyond the capacity, a new id is still admitted if the store has few ids, or has an old one
+    /// to evict.
     fn admits(&self, ids: u64, now: ClusterTime) -> bool {
         ids <= self.capacity()
             || self.store.request_ids().0 <= REQUEST_IDS_MAX
@@ -185,7 +194,8 @@ impl<'a> IdBudget<'a> {
         self.store.outcomes().1 > self.outcomes_bytes_max() / 2
     }
 
-    /// Returns whether `growth` more bytes of data would fit if ids had not borrowed any memory.
+    /// Given that `growth` more bytes of data do not fit, returns whether the ids are the cause:
+    /// the data would fit if the ids had not borrowed any memory.
     pub(super) fn blocks_growth(&self, growth: u64) -> bool {
         self.data + growth <= self.limit
     }

@@ -43,7 +43,7 @@ const EXEMPT_DIVISOR: u64 = 200;
 const EXEMPT_BYTES_MIN: u64 = 16 << 10;
 
 /// Returns whether leases that use `held` bytes would be over their limit after growing by `added`
-/// bytes.
+/// bytes. `bytes` and `limit` are the size and the memory limit of the store.
 fn exceeds(held: u64, added: u64, factor: u64, (bytes, limit): (u64, u64)) -> bool {
     let (held, bytes) = (held + added, bytes + added);
     is_nearly_full(bytes, limit)
@@ -118,6 +118,8 @@ impl Admission {
         let (tenant, memory) = (client.tenant(), (fullest.bytes, fullest.bytes_max));
         let usage =
             store.map_or(TableUsage::alone(0), |store| store.lease_shares.usage_of(&tenant));
+        // Returns who would be over the limit, if anyone: the tenant, or its certificate as a
+        // whole.
         let over_limit = |pending: u64| {
             if exceeds(usage.own, earlier + pending, TENANT_FACTOR, memory) {
                 return Some(tenant.clone());

@@ -49,6 +49,7 @@ struct Entry {
 
 struct UsageTable<K> {
     entries: BTreeMap<K, Entry>,
+    /// The sum of the entries' amounts for each tenant.
     shares: Shares,
     /// The key of the last entry that `sweep` checked.
     swept: Option<K>,
@@ -67,6 +68,7 @@ impl<K: Ord + Clone> UsageTable<K> {
         amount
     }
 
+    /// Inserts or replaces an entry. If the table is full, a new entry is not recorded.
     fn set(&mut self, key: K, entry: Entry) {
         self.remove(&key);
         if self.entries.len() < ENTRIES_MAX {

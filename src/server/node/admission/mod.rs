@@ -192,6 +192,7 @@ impl Shortage {
 /// keys are new.
 fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngine>>) -> u64 {
     let (mut bytes, mut last_key) = (0, None);
+    // The memory for attaching a key to a lease. It is 0 if the key already has a lease.
     let attached = |key: Option<&[u8]>| {
         let key = key.filter(|key| store.is_none_or(|store| !store.has_lease(key)));
         key.map_or(0, |key| ATTACHED_MEMORY + key.len() as u64)
@@ -328,6 +329,8 @@ impl Admission {
             || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
         let growth =
             match self.check_data(request, caller.requester(), waiting.growth(), node, peers) {
+                // A retry of a write that has already been applied adds nothing, so it is never
+                // refused.
                 Err(_) if is_retry() => {
                     self.quotas.reserve(request, write.deadline);
                     return Ok(0);
@@ -347,6 +350,8 @@ impl Admission {
                 match lacking.inspect(|it| caller.activity().refused(*it)) {
                     Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
                     Some(_) => return Err(budget.refusal()),
+                    // The store itself will refuse to open the session, so only count the refusal
+                    // here.
                     None if store.denies_session(&id) => {
                         caller.activity().refused(Resource::Sessions)
                     }
@@ -362,6 +367,8 @@ impl Admission {
         Ok(growth)
     }
 
+    /// Checks that disks and memory have room for the request's data, and returns the most memory
+    /// that it can add. `pending` is the most that the writes in progress can add, in bytes.
     fn check_data(
         &self,
         request: &Request,
@@ -395,6 +402,7 @@ impl Admission {
         if whole + pending <= free {
             return Ok(whole);
         }
+        // Space is tight, so compute the growth again, this time allowing for the keys that exist.
         let checked = match growth(request, client, store) {
             0 => Ok(0),
             growth if self.lock_fits(request, client, growth + 2 * pending, fullest, store) => {
@@ -451,6 +459,7 @@ impl Admission {
                 let (requester, request_id, operation) = (None, None, Operation::RefuseId);
                 *command =
                     encode_command(&Command { requester, request_id, operation, ..proposal }, None);
+                // Keep the `RefuseId` command only from cluster version 4 on.
                 return node.applied.has_marks();
             }
             !(has_too_much && growth(request, &Requester::default(), Some(store)) > 0)

@@ -35,12 +35,15 @@ struct KeyReservation {
     /// The size of the key and its value in the largest pending write. The key's current size is
     /// not subtracted, because the key may be deleted before that write is applied.
     bytes: u64,
+    /// The number of pending writes.
     writes: usize,
+    /// The latest deadline of those writes, at which the reservation expires.
     until: Duration,
 }
 
 struct Quota {
     bytes_max: u64,
+    /// The total bytes of all reservations under the prefix.
     reserved: u64,
     /// How many keys have a reservation.
     keys: usize,
@@ -58,6 +61,7 @@ impl Quota {
     }
 }
 
+/// Returns the current size of a key and its value, or 0 if the key does not exist.
 fn stored(store: &Store<MemoryEngine>, key: &[u8]) -> u64 {
     store.size_and_create_revision(key).map_or(0, |(size, _)| size)
 }

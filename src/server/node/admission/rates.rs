@@ -33,6 +33,7 @@ struct Account {
 #[derive(Default)]
 pub(super) struct Rates(BTreeMap<Tenant, Account>);
 
+/// For a user of a shared certificate, returns the tenant that stands for the whole certificate.
 fn certificate_of(tenant: &Tenant) -> Option<Tenant> {
     tenant.user.is_some().then(|| Tenant { user: None, ..tenant.clone() })
 }
@@ -51,6 +52,7 @@ impl Rates {
         self.0.is_empty()
     }
 
+    /// Returns the accounts that limit the tenant: its own, and that of its certificate.
     fn accounts(&self, tenant: &Tenant) -> impl Iterator<Item = &Account> {
         self.0.get(tenant).into_iter().chain(certificate_of(tenant).and_then(|it| self.0.get(&it)))
     }
@@ -69,6 +71,7 @@ impl Rates {
     }
 
     pub(super) fn charge(&mut self, tenant: &Tenant, request: &Request, work: u64, now: Duration) {
+        // Each key that the request writes counts as one write, and every request as at least one.
         let mut keys = 0;
         if !matches!(request, Request::Txn { txn, .. } if txn.is_permission_check()) {
             request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));

@@ -95,6 +95,8 @@ impl Admission {
         self.quotas.release(request);
         let now = store.time().0;
         let budget = self.pressure_limit.map(|limit| (IdBudget::new(store, limit), limit));
+        // A request id is either a sequence number in the client's own session, for which the store
+        // keeps an outcome, or an ordinary id. Sequence number 0 only opens the session.
         if let Some(id) = &command.request_id {
             match ClientSequence::of(id, store.cluster_version()).filter(|it| it.sequence > 0) {
                 Some(numbers)

@@ -90,7 +90,9 @@ pub struct Driver<L, P, W> {
     proposals: ProposalQueue,
     cooldown: Cooldown,
     transfers: Transfers,
+    /// On a node without a store, the requests that it sends to another node's store.
     upstream: Upstream,
+    /// The requests that nodes without a store send to this node.
     downstreams: Downstreams,
     recorder: Recorder,
     traces: Traces,
@@ -102,10 +104,12 @@ pub struct Driver<L, P, W> {
     autopilot: Autopilot,
     upkeep: UpkeepTimer,
     lag: Lag,
+    /// Measures this node's read and write latency with test requests.
     service: Service,
     readiness: Readiness,
     condition: OwnCondition,
     link_test: LinkTest,
+    /// Measures the latency between nodes, from which `placement` selects the best leader.
     survey: Survey,
     placement: Placement,
     reasons: Reasons,
@@ -289,6 +293,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // A query for recorded protocol events is diagnostic, so it must not trigger effects.
         let is_diagnostic = matches!(event, Event::Recall(_));
         self.on_event(event, now);
+        // A read or write that produced no effects was only queued, and `finish` submits it.
         if !(is_diagnostic || is_request && self.node.effects.is_empty()) {
             self.execute();
         }
@@ -498,6 +503,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.transfers.retry(self.network.election_timeout(), &mut self.node);
         self.node.tick(backlogged.clone());
         self.execute();
+        // `why` is the explanation that any request gets if it times out in this tick.
         let is_idle = self.pending() + self.transfers.depth().length == 0;
         self.tick_health();
         let own_cause = self.readiness.cause_of_delay();

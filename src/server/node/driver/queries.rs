@@ -27,6 +27,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return self.on_write(self.queries.write_of(call), now);
         }
         let has_store = self.store().is_some();
+        // Below `BUDGET_VERSION`, the peer that serves a forwarded renewal may not check the
+        // client's permission for the lease, so this node has it checked first.
         let must_check = !has_store
             && self.node.applied.writable_version() < BUDGET_VERSION
             && matches!(call.request, Request::RenewLease(_))
@@ -93,6 +95,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.proposals.requests.wait_for_history(is_over);
     }
 
+    /// Drives the periodic maintenance commands, such as compacting the history.
     pub(super) fn tick_upkeep(&mut self) {
         let budget = self.history_budget();
         let is_urgent = budget.as_ref().is_some_and(HistoryBudget::is_urgent);
@@ -103,11 +106,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_queries(&mut self, now: Duration) {
         self.node.applied.free_history();
+        // Writes that timed out still count against the limit on writes in flight. Start a read
+        // whose completion shows that they are no longer waiting to be applied.
         if self.proposals.requests.begin_clearing() {
             self.queries.clear_window(now);
         }
         let Driver { node, network, queries, readiness, .. } = self;
         queries.watches.stale.update(readiness.is_stale() && has_better_peer(node, network), now);
+        // A lease renewal that timed out counts as a write timeout for this node's health.
         if queries.renewals.expire(now, || node.timeout_reason()) {
             self.proposals.requests.latencies.write_timeout.get_or_insert_default();
         }

@@ -1,5 +1,8 @@
 //! The part of the node's event loop that serves clusters with several sites. It measures the
 //! latency between nodes, and transfers leadership to the node in the best location.
+//!
+//! `survey` holds the measurements, and `placement` selects the best leader from them. `reasons`
+//! records why the current leader was selected.
 
 use super::Driver;
 use crate::disk::Log;
@@ -27,6 +30,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Driver { node, network, proposals, survey, .. } = self;
         match message {
             _ if !node.is_member(from) => {}
+            // A peer reports why the leader was selected.
             SiteMessage::Placed(placed) => self.reasons.learn(from, placed, node),
             _ => survey.on_message((from, message), &mut proposals.requests.arrived, node, network),
         }
@@ -34,6 +38,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_sites(&mut self) {
         let Driver { node, network, proposals, survey, .. } = self;
+        // With a preferred zone, the nodes measure their links even if all links are fast.
         survey.is_wanted = !self.placement.settings.zone.is_empty();
         survey.has_slow_links = self.link_test.has_slow_links;
         survey.tick(&mut proposals.requests.arrived, node, network);
@@ -50,6 +55,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn move_leader(&mut self) {
         let Driver { node, network, lag, condition, transfers, .. } = self;
+        // A leader that an operator selected is *pinned*, and is not moved automatically.
         transfers.retain_wanted(|to| self.placement.wants(to) && !self.reasons.is_pinned());
         let evidence =
             Evidence { node, network, lag, own: condition.get(), service: &self.service };

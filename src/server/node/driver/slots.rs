@@ -1,6 +1,8 @@
 //! The methods with which the driver (the node's event loop) applies chosen slots. Each *turn*
 //! (iteration of the loop) does a limited amount of work, and the remaining slots wait in a
 //! backlog.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::Driver;
 use crate::disk::Log;
@@ -96,6 +98,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.service.renewed(batch, self.node.now());
         }
         let Some(command) = contents.as_ref().and_then(|it| it.command.as_ref()) else { return };
+        // A command has no outcome if it was ignored, because a deposed leader had proposed it.
         let Some(outcome) = outcome else { return self.proposals.on_ignored(command) };
         if self.admission.needs_applied(command)
             && let Some(store) = self.node.applied.store()

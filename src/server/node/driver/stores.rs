@@ -29,11 +29,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.snapshots.rebuild().is_none() {
             return self.resume_from(newest, loaded, source);
         }
+        // During a rebuild, the Paxos state skips ahead using the header alone, and the rows go to
+        // the rebuild.
         let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
         self.resume_from(newest, head, source);
         self.snapshots.rebuild_from(newest, loaded, &mut self.node);
     }
 
+    /// Makes the node continue from the snapshot. `source` is the peer that sent it.
     fn resume_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
         let Some((replica, effects)) = self.node.protocol() else { return };
         if !replica.install(loaded.head.point.clone(), effects) {
@@ -56,6 +59,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn build_store(&mut self) {
         let Some(rebuild) = self.snapshots.rebuild() else { return };
         rebuild.apply(&self.node);
+        // The node reads its own log in the background, in the same way as for a lagging peer.
         if let Some(read) = rebuild.next_read(&self.node) {
             self.log.read_for_peer(read);
         }

@@ -20,6 +20,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Handles a write from a client of this node.
     pub(super) fn on_write(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
+        // Below `BUDGET_VERSION`, the state machine enforces neither transaction costs nor lease
+        // permissions, so a store must check such a write first. A store is also asked if the write
+        // needs a higher cluster version, because this node may not know the current one yet.
         let must_check = version < BUDGET_VERSION
             && write.operation.request().is_some_and(|it| needs_check(it, &write.caller));
         if must_check || write.needs_version() > version {
@@ -29,6 +32,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
+    /// After the store has spent a long time on one expensive write, holds back further expensive
+    /// writes for a while.
     pub(super) fn update_cooldown(&mut self) {
         let (is_paused, now) = (self.node.applied.is_paused(), self.now());
         let in_cooldown = self.cooldown.update(is_paused, now, || self.node.random());
@@ -72,6 +77,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
+    /// Admits the queued writes that no longer have to wait.
     pub(super) fn leave_gate(&mut self, now: Duration) {
         while let Some(write) = self.gate.pop_ready(self.node.applied.store(), now) {
             self.admit(write, now);
@@ -81,6 +87,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Handles a query from a peer that has no store. Such a peer may ask whether there is enough
     /// space for a write (see `enter_gate`). This node then checks the space on the peer's behalf.
     pub(super) fn on_peer_query(&mut self, job: Job) {
+        // Below `TENANTS_VERSION`, the peer may not know `Answer::NoSpace`, so it gets `Busy`
+        // instead.
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.check_for_peer(&job, &self.node, &self.network.peers) {
             Ok(()) => self.query_store(job),
@@ -115,6 +123,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     let reserved =
                         write.operation.request().filter(|_| quotas.has_reservations()).cloned();
                     self.proposals.write(write, demand, now, &mut self.node);
+                    // If the write did not become pending, it was refused, so release its quota
+                    // reservation.
                     if let Some(refused) = reserved
                         && self.proposals.requests.writes.len() == before
                     {

@@ -37,6 +37,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let (replica, now) = (node.replica().filter(|it| it.is_leading())?, node.now());
         let governing = replica.governing();
         let needed = governing.quorums().phase2();
+        // A node normally has a `link_rate` only while its requests or the leader's links are slow.
         let is_served = |id: &NodeId| {
             let is_slow = |it: &Condition| it.is_service_slow() || it.link_rate.is_some();
             !network.peers.condition(*id, now).is_some_and(is_slow)
@@ -51,6 +52,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         };
         let mut delays: Vec<Duration> = governing.acceptors().map(delay).collect();
         delays.sort_unstable();
+        // The delay to the slowest member of the fastest quorum.
         let delay = delays.get(needed - 1).filter(|delay| **delay >= DELAY_MIN)?;
         let peers = replica.configurations().participants().len().saturating_sub(1).max(1);
         let carried = lag.chosen_rate(*delay, now).max(receiving_rate / peers as u64);
@@ -71,6 +73,7 @@ pub(crate) fn reported<'a>(
         reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
         reported.unhealthy.extend((is_unhealthy || !it.stalled_lanes.is_empty()).then_some(id));
         let broken = || it.stalled_lanes.iter().chain(&it.unreachable_peers);
+        // A poor relay cannot reach the leader directly, lags, or cannot be reached by the leader.
         let is_cut_off = it.relay.is_some() || broken().any(|peer| Some(*peer) == leader);
         reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
         reported.poor_relays.extend(broken().filter(|_| Some(id) == leader));

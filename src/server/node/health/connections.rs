@@ -38,6 +38,7 @@ impl Absence {
         let peer = network.peers.peer(id);
         let heard = peer.and_then(|it| it.last_heard).filter(|heard| now < *heard + HEARD_TTL);
         let broken = peer.and_then(|it| it.broken.as_ref());
+        // Whether a message arrived so long after the link broke that the member must be running.
         let is_heard = broken.is_some_and(|(since, _)| heard >= Some(*since + IN_TRANSIT_MAX));
         if found.runs_unlinked || found.incoming.is_some() || is_heard {
             Absence::Disconnected

@@ -42,7 +42,9 @@ const LARGE_PACKETS_LOST: &str = "large packets are lost, or that connection is 
 /// What is wrong with a member, and what to do.
 pub(crate) struct Fault {
     pub(crate) member: NodeId,
+    /// The description of the fault.
     pub(crate) why: String,
+    /// The advice for the operator.
     pub(crate) next: String,
 }
 
@@ -51,6 +53,7 @@ pub(crate) struct Evidence<'a, W, P> {
     pub(crate) node: &'a Node<W>,
     pub(crate) network: &'a Network<P>,
     pub(crate) lag: &'a Lag,
+    /// This node's report about its own faults.
     pub(crate) own: &'a Condition,
     pub(crate) service: &'a Service,
 }
@@ -128,6 +131,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let mut times: Vec<u64> =
             others.map(|peer| sync(peer).unwrap_or(SYNC_REPORTED_MIN.as_millis() as u64)).collect();
         times.sort_unstable();
+        // The median of the other acceptors.
         let usual = *times.get(times.len().saturating_sub(1) / 2)?;
         let knows = roles.acceptor.is_some() || roles.proposer.is_some();
         (knows && millis / SLOW_DISK_FACTOR >= usual).then_some(millis)
@@ -263,6 +267,7 @@ pub(crate) fn stalled_peers(
     peers.copied().filter(|peer| stalled_for(*peer, node, network).is_some())
 }
 
+/// Returns which connection to the peer is stalled and for how long, if the peer seems to be up.
 fn stalled_for(
     id: NodeId,
     node: &Node<impl World>,

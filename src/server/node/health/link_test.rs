@@ -40,6 +40,7 @@ const TEST_INTERVAL: Duration = Duration::from_secs(30);
 const RETEST_INTERVAL: Duration = Duration::from_secs(120);
 
 struct Round {
+    /// The amount of padding per peer and direction.
     bytes: usize,
     began: Duration,
     /// The peers that receive the padding, each with the number of acknowledgements received from
@@ -91,6 +92,7 @@ impl LinkTest {
             self.slow_rate = rate.unwrap_or(self.slow_rate);
             return rate;
         }
+        // If the leader has changed, the last test is irrelevant.
         if self.last.take_if(|(tested, _)| *tested != leader).is_some() {
             (self.round, self.result) = (None, None);
         }
@@ -105,6 +107,7 @@ impl LinkTest {
         // because each test overloads its links.
         let every = if is_leader_slow && !self.was_long { RESULT_TTL } else { TEST_INTERVAL };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
+        // A former leader with slow links tests whether they have recovered.
         let retests = may_return && self.has_slow_links && !replica.recently_stepped_down();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
         if may_lead && ((is_needed && is_due(every)) || (retests && is_due(RETEST_INTERVAL))) {
@@ -137,6 +140,7 @@ impl LinkTest {
         }
     }
 
+    /// Once enough peers have confirmed the round, starts a larger round or records the result.
     fn advance_round(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(Round { bytes, began, peers, awaited, needed, left_out }) = &self.round else {
             return;
@@ -188,6 +192,7 @@ fn begin(
     }
     let to: Vec<NodeId> = peers.iter().map(|(id, _)| *id).collect();
     network.send(&to, PeerMessage::Padding(bytes));
+    // Older peers cannot send padding back, so only the outgoing direction is tested with them.
     let awaited: Vec<NodeId> =
         to.into_iter().filter(|id| network.supports(*id, HEALTH_PROTOCOL)).collect();
     let began = node.now();

@@ -59,6 +59,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         };
         let own = name(self.node.id()).unwrap_or_default();
         let reachable = cluster.acceptors_reached_by(own, Estimate::Cautious);
+        // With a leader, a phase 2 quorum is enough. Without one, the cluster must also win an
+        // election.
         let needed = cluster.leader.map_or(cluster.election_quorum(), |_| cluster.phase2);
         let has_quorum = reachable >= needed
             || cluster.acceptors_reached_by(own, Estimate::Optimistic) >= needed;
@@ -74,6 +76,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Assessment { margin, reachable, problems }
     }
 
+    /// Returns the known faults of one member.
     fn causes(
         &self,
         member: &MemberStatus,

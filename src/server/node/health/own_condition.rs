@@ -3,8 +3,9 @@
 //! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
 //! a second. If that node is the leader, it also reports to the learners.
 //!
-//! A few conditions, such as `is_stuck`, are also reported to the members that have no Paxos role.
-//! These members need the information for their own readiness checks.
+//! A few conditions are also reported to the members that have no Paxos role, which need them for
+//! their own readiness checks. An example is `is_stuck`: the leader cannot deliver a batch to a
+//! quorum.
 
 use super::faults::stalled_peers;
 use super::lag::Lag;
@@ -75,6 +76,7 @@ impl OwnCondition {
         let peers = || {
             replica.configurations().participants().iter().copied().filter(|id| *id != node.id())
         };
+        // A *bulk lane* is the separate connection that carries large messages to or from a peer.
         let lanes = || peers().filter_map(|peer| network.bulk_lane(peer));
         self.vitals.tick(now, || lanes().map(|lane| lane.socket_bytes).sum());
         if now < self.checked_at + CHECK_INTERVAL {

@@ -34,9 +34,11 @@ pub(super) struct ReadProbe {
     /// false on failure.
     attempt: Option<Arc<OnceLock<bool>>>,
     attempts: u64,
+    /// When the last attempt started.
     attempted: Duration,
     /// When a linearizable read last completed at this node, whether a client's read or a probe.
     pub(super) served: Duration,
+    /// When a client's read last completed.
     served_client: Duration,
     /// When a client's read last timed out. A timeout is ignored if another client read succeeded
     /// in the meantime.
@@ -72,6 +74,7 @@ impl ReadProbe {
     pub(super) fn collect(&mut self, now: Duration, bound: Duration) {
         let ended = self.attempt.take_if(|attempt| attempt.get().is_some());
         if ended.is_some_and(|attempt| attempt.get() == Some(&true)) {
+            // A fast probe cancels the effect of an earlier client timeout.
             if self.series.finish(now, bound) {
                 self.client_timeout = None;
             }

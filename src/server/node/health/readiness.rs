@@ -116,6 +116,7 @@ impl Readiness {
             // A node without a store never counts as lagging, because it serves clients from
             // another node's store.
             None => newest,
+            // The store is applying an expensive slot, so only the log's position counts.
             Some(_) if node.applied.is_paused() && self.has_caught_up => status.chosen,
             Some(_) => position(node, status.chosen),
         };
@@ -127,6 +128,8 @@ impl Readiness {
             status.leader.is_some() || service.is_served_by_relay(now),
         );
         let was_failing = self.reads_fail.is_some();
+        // Slow reads do not make the node unready if load explains them, unless the probe had to
+        // wait for the leader.
         let outage = service
             .outage(now)
             .or(service.late_read(was_failing, now))

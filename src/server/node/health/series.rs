@@ -36,6 +36,7 @@ pub(super) struct Series {
     /// a fast probe.
     slow: [Option<Duration>; RESULTS],
     is_degraded: bool,
+    /// The duration of the last completed probe.
     last: Duration,
 }
 
@@ -108,6 +109,7 @@ impl Series {
     /// If the probes make this node degraded, returns the longest duration among the recent probes
     /// and the probe in flight. Otherwise returns `None`.
     pub(super) fn degraded_time(&self, now: Duration, bound: Duration) -> Option<Duration> {
+        // Count the probe in flight as if it completed now, which would displace the oldest result.
         let earlier = self.slow[..RESULTS - 1].iter().flatten().count();
         let is_slow_again = self.waited(now) >= bound && earlier + 1 >= SLOW_RESULTS_MIN;
         let has_failed = self.in_flight(now) >= Some(FAILS_AFTER);

@@ -32,6 +32,7 @@ pub(crate) struct Service {
     awaits_leader: bool,
     /// Whether a client's write or lease renewal has been pending for at least `slow_after`.
     pub(super) has_late_write: bool,
+    /// A node that is neither an acceptor nor a proposer sends read probes only until this time.
     interest_until: Duration,
     /// When this node began to use a *relay*: another node that forwards this node's requests to
     /// the leader. `None` if no relay is in use.
@@ -98,6 +99,7 @@ impl Service {
         if !decides && now >= self.interest_until {
             self.reads.stop();
         } else if self.ballot.is_some() || self.relayed_since.is_some() {
+            // Probe urgently if no read has completed since the relay came into use.
             let tests_relay = self.relayed_since >= Some(self.reads.served);
             self.reads.start(tests_relay, node, requests, upstream);
         }

@@ -39,6 +39,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             ("the cause is unknown".to_owned(), next.to_owned())
         };
         let cause = self.likely_cause().or_else(|| status.why.is_empty().then(unknown));
+        // `why` describes the problem, and `next` is the advice. Keep what the status already has
+        // in both.
         let (why, next) = cause.unzip();
         let earlier = |text: &mut String| Some(std::mem::take(text)).filter(|it| !it.is_empty());
         parts.extend(earlier(&mut status.why).into_iter().chain(why));
@@ -75,6 +77,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let sync = |id| self.condition(id).and_then(|it| it.sync_millis).unwrap_or(0);
         let mut syncs: Vec<u64> = governing.acceptors().map(sync).collect();
         syncs.sort_unstable();
+        // The sync time of the slowest disk in the fastest quorum.
         let sync = *syncs.get(governing.quorums().phase2() - 1)?;
         let distance = network.peers.distance(leader, node.now());
         let distance = distance.max(network.peers.election_distance(governing, node.now()));

@@ -2,10 +2,12 @@
 //! resume on another node.
 //!
 //! A refusal makes a client reconnect, which is expensive. The node therefore refuses only while it
-//! knows a peer that is current and serves. An overloaded cluster has no such peer.
+//! knows a *better peer*: one that is up to date and serves reads. An overloaded cluster has no
+//! such peer.
 //!
-//! The polls of one connection are refused together, in a short *round*. A client that cannot move
-//! gets the events that the node has between the rounds.
+//! The polls of one connection are refused together, during a short period called a *round*.
+//! Between rounds, polls are served, so a client that cannot fail over still gets the events that
+//! the node has.
 
 use crate::node::state::events::RequestError;
 use crate::node::state::network::Network;
@@ -41,9 +43,10 @@ const READ_MILLIS_MAX: u64 = 5_000;
 
 #[derive(Default)]
 pub(crate) struct StalePolls {
-    /// Since when this node has been behind a peer that serves.
+    /// Since when this node has been behind and has known a better peer.
     since: Option<Duration>,
-    /// The start of the latest or first round of each connection that has recently polled.
+    /// For each connection that has recently polled, the start of its latest round. The time is in
+    /// the future if the first round is still to come.
     rounds: BTreeMap<(Tenant, u64), Duration>,
 }
 
@@ -71,8 +74,8 @@ pub(crate) fn behind() -> RequestError {
     RequestError::Behind
 }
 
-/// Returns whether this node knows a peer that is current and serves. A follower considers only its
-/// leader, because followers do not hear from each other regularly.
+/// Returns whether this node knows a peer that is up to date and serves reads. A follower considers
+/// only its leader or relay, because followers do not hear from each other regularly.
 pub(crate) fn has_better_peer(node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let (Some(replica), now) = (node.replica(), node.now()) else { return false };
     let serves = |it: &Condition| {

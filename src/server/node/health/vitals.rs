@@ -34,6 +34,7 @@ pub(super) struct Vitals {
     syncs: VecDeque<(Duration, Duration)>,
     last_tick: Duration,
     window_began: Duration,
+    /// The total length of the delays in the current window.
     stalled: Duration,
     /// The percentage of each window during which the thread was delayed.
     windows: [u8; WINDOWS],

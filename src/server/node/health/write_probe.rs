@@ -44,6 +44,7 @@ pub(super) struct WriteProbe {
     fast_needed: usize,
     /// The id of the no-op in flight, which is random.
     batch: Option<(u64, u64)>,
+    /// When the last no-op was sent.
     proposed: Duration,
     /// The time from the last no-op to the next, if that is more than [`NOOP_INTERVAL`].
     pause: Duration,
@@ -83,6 +84,7 @@ impl WriteProbe {
         // `clients.write` is also set by a write that timed out, so it alone does not show success.
         let has_succeeded = clients.write.is_some() && clients.write_timeout.is_none();
         self.unserved.take_if(|when| has_succeeded || now >= *when + CLIENT_RESULT_TTL);
+        // The two cases without no-ops. `has_marks` is true from cluster version 4 on.
         if replica.is_client() || !node.applied.has_marks() {
             return self.time_clients(clients, bound, now);
         }
@@ -90,6 +92,7 @@ impl WriteProbe {
         if was_slow || clients.write_timeout.is_some() || self.timed_client.take().is_some() {
             self.fast_needed = RESULTS;
         }
+        // A fast client write suggests a recovery, so probe again without the long pause.
         if self.series.has_slow_result() && clients.write.is_some_and(|took| took < bound) {
             self.pause = Duration::ZERO;
         }
@@ -109,6 +112,7 @@ impl WriteProbe {
         self.unserved = self.unserved.map(|_| now);
     }
 
+    /// Records the latency of the clients' own writes, when no-ops cannot be used.
     fn time_clients(&mut self, clients: &Latencies, bound: Duration, now: Duration) {
         let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_RESULT_TTL);
         if is_stale || self.batch.is_some() {

@@ -10,6 +10,8 @@
 //! proposed address.
 //!
 //! A change is also refused if it would leave the leader as the only node that can reach a quorum.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -40,6 +42,8 @@ impl LiveMember<'_> {
         self.reach == Reach::Reached || self.dialled.is_some()
     }
 
+    /// Returns whether this node can open a connection to `other`. Any node can dial an ordinary
+    /// node.
     fn can_dial(&self, other: &LiveMember<'_>) -> bool {
         let is_other = |(id, at): &(NodeId, String)| *id == other.id && *at == other.member.address;
         other.dialled.is_none() || self.dialled.iter().flatten().any(is_other)
@@ -61,6 +65,8 @@ pub(super) fn unreached(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<ChangeProgress> {
+    // `now` is the current configuration, and `moves` is whether a node's address differs in
+    // `next`.
     let now = node.newest()?;
     // If the leader is the only node with a role, no other node has to reach it.
     if next.participants().eq([node.id()]) || planted!(NewAddressUnchecked) {
@@ -74,6 +80,7 @@ pub(super) fn unreached(
     let see = |id: NodeId| {
         let (member, dialled) = (next.member(id)?, network.dialled_by(id));
         let peer = PeerAddress { id, name: member.name.clone(), address: member.address.clone() };
+        // A dial-out node counts as present anyway, so its address is tested only if it changes.
         let reach = if dialled.is_some() && !moves(id) {
             Reach::Unreached
         } else if id == node.id() && !any_moves {
@@ -92,6 +99,7 @@ pub(super) fn unreached(
     if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
         return None;
     }
+    // An acceptor that reports another log ID than the configuration lists has lost its log.
     let votes = |it: &LiveMember<'_>| {
         let reported = network.peers.peer(it.id).and_then(|peer| peer.votes_as);
         let (reported, acceptor) =
@@ -124,6 +132,7 @@ fn is_met<'a>((_, needed, has): &Need<'_>, by: impl Iterator<Item = &'a LiveMemb
     by.filter(|it| has(it)).count() >= *needed
 }
 
+/// Returns a failure if a requirement is not met by the nodes that count as present.
 fn absent(seen: &[LiveMember<'_>], needs: &[Need<'_>]) -> Option<Failure> {
     let present = || seen.iter().filter(|it| it.is_present());
     let (what, _, has) = needs.iter().find(|need| !is_met(need, present()))?;
@@ -137,6 +146,8 @@ fn unlinked(seen: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<F
         needs.iter().find(|need| !is_met(need, seen.iter().filter(|it| leader.can_link(it))))
     };
     let proposers = seen.iter().filter(|it| it.is_present() && it.member.roles.proposer.is_some());
+    // Collect each proposer's first unmet requirement. If any proposer has none, `?` returns
+    // `None`.
     let lacking: Vec<_> = proposers.map(|it| Some((it, lacks(it)?))).collect::<Option<_>>()?;
     let (proposer, (what, _, has)) = *lacking.first()?;
     let location = |it: &LiveMember<'_>| format!("{} at {}", it.member.name, it.member.address);

@@ -176,6 +176,8 @@ impl Autopilot {
         let chosen = replica.status().chosen;
         let seen = |id: NodeId| {
             let peer = network.peers.peer(id);
+            // The ID of the log with which the member should vote. If it reports another, it has
+            // lost its log.
             let due = configuration.member(id).and_then(|member| member.roles.acceptor);
             let known = peer.and_then(|peer| peer.chosen).unwrap_or_default();
             let is_here = id == node.id();
@@ -212,6 +214,7 @@ impl Autopilot {
         recorder: &mut Recorder,
     ) {
         let Replacement { dead, silent, learner, change } = replacement;
+        // In the second step of a replacement, name the learner that the first step promoted.
         let begun = self.reported.filter(|(reported, _)| *reported == dead);
         let learner = learner.or(begun.and_then(|(_, learner)| learner));
         let is_dry = self.settings.mode == AutopilotMode::DryRun;

@@ -3,6 +3,8 @@
 //! The leader runs these checks before it proposes the change, because a bad change may be
 //! impossible to undo. If the new configuration has no quorum, it cannot choose the entry that
 //! would change the membership back.
+//!
+//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::node::health::connections::Absence;
 use crate::node::state::network::Network;
@@ -159,6 +161,8 @@ fn last_store(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
+    // `now` is the current configuration. The check applies only if it has a learner that `next`
+    // lacks.
     let leaves = now.learners().find(|id| !next.keeps_store(*id))?;
     let name = node.name(leaves);
     let has_store = |id: &NodeId| {
@@ -192,6 +196,7 @@ fn last_store(
             hint("retry when another learner is running and has caught up"),
         ));
     }
+    // The slot up to which the logs have been truncated.
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
         staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));

@@ -191,6 +191,7 @@ impl ContactList {
         let linked: BTreeSet<NodeId> = newer.members.iter().map(|member| member.id).collect();
         let mut linked = linked.into_iter().filter(has_link).peekable();
         let first = linked.peek().copied();
+        // Take the members in turn, in order of their ids.
         let next = linked.find(|id| Some(*id) > last).or(first);
         self.last_fetch = (now, next);
         if let (Some(next), Some((replica, _))) = (next, node.protocol()) {
@@ -198,6 +199,8 @@ impl ContactList {
         }
     }
 
+    /// Rebuilds the list from the log's configurations and from `newer`, and sends it to the
+    /// subscribers.
     fn publish(&mut self, node: &Node<impl World>) {
         let Some(replica) = node.replica() else { return };
         let configurations = replica.configurations();

@@ -55,6 +55,7 @@ struct PendingChange {
     /// proposes the change only after this number is sent back to it. So while this is `None`,
     /// nothing has been changed.
     follows: Option<ConfigurationNumber>,
+    /// When the leader was last polled.
     tried: Option<Duration>,
     /// Why the request is still waiting, for the timeout message.
     why: String,
@@ -278,6 +279,8 @@ impl Members {
                 Ok(next) => next,
                 Err(failure) => return Some(ChangeProgress::Refused(failure)),
             },
+            // `Ok(None)` means that the newest configuration already includes the change. The
+            // change is done once that configuration has elected a leader.
             Ok(None) if leads_in == number && !replica.is_changing() => {
                 let changed = MembersChanged { configuration: number, restart: None };
                 return Some(ChangeProgress::Done(changed));
@@ -287,6 +290,7 @@ impl Members {
             Err(error) => return Some(ChangeProgress::Refused(refusal(&error))),
         };
         if replica.is_changing() && !planted!(TwoChangesAtOnce) {
+            // Wait if the change in progress is this very change. Refuse it otherwise.
             let is_this = self.proposed.as_ref() == Some(&(next.number, change.clone()));
             return Some(if is_this {
                 waits("the acceptors are voting on the new members")
@@ -362,6 +366,7 @@ fn too_old() -> Failure {
     Failure::new(Code::ConditionFailed, message, "raise the version: `paxos-ctl upgrade --raise`")
 }
 
+/// Builds the refusal for a change that conflicts with another change.
 fn overtaken(why: &str) -> Failure {
     let message = format!("the members were not changed: {why}");
     Failure::new(Code::Busy, message, "check \"paxos members\", then retry the command")

@@ -11,6 +11,7 @@ use std::time::Duration;
 /// A proposed batch that is not yet known to be chosen.
 #[derive(Debug)]
 struct Batch {
+    /// The last slot of the batch.
     last: Slot,
     proposed: Duration,
     voters: Vec<NodeId>,

@@ -29,7 +29,7 @@ const NOTES_MAX: usize = 1024;
 /// or a node that is waiting to become a voter.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Counts what the driver does.
+/// Turns the messages and notes that the driver handles into metrics.
 #[derive(Debug)]
 pub(crate) struct DriverObserver {
     id: NodeId,
@@ -136,10 +136,12 @@ impl DriverObserver {
         }
     }
 
+    /// Counts the votes that this node casts, one per slot.
     fn votes(&self, first: Slot, last: Slot) {
         self.metrics.phases.votes.inc_by(last.0.saturating_sub(first.0).saturating_add(1));
     }
 
+    /// Records a vote for this leader's own proposals. Votes under other ballots are ignored.
     fn voted(&mut self, acceptor: NodeId, ballot: Ballot, slots: (Slot, Slot), now: Duration) {
         if self.leads == Some(ballot) {
             self.batches.voted(acceptor, slots, self.phase2, now);
@@ -225,7 +227,7 @@ impl DriverObserver {
 
     fn campaigns_under(&mut self, ballot: Ballot, now: Duration) {
         // A leader campaigns again after a higher ballot has preempted its own, or after a change
-        // of members.
+        // of members. If the configuration is unchanged, the cause must be preemption.
         let is_preempted = self.leads.is_some() && self.elected_in == self.configuration;
         self.metrics.elections_started.inc();
         self.metrics.phases.campaigns(self.campaigns.begin(is_preempted)).inc();

@@ -277,8 +277,9 @@ impl NodeStatus {
         self
     }
 
-    /// Reports a clock that is before the start of the node's own certificates, or of a certificate
-    /// that the node has accepted. Both are Unix times.
+    /// Adds a problem if the clock is so far behind that a certificate is not valid yet. `own` is
+    /// the start of validity of the node's own certificates, and `accepted` is the latest start
+    /// among the certificates that the node has accepted. Both are Unix times.
     pub(crate) fn with_clock(mut self, now: SystemTime, own: u64, accepted: u64) -> NodeStatus {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let whose = if own > now { "its own certificate" } else { "a client's certificate" };

@@ -127,6 +127,7 @@ impl Recalled {
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     ring: VecDeque<Recorded>,
+    /// The number that the next event will get.
     end: u64,
     /// The highest slot whose events may be missing, either because they happened before recording
     /// began or because they were evicted from the ring.
@@ -230,6 +231,7 @@ impl Recorder {
         Depth::new("events recorded", self.ring.len(), EVENTS_MAX)
     }
 
+    /// Appends an event, and evicts the oldest event if the ring is full.
     fn keep(&mut self, at: Duration, direction: Direction, peers: Peers, info: EventInfo) {
         if self.ring.len() >= EVENTS_MAX
             && let Some(oldest) = self.ring.pop_front()

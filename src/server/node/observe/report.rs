@@ -160,6 +160,7 @@ fn voteless(
 ) -> BTreeSet<NodeId> {
     let follows = status.leader.is_some() && status.leading.is_none();
     let has_no_vote = |id: &NodeId| {
+        // `None` means that nothing is known. `Some(None)` means that the node has no generation.
         let reported = if *id == node.id() {
             node.replica().map(|replica| replica.own_generation().filter(|_| !status.fenced))
         } else {
@@ -221,6 +222,7 @@ fn members(
         .collect()
 }
 
+/// Returns the status of a node that has never joined a cluster, or has lost its data directory.
 fn without_log(blank: NodeStatus) -> NodeStatus {
     NodeStatus {
         why: "this node has neither a log nor a genesis file, so it cannot vote and knows no \
@@ -274,6 +276,7 @@ fn diagnose(
 /// The description of a specific problem, and a hint on how to fix it.
 type NodeProblem = (String, String);
 
+/// Returns the problems of this node's own acceptor: an outdated log, or a full or stalled disk.
 fn problems(status: &replica::Status) -> Vec<NodeProblem> {
     let fence = status.fenced.then(|| {
         let why = "fenced: this node's log is older than the promises that other nodes saw from \

@@ -47,6 +47,7 @@ pub fn to_event(
         Detail::Commands(count) => event.detail = Some(format!("{count} commands")),
         Detail::StepDown(why) => event.detail = Some(step_down_reason(why).to_owned()),
         Detail::Offence(offence) => {
+            // The text mentions the peers, so they are taken out of `event.peers`, here and below.
             let from = std::mem::take(&mut event.peers).join(" ");
             event.detail = Some(format!("from {from}: {}", offence_text(offence)));
         }

@@ -41,6 +41,7 @@ pub struct Traced {
 
 struct PendingTrace {
     trace: Trace,
+    /// The members that have been queried and have not responded yet.
     awaited: BTreeSet<NodeId>,
     traced: Traced,
 }

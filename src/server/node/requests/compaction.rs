@@ -64,9 +64,11 @@ pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
 /// The history of a store, and the memory that it may take.
 pub(crate) struct HistoryBudget<'a> {
     store: &'a Store<MemoryEngine>,
+    /// The budget: the memory that the history may use, given how full the store is.
     pub(crate) bytes_max: u64,
     /// The limit that follows from the settings alone, regardless of how full the store is.
     fixed_bytes_max: u64,
+    /// How much of the store's limit the current data leaves unused.
     free_bytes: u64,
 }
 
@@ -118,6 +120,8 @@ impl<'a> HistoryBudget<'a> {
         self.is_full() && self.age(now) < SHORT_BELOW
     }
 
+    /// Returns whether the history is near its budget. A compaction frees `1 / FREED_DIVISOR` of
+    /// the budget, so twice that margin keeps the result true between compactions.
     fn is_full(&self) -> bool {
         self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_DIVISOR)
     }
@@ -129,6 +133,7 @@ impl<'a> HistoryBudget<'a> {
             return None;
         }
         let (history, mut shares) = (self.store.history(), Shares::default());
+        // For each sample, find the change at which the newest `newer` bytes of the history begin.
         for newer in (0..SAMPLES).map(|sample| self.bytes() * sample / SAMPLES) {
             let after = history.partition(|index, _| history.memory_from(index) > newer);
             let change = history.get(after.checked_sub(1)?)?;
@@ -167,6 +172,7 @@ impl<'a> HistoryBudget<'a> {
         (is_due && self.store.cluster_version() >= BUDGET_VERSION).then_some(own)
     }
 
+    /// Returns the oldest revision to keep, if the history is due for compaction by size or by age.
     fn first_to_keep(&self, keep: Duration, now: ClusterTime) -> Option<u64> {
         let history = self.store.history();
         history.first_within(self.bytes_max).or_else(|| {

@@ -31,6 +31,7 @@ const SPREAD: u32 = 2;
 pub(crate) struct Cooldown {
     /// When the current pause began.
     paused_since: Option<Duration>,
+    /// When the current cooldown ends.
     until: Duration,
 }
 

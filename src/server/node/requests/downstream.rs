@@ -72,12 +72,17 @@ const FOUND_BYTES_MAX: usize = 1 << 20;
 
 /// A downstream node that is waiting for the outcomes of its writes.
 struct Downstream {
+    /// The user name under which the downstream node opens its session.
     principal: String,
+    /// The random number in the node's `OpenSession` command. It identifies the session as long as
+    /// `session` is `SessionId::NONE`.
     nonce: u128,
     session: SessionId,
+    /// When the subscription expires.
     until: Duration,
     /// The sequence numbers and outcomes to send at the end of this loop iteration.
     unsent: Vec<(u64, OutcomeCode)>,
+    /// Whether there is news to send: outcomes, or the id of the session.
     is_due: bool,
 }
 
@@ -94,6 +99,7 @@ struct PagePosition {
 }
 
 impl PagePosition {
+    /// Builds an error response. `busy` is true if the cause is an overload.
     fn unreadable(self, busy: bool, why: &str) -> StoreAnswer {
         let PagePosition { token, page } = self;
         StoreAnswer::Unreadable { token, page, busy, why: why.to_owned() }
@@ -181,6 +187,8 @@ impl Downstreams {
         self.released.retain(|_, until| *until > now);
     }
 
+    /// Cancels the query with this token if it is in progress. Otherwise ends the listing, and
+    /// drops its view.
     fn release(&mut self, from: NodeId, token: u64, now: Duration) {
         if let Some(caller) = self.callers.get(&(from, token)) {
             return caller.leave();
@@ -293,6 +301,7 @@ impl Downstreams {
         }
     }
 
+    /// Returns the known outcomes of the writes `sequences`, and subscribes `from` to later ones.
     fn outcomes(
         &mut self,
         from: NodeId,
@@ -324,6 +333,7 @@ impl Downstreams {
         StoreAnswer::Outcomes { nonce, session, outcomes }
     }
 
+    /// Sends a response, or drops it if this iteration's byte budget is spent.
     pub(crate) fn send(
         &mut self,
         to: NodeId,
@@ -367,6 +377,7 @@ impl Downstreams {
         }
     }
 
+    /// Reads one page from `view`. Pins the view if the listing has more pages.
     fn serve_lookup(
         &mut self,
         to: NodeId,

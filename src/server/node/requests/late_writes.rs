@@ -32,6 +32,7 @@ impl LateWrites {
 
     /// Records that a write was applied after its client had stopped waiting.
     pub(super) fn applied(&mut self, sequence: u64) {
+        // A write with a lower sequence number than the last timed-out write counts as late too.
         if let Some((_, timeout)) = self.timed_out.take_if(|(last, _)| sequence <= *last) {
             self.margin = timeout / 2;
         }

@@ -26,6 +26,7 @@ pub(crate) struct Latencies {
     pub(crate) has_served_client_read: bool,
     /// The longest time that a client's linearizable read waited before it timed out.
     pub(crate) read_timeout: Duration,
+    /// Whether a client's linearizable read has timed out.
     pub(crate) has_read_timeout: bool,
 }
 

@@ -31,6 +31,7 @@ const RETRY_ELECTIONS: u32 = 2;
 /// reconnect. Further retries could move leadership after the client has given up.
 const RETRIES_MAX: u32 = 3;
 
+/// A transfer that is waiting for the new leader to appear.
 struct PendingTransfer {
     transfer: Transfer,
     /// Why the target node was selected, if the transfer has a target.

@@ -57,6 +57,7 @@ struct OwnRenewal(Caller);
 
 impl OwnRenewal {
     fn take(caller: &Caller) -> Option<OwnRenewal> {
+        // The guard is created even if the limit is reached, because dropping it undoes the count.
         let taken = caller.renewals().fetch_add(1, Relaxed);
         Some(OwnRenewal(caller.clone())).filter(|_| taken < OWN_RENEWALS_MAX)
     }
@@ -146,6 +147,8 @@ impl Pools {
         Some(format!("this node is refusing a user's requests: {held} are already queued"))
     }
 
+    /// Takes one permit from `pool`, and charges `memory` bytes if the request is large. `what`
+    /// names the pool in error messages.
     fn take_of(
         &self,
         pool: &Arc<Pool>,

@@ -81,7 +81,8 @@ impl Mailbox {
     }
 }
 
-/// Returns whether the request needs a store's check when the cluster version is below 5.
+/// Returns whether the request needs a store's check when the cluster version is below 5. A *scope*
+/// is the set of keys that a restricted caller may write.
 pub(crate) fn needs_check(request: &Request, caller: &Caller) -> bool {
     matches!(request, Request::Txn { txn, .. } if txn.may_exceed_budgets())
         || (caller.requester().scope.is_some() && request.is_about_leases())
@@ -143,6 +144,8 @@ impl Check {
         self.query(request, Purpose::Check { request_id }, Stage::Check);
     }
 
+    /// Fetches the keys of the next lease in `leases`. The check passes if no lease is left, or if
+    /// the caller may write all keys.
     fn query_lease_keys(self, mut leases: BTreeSet<LeaseId>) {
         let has_scope = self.subject.caller().requester().scope.is_some();
         let Some(id) = leases.pop_first().filter(|_| has_scope) else { return self.pass() };
@@ -166,7 +169,8 @@ impl Check {
                 self.pass();
             }
             (Stage::Check, Ok(Answer::Refused(refusal))) => self.refuse(refusal),
-            // The peer's version does not support checks.
+            // The peer is too old to run checks, and sent an ordinary response. It serves queries,
+            // so the cluster is at least at `HISTORY_VERSION`.
             (Stage::Check, Ok(Answer::Response(_))) => {
                 self.mailbox.push(FollowUp::Version(HISTORY_VERSION));
                 let leases = self.subject.request().map(holders::used_by).unwrap_or_default();
@@ -258,6 +262,7 @@ pub(crate) struct Queries {
     pub(crate) renewals: Renewals,
     pub(crate) reads: Reads,
     mailbox: Mailbox,
+    /// The number of queries forwarded so far, from which their tokens are derived.
     forwarded: u64,
 }
 
@@ -369,6 +374,8 @@ impl Queries {
         let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
         let version = store.cluster_version();
         match (job.query.request.properties().effect, &job.query.purpose) {
+            // All of these queries need the history, transactions or leases, which older cluster
+            // versions lack.
             _ if version < HISTORY_VERSION => {
                 (job.reply)(Ok(Answer::Refused(Refusal::Version(version))))
             }

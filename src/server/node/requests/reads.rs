@@ -76,8 +76,10 @@ struct Control {
 pub(crate) struct Reads {
     /// Reads that have not been tried yet, because the turn had reached its work limit.
     untried: FairQueue<Job>,
+    /// Large reads that are waiting for a thread.
     large: FairQueue<Job>,
     running: Vec<Running>,
+    /// A counter that gives the queued reads their order of arrival.
     last_number: u64,
     /// The units of work done in the current turn.
     work: u64,
@@ -123,6 +125,7 @@ impl Reads {
         }
     }
 
+    /// Runs a read on the driver's thread. If it exceeds the work limit, queues it as a large read.
     fn try_small(&mut self, job: Job, view: &StoreView) {
         let meter = Meter::new(&|work| work > SMALL_WORK_MAX);
         let response = view.execute(&job.query, &meter);
@@ -177,6 +180,7 @@ impl Reads {
                 running.control.must_stop.store(true, Relaxed);
             }
         }
+        // A read's thread holds the only other reference to `control`, and drops it when it ends.
         let has_ended = |running: &mut Running| Arc::strong_count(&running.control) == 1;
         let ended: Vec<Running> = self.running.extract_if(.., has_ended).collect();
         for Running { control, .. } in ended {
@@ -188,6 +192,8 @@ impl Reads {
         }
     }
 
+    /// Returns whether the caller is within its limits on concurrent large reads. `Caller::user`
+    /// identifies the certificate, and `Caller::tenant` one of the users who share it.
     fn may_run(running: &[Running], caller: &Caller) -> bool {
         let of_certificate = running.iter().filter(|it| it.caller.user() == caller.user());
         let of_user = of_certificate.clone().filter(|it| it.caller.tenant() == caller.tenant());
@@ -203,6 +209,7 @@ impl Reads {
             && !self.large.is_empty()
             && let Some(job) = self.large.pop_if(|job| Reads::may_run(&self.running, &job.caller))
         {
+            // The view keeps only the part of the history that the read needs.
             let lowest = match job.query.request {
                 // This read needs the whole history, because its response reports where the history
                 // begins.

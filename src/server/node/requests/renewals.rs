@@ -79,9 +79,11 @@ pub(crate) struct Renewals {
     /// A random id for this process, generated when the first batch is sent.
     incarnation: Option<u64>,
     unsent: VecDeque<PendingRenewal>,
+    /// The batches in flight, by batch number.
     batches: BTreeMap<u64, Batch>,
     last_batch: u64,
     last_batch_made: Duration,
+    /// The leader (or relay) and the ballot to which batches were last sent.
     leadership: Option<(NodeId, Ballot)>,
 }
 
@@ -90,6 +92,7 @@ impl Renewals {
         Depth::new("renewals waiting", self.unsent.len(), WAITING_MAX)
     }
 
+    /// Queues a renewal for the next batch. A client without a scope may renew any lease.
     pub(crate) fn push(&mut self, lease: LeaseId, job: Job, store: &Store<MemoryEngine>) {
         let Job { caller, deadline, reply, .. } = job;
         if planted!(RenewalFromMemory) && store.lease(lease).is_some() {
@@ -158,6 +161,8 @@ impl Renewals {
         };
         for waiting in batch.waiting {
             let lease = waiting.lease;
+            // Repeat the permission check if it was postponed. `None` means that no check was
+            // pending, or that the lease does not exist.
             match waiting.unchecked.as_ref().and_then(|it| store.may_renew(lease, it.requester())) {
                 Some(true) => self.unsent.push_back(PendingRenewal { unchecked: None, ..waiting }),
                 Some(false) => (waiting.reply)(Ok(Answer::Refused(Refusal::ForeignLease(lease)))),

@@ -34,7 +34,9 @@ enum SessionState {
 pub(crate) struct NodeSession {
     principal: String,
     state: SessionState,
+    /// The next sequence number to issue.
     next: u64,
+    /// The sequence numbers of the pending writes.
     waiting: BTreeSet<u64>,
     /// When this node last tried to open a session.
     tried: Option<Duration>,
@@ -114,6 +116,7 @@ impl NodeSession {
             return false;
         }
         self.state = SessionState::Open { nonce, id };
+        // The session was alive when it was opened. The time of the last attempt approximates that.
         self.alive_at = self.tried.unwrap_or_default();
         self.next = 1;
         self.waiting.clear();

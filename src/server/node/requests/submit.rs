@@ -29,9 +29,9 @@ use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Returns the client's identity to record in the log entry. The client's permissions are included
-/// only for requests about leases, which the store authorizes when it applies them. Fields that the
-/// cluster version does not support are omitted.
+/// Returns the client's identity to record in the log entry. The client's permissions (its scope)
+/// are included only for requests about leases, which the store authorizes when it applies them.
+/// The scope and the login name are omitted below `BUDGET_VERSION`, which introduced them.
 fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     let Requester { user, scope, login } = write.caller.requester();
     let is_checked = |_: &&Scope| {
@@ -160,7 +160,9 @@ impl ProposalQueue {
                     self.settle_by_code(id, sequence, outcome, node);
                 }
             }
+            // The session has expired, and the outcomes of its writes are gone.
             (Some(_), _) => self.change_session(false, node),
+            // The session that this node was opening was created in a skipped slot.
             (None, Some(id)) => _ = self.session_opened(id, nonce, node),
             // No session has been opened yet, so no write has been submitted.
             (None, None) => {}
@@ -270,6 +272,7 @@ impl ProposalQueue {
         let left = left.map(|left| if was_sent { left } else { self.late.shorten(left) });
         let (requester, operation) =
             (requester_in_log(&waiting.write, node), operation_in_log(&waiting.write, node));
+        // The leader proposes an exclusive write only after the previous one has been applied.
         let goes_alone =
             waiting.demand.fills_window() && node.applied.writable_version() >= BUDGET_VERSION;
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
@@ -359,6 +362,7 @@ impl ProposalQueue {
     pub(crate) fn follow_leadership(&mut self, node: &mut Node<impl World>, peers: &mut PeerTable) {
         let Some(replica) = node.replica() else { return };
         let status = replica.status();
+        // While no leader is known, a change of ballot is no reason to resubmit.
         let ballot = status.leader.map_or(Ballot::ZERO, |_| status.ballot);
         let leadership = replica.passes_on_to().map(|next| (next, ballot));
         if leadership == self.leadership {
@@ -446,11 +450,13 @@ impl ProposalQueue {
         if self.session.id() != Some(session) {
             return;
         }
+        // A write that is not pending has usually timed out, and was thus applied late.
         let Some(token) = self.requests.by_sequence(sequence) else {
             return self.late.applied(sequence);
         };
         match outcome {
             Outcome::SessionUnknown => self.on_session_lost(node),
+            // The sequence number is too far ahead of this node's oldest pending write. Retry.
             Outcome::WindowFull => self.requests.refused(token),
             outcome => {
                 self.session.settle(sequence);

@@ -50,6 +50,7 @@ pub(crate) struct Needs {
     pub(crate) history: Option<Upkeep>,
     /// Whether the history is so large that writes will soon have to wait for a compaction.
     pub(crate) is_urgent: bool,
+    /// Whether old request ids should be dropped, to free memory for new ids.
     pub(crate) needs_memory_of_ids: bool,
 }
 
@@ -64,11 +65,13 @@ impl UpkeepTimer {
     /// Proposes the entries that are due. Called on each tick of the driver.
     pub(crate) fn tick(&mut self, needs: Needs, node: &mut Node<impl World>) {
         let Needs { history, is_urgent, needs_memory_of_ids } = needs;
+        // `has_marks` is true from cluster version 4 on.
         if !node.applied.has_marks() {
             return;
         }
         let now = node.now();
         let store = node.applied.store();
+        // The interval between tick entries, or `None` if nothing can expire.
         let every = match store {
             Some(store) if store.has_lease_due(node.time()) => Some(Duration::ZERO),
             Some(store) if store.leases().count > 0 => Some(LEASE_TICK_INTERVAL),

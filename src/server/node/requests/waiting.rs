@@ -170,11 +170,13 @@ pub(crate) struct Requests {
     /// The writes that are waiting for capacity in the window. Their tokens give the order of
     /// arrival.
     held: FairQueue<QueuedWrite>,
+    /// Maps each sequence number to the token of its write.
     by_sequence: BTreeMap<u64, u64>,
     /// The reads that have arrived since the last read-index request.
     new_reads: Vec<Read>,
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
+    /// Statistics for choosing the best leader. The site survey takes and resets them.
     pub(crate) arrived: RequestStats,
     pub(crate) latencies: Latencies,
 }

@@ -58,7 +58,8 @@ impl CompactedChanges {
         self.removed.retain_mut(|it| now < *it.until.get_or_insert(now + KEPT_FOR));
     }
 
-    /// Reads a page of events, if the changes at the query's position are kept here.
+    /// Reads a page of events, if the changes at the query's position are kept here. Also returns
+    /// the work done.
     pub(super) fn events(&self, query: &EventQuery<'_>) -> Option<(Events, usize)> {
         let Removed { changes, end, .. } =
             self.removed.iter().find(|it| query.from.revision < it.end)?;

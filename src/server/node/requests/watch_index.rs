@@ -61,6 +61,7 @@ fn height(tree: &Tree) -> u8 {
 }
 
 impl Node {
+    /// Recomputes `height` and `furthest` from the children.
     fn update(&mut self) {
         self.height = 1 + height(&self.children[0]).max(height(&self.children[1]));
         let mut furthest = &self.span;
@@ -84,6 +85,7 @@ impl Node {
         child
     }
 
+    /// Restores the AVL balance of this subtree with a single or a double rotation.
     fn balanced(mut self: Box<Node>) -> Box<Node> {
         let [left, right] = self.children.each_ref().map(height);
         if left.abs_diff(right) <= 1 {

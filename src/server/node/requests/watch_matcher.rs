@@ -79,9 +79,11 @@ pub(super) struct Matcher {
     /// A history clone whose changes have all been matched. Dropping it could free many changes at
     /// once and stall the event loop, so it is freed a little in each turn.
     spent: Option<History>,
+    /// `runs` and `order` are indexes of the history, with which a watch finds its keys quickly.
     pub(super) runs: SortedRuns,
     pub(super) order: KeyOrder,
     pub(super) budget: Budget,
+    /// The watches that were woken, until the caller takes them.
     pub(super) hits: Vec<Hit>,
 }
 
@@ -139,6 +141,7 @@ impl Matcher {
             return;
         }
         match self.backlog.back_mut() {
+            // The current history still has the newest clone's unmatched changes, so replace it.
             Some(newest) if newest.first >= history.first() => {
                 (newest.history, newest.last) = (history.clone(), revision);
             }

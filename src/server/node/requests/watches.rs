@@ -117,6 +117,7 @@ struct Cursor {
     /// The number of the connection that has polled last.
     connection: u64,
     _permits: [Permit; 2],
+    /// Whether each event includes the key's previous value.
     previous: bool,
     /// The position up to which the client has received events.
     given: Position,
@@ -276,7 +277,9 @@ pub(crate) struct Watches {
     next_expiry: Duration,
     /// When this node last knew a leader.
     led: Duration,
+    /// Decides which polls to refuse because this node is behind its peers.
     pub(crate) stale: StalePolls,
+    /// The number of lagging watches at the last expiry check. See `LAGGING_FROM`.
     lagging: usize,
 }
 
@@ -357,6 +360,7 @@ impl Watches {
     fn remove(&mut self, id: u64, now: Duration) {
         if let Some(mut cursor) = self.cursors.remove(&id) {
             cursor.rewind(cursor.given, &mut self.matcher);
+            // A new poll supersedes any poll of this watch that is still pending.
             cursor.release(now);
         }
     }
@@ -490,6 +494,7 @@ impl Watches {
                 &mut self.throttle,
                 now,
             );
+            // The poll got no response, because its next revision is only partly matched.
             if cursor.reply.is_some() && cursor.behind().is_some() {
                 cursor.is_queued = true;
                 self.early.push(id);

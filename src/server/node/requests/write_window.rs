@@ -85,8 +85,10 @@ impl Demand {
 /// Tracks the writes in flight, and the current limit on them.
 #[derive(Debug)]
 pub(crate) struct WriteWindow {
+    /// The current limit on the total `Demand::cost` of the writes in flight. `used` is that total.
     size: u64,
     used: u64,
+    /// The total work of the writes in flight. Each counts as at most `WINDOW_WORK`.
     work: u64,
     /// The work of writes that timed out in flight, and that the stores may still have to apply.
     abandoned: u64,
@@ -180,6 +182,7 @@ impl WriteWindow {
             let kept = u128::from(cost) * (timeout / TARGET_DIVISOR).as_nanos() / took.as_nanos();
             self.size = self.size.saturating_sub(cost - kept as u64).max(WINDOW_BYTES_MIN);
         } else if took <= timeout / GROW_DIVISOR && 2 * self.used >= self.size {
+            // The write was fast, and at least half of the window is in use.
             self.size += cost;
         }
     }

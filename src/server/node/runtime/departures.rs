@@ -98,6 +98,7 @@ impl Peers for Departures {
 /// their own lane, and everything else uses the consensus lane. Messages on different lanes may be
 /// reordered, which the protocol tolerates.
 pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
+    // The first arm that matches decides, so a large message of most kinds takes the bulk lane.
     match message {
         PeerMessage::Snapshot(SnapshotMessage::Piece { bytes, .. }) if !bytes.is_empty() => {
             Lane::Snapshots

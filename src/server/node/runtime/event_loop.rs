@@ -113,6 +113,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         let mut batch: Vec<Event> = Vec::new();
         let mut gauges = Gauges::new(Arc::clone(&self.metrics));
         let mut next_tick = self.driver.now() + TICK;
+        // Since the status was last published: how many ticks have passed, and whether all events
+        // were heartbeats.
         let (mut unpublished, mut is_idle) = (0, false);
         let mut timer = pin!(tokio::time::sleep(TICK));
         let inbox = Arc::clone(&self.inbox);
@@ -167,8 +169,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         ticks > status.members.len() / MEMBERS_PER_TICK && (ticks >= IDLE_TICKS || !is_same)
     }
 
-    // This and `publish` are not inlined, so that `benches/instructions.rs` can exclude them by
-    // name.
+    // Runs the ticks that are due, and returns whether there were any. This and `publish` are not
+    // inlined, so that `benches/instructions.rs` can exclude them by name.
     #[inline(never)]
     fn tick(&mut self, next_tick: &mut Duration) -> bool {
         let now = self.driver.now();

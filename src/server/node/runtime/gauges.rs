@@ -21,6 +21,7 @@ pub(crate) struct Gauges {
     peers: Option<Vec<(String, OnePeer)>>,
 }
 
+/// Converts a value to the type of a gauge, saturating on overflow.
 fn count(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -95,6 +96,7 @@ impl Gauges {
             member.id != status.id && !(status.roles.is_empty() && member.roles.is_empty())
         };
         let others = || status.members.iter().filter(is_linked);
+        // Register the per-peer metrics again only if the list of peers has changed.
         let is_shown = self.peers.as_ref().is_some_and(|peers| {
             others().map(|member| &member.name).eq(peers.iter().map(|(name, _)| name))
         });

@@ -125,6 +125,7 @@ impl GossipTask {
     }
 }
 
+/// The state of the running gossip task.
 struct Exchanges {
     core: Gossip,
     inbox: Arc<GossipInbox>,
@@ -152,6 +153,7 @@ impl Exchanges {
         self.publish();
     }
 
+    /// Handles an incoming message, and sends the reply, if any.
     fn take(&mut self, message: GossipArrival) {
         let GossipArrival { from, body, replies } = message;
         self.inbox.metrics.received.inc();

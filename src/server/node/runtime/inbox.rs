@@ -133,6 +133,7 @@ impl Inbox {
             _ => &mut lanes.clients,
         };
         lane.push_back(request);
+        // `defer_wake` returns true if it will wake the driver later, after more requests.
         if !lanes.reader.as_ref().is_some_and(defer_wake) {
             wake(lanes);
         }

@@ -46,6 +46,7 @@ struct BulkBytes {
     received: u64,
     /// The bytes received so far of the incomplete message on the bulk lane.
     unfinished: u64,
+    /// The total bytes received on the snapshot lane.
     of_snapshots: u64,
 }
 
@@ -105,6 +106,8 @@ impl Arrivals {
 impl PeerEvents for Arrivals {
     fn frame(&self, from: NodeId, lane: Lane, body: Bytes) {
         let event = decode_peer(&body).map(|message| Event::from_peer(from, message));
+        // `bulk_arrived` counted this frame's bytes as they came in. The frame is now complete. Its
+        // bytes remain in `received` only if it is a Paxos message.
         if lane == Lane::Bulk
             && let Some(bytes) = self.bulk_bytes().get_mut(&from)
         {
@@ -146,6 +149,7 @@ impl PeerEvents for Arrivals {
     }
 
     fn greeted(&self, from: NodeId, lane: Lane) {
+        // A new connection discards any incomplete message of the old connection.
         if lane == Lane::Bulk {
             self.bulk_bytes().entry(from).or_default().unfinished = 0;
         }

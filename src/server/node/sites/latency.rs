@@ -84,11 +84,15 @@ pub(super) fn mean_latency(
     let mut acceptors: Vec<Duration> = configuration.acceptors().filter_map(to_leader).collect();
     acceptors.sort_unstable();
     let quorums = configuration.quorums();
+    // Return `None` if too few acceptors are reachable for an election.
     acceptors.get(quorums.campaign() - 1)?;
     let votes = |id: NodeId| configuration.acceptors().any(|acceptor| acceptor == id);
     // The latency of a write and of a read at a node with a direct link to the leader.
     let direct = |id: NodeId| {
         let trip = to_leader(id)?;
+        // If this node and the leader both vote, and those two votes are enough, the request takes
+        // only the round trip between them. Otherwise the leader must also wait for the `needed`
+        // nearest acceptors.
         let is_pair = id != leader && configuration.keeps_store(id) && votes(id) && votes(leader);
         let time = |needed: usize, pair: usize| {
             trip + if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] }

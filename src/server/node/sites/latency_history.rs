@@ -56,6 +56,7 @@ impl Series {
 #[derive(Default)]
 pub(super) struct LatencyHistory {
     leader: Option<NodeId>,
+    /// The series for plain writes, expensive writes and reads, in that order.
     by_kind: [Series; 3],
 }
 
@@ -70,6 +71,7 @@ impl LatencyHistory {
             (arrived.reads, &arrived.read_times),
         ];
         for (series, (requests, times)) in self.by_kind.iter_mut().zip(kinds) {
+            // The first sample after a change covers both leaders, so it is discarded.
             if is_new_leader {
                 *series = Series { before: series.summary(now), samples: VecDeque::new() };
             } else {

@@ -47,6 +47,7 @@ const AVOIDED_COST: u64 = OTHER_ZONE_COST / 2;
 /// A node counts as caught up if it has all slots that were chosen this many survey intervals ago.
 const CAUGHT_UP_SURVEYS: usize = 3;
 
+/// The leader's evaluation of which node should lead.
 #[derive(Default)]
 pub(crate) struct Placement {
     pub(crate) settings: LeaderSettings,
@@ -88,6 +89,7 @@ impl Placement {
         self.returns_to = None;
         let was_better = std::mem::take(&mut self.better);
         let replica = node.replica().filter(|it| it.is_leading() && survey.is_active(now))?;
+        // A candidate must have reached the slot that was chosen a few evaluations ago.
         let caught_up = std::mem::replace(&mut self.chosen[0], replica.status().chosen);
         self.chosen.rotate_left(1);
         let (sites, governing) = (&survey.sites, replica.governing());
@@ -105,6 +107,8 @@ impl Placement {
             let is_avoided = reasons.avoided(now).any(|avoided| shares_site(avoided, to, survey));
             self.costs.insert(to, cost + if is_avoided { AVOIDED_COST } else { 0 });
             let mut since = was_better.get(&to).copied().unwrap_or(now);
+            // A move into the preferred zone needs no gain in latency. A move for lower latency
+            // must neither enter nor leave that zone.
             let reason = match (is_preferred(from), is_preferred(to), before) {
                 (false, true, _) => Reason::Zone { from },
                 _ if is_avoided => continue,
@@ -207,6 +211,7 @@ fn review(survey: &Survey, reasons: &mut Reasons, me: NodeId) -> Option<(NodeId,
     (basis == Basis::Measured && is_slower).then_some((from, back))
 }
 
+/// Returns whether two nodes are so close to each other that they count as one site.
 fn shares_site(one: NodeId, other: NodeId, survey: &Survey) -> bool {
     RoundTrips::Quickest.between(one, other, &survey.sites).is_some_and(|it| it < GAIN_MIN)
 }
@@ -222,6 +227,7 @@ fn is_healthy(
     evidence: &Evidence<'_, impl World, impl Peers>,
 ) -> bool {
     let (network, now) = (evidence.network, evidence.node.now());
+    // A report is faultless if it is empty apart from the fields that are cleared here.
     let is_faultless = |it: &Condition| {
         Condition {
             sync_millis: None,

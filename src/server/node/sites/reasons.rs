@@ -38,7 +38,9 @@ struct KnownReason {
     leader: NodeId,
     /// When `placed.age_seconds` was last brought up to date, on this node's clock.
     heard: Duration,
+    /// When this node last sent the reason.
     sent: Option<Duration>,
+    /// How many more times to send the reason to the leader. Only the requesting node does so.
     sends_left: u32,
 }
 
@@ -55,6 +57,7 @@ pub(crate) struct Reasons {
 }
 
 impl Reasons {
+    /// Returns whether an operator chose the current leader, which blocks automatic transfers.
     pub(crate) fn is_pinned(&self) -> bool {
         self.known.as_ref().is_some_and(|known| known.placed.reason == Reason::Operator)
     }
@@ -131,6 +134,7 @@ impl Reasons {
         }
     }
 
+    /// Updates the age of the reason once a second, and resends the reason when that is due.
     pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         self.follow_leader(node);
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };

@@ -69,6 +69,7 @@ pub(crate) struct Survey {
     /// The requests that each node received during the cluster's last active minute. The counts are
     /// frozen while the cluster is idle, and the leader continues to survey these nodes.
     pub(super) last_clients: BTreeMap<NodeId, Load>,
+    /// The 95th percentiles of this node's round-trip times.
     tails: Tails,
     latencies: LatencyHistory,
     ticked_at: Duration,
@@ -138,6 +139,9 @@ impl Survey {
         self.sites.iter().map(|(id, site)| (*id, total(site))).collect()
     }
 
+    /// Runs once per `SURVEY_INTERVAL`. The leader starts a survey if one is needed, and a node
+    /// with a relay sends its results. `arrived` counts this node's requests since its last
+    /// results.
     pub(crate) fn tick(
         &mut self,
         arrived: &mut RequestStats,
@@ -151,6 +155,7 @@ impl Survey {
         self.ticked_at = now;
         self.sites.retain(|_, site| is_recent(Some(site.responded), now));
         self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_TTL);
+        // Below this cluster version, some nodes may not understand survey messages.
         let is_understood = node.applied.cluster_version() >= SITES_VERSION;
         if let Some((relay, leader)) = relay_and_leader(node, network).filter(|_| is_understood) {
             let own = self.measure(leader, Some(relay), arrived, node, network);
@@ -257,6 +262,8 @@ impl Survey {
         own
     }
 
+    /// Builds this node's results, with its round-trip times to the nodes in `to`. Resets
+    /// `arrived`.
     fn own_distances(
         &mut self,
         leader: NodeId,

@@ -41,6 +41,7 @@ impl Tails {
         }
     }
 
+    /// Records the response to the probe that was sent at time `sent`.
     pub(super) fn echoed(&mut self, from: NodeId, sent: Duration, now: Duration) {
         let probes = self.0.get_mut(&from).into_iter().flatten();
         for probe in probes.filter(|it| it.sent.as_micros() == sent.as_micros()) {
@@ -48,6 +49,7 @@ impl Tails {
         }
     }
 
+    /// Returns the percentile, or `None` if no recent probe has completed or been lost.
     pub(super) fn get(&self, peer: NodeId, now: Duration) -> Option<Duration> {
         let recent = self.0.get(&peer)?.iter().filter(|it| now < it.sent + PROBE_TTL);
         let time = |it: &Probe| it.took.or((now >= it.sent + LOST_AFTER).then_some(LOST_AFTER));

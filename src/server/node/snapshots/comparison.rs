@@ -47,7 +47,8 @@ pub(super) struct DigestExchange {
     dispute: Dispute,
     /// When the last periodic report was sent.
     reported: Duration,
-    /// Whether the cluster is known to be at version 4 or later.
+    /// Whether the cluster is known to be at version 4 or later. Only then may reports carry the
+    /// flags `is_copy` and `is_disputed`, state a durable slot, or request a snapshot.
     has_flags: bool,
     /// The number of the configuration from which `held` got its list of learners (the nodes that
     /// have a store).
@@ -220,6 +221,8 @@ impl DigestExchange {
         copies.are_reported = self.has_flags;
         copies.disputed.clone_from(self.dispute.parties());
         let dropped = copies.dropped(node);
+        // Report at once when this store's durable slot passes the slots that other nodes may have
+        // truncated, because removing a learner has to wait for that.
         let has_caught_up = self.durable_claim(node, network).is_some_and(|durable| {
             self.durable.is_none_or(|reported| reported < dropped && dropped <= durable)
         });
@@ -235,6 +238,7 @@ impl DigestExchange {
     fn claim(&self, own: &OwnSnapshots, node: &Node<impl World>) -> Option<StoreClaim> {
         let has_store = node.applied.store().is_some();
         match self.held.newest().filter(|_| has_store) {
+            // A crash could still undo the installation of this snapshot.
             Some(_) if own.is_install_unlogged() => None,
             Some(held) if self.has_flags => Some(StoreClaim::Snapshot(held)),
             // This store was copied from a peer, so it has any corruption that the peer's store
@@ -247,6 +251,8 @@ impl DigestExchange {
                 ..held
             })),
             None => {
+                // `Nothing` withdraws the previous report, or tells the peers that the store is
+                // missing or outdated.
                 let had_one = matches!(self.claim, Some(StoreClaim::Snapshot(_)));
                 let needs_one = node.lacks_store() || (has_store && node.lacks_entries());
                 (had_one || needs_one).then_some(StoreClaim::Nothing)
@@ -254,6 +260,7 @@ impl DigestExchange {
         }
     }
 
+    /// Returns the durable slot to report, if this node has a store and may send such reports.
     fn durable_claim(
         &self,
         node: &Node<impl World>,
@@ -444,6 +451,7 @@ fn knows_members(node: &Node<impl World>) -> bool {
     !node.replica().is_some_and(Replica::is_outdated)
 }
 
+/// Logs that a peer's store differs from this node's store.
 fn differs(peer: &str, slot: Slot) {
     error!(
         peer, %slot,

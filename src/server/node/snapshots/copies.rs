@@ -77,11 +77,14 @@ impl TruncationPolicy {
             if *id == me { node.applied.store().is_some() } else { !network.lacks_store(*id) }
         };
         let mut stores: BTreeSet<NodeId> = governing.learners().filter(keeps_store).collect();
+        // The nodes without a store, which need the leader's permission to truncate.
         let waiting: Vec<NodeId> =
             governing.participants().filter(|id| !stores.contains(id)).collect();
         stores.retain(|id| *id == me || followers.contains(id));
         let configured = governing.learners().count();
         let counted = if planted!(OnlyLiveStoresCount) { stores.len() } else { configured };
+        // `safe` is the newest snapshot slot that enough stores hold, and `on_any` is the newest
+        // that at least one store holds. `on_any` is used only if a waiting node's disk is full.
         let safe = comparison.held().agreed(&stores, copies_needed(governing, counted));
         let on_any = comparison.held().agreed(&stores, 1);
         let is_full =
@@ -89,6 +92,7 @@ impl TruncationPolicy {
         let forced = on_any.filter(|_| on_any > safe && waiting.iter().any(is_full));
         self.too_few_copies.take_if(|slot| safe >= Some(*slot));
         let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
+        // Warn if the data that these nodes truncate is held by fewer than two live stores.
         let is_single =
             !waiting.is_empty() && stores.len() < 2 && (on_any.is_some() || has_dropped);
         // Do not truncate during a membership change. The change could remove the learners whose

@@ -179,6 +179,7 @@ impl HeldSnapshots {
         rivals.map(|rival| (rival.slot, rival.digest))
     }
 
+    /// Returns whether a majority has a different digest for the same slot.
     fn is_outvoted(&self, held: (Slot, u64)) -> bool {
         self.rivals(held).any(|rival| self.has_majority(rival))
     }

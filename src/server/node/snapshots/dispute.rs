@@ -36,6 +36,7 @@ pub(crate) struct Dispute {
     parties: BTreeSet<NodeId>,
     /// The time from which writes are refused, or `None` if there is no dispute.
     stops_at: Option<Duration>,
+    /// Whether `stops_at` had passed at the last update.
     stops_writes: bool,
 }
 

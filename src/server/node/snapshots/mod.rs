@@ -61,7 +61,9 @@ use store_rebuild::StoreRebuild;
 pub(crate) struct NodeSnapshots {
     disk: Box<dyn Snapshots>,
     own: OwnSnapshots,
+    /// The peers that download a snapshot from this node.
     readers: Readers,
+    /// This node's download of a peer's snapshot.
     transfer: SnapshotTransfer,
     comparison: DigestExchange,
     changes: StoreChanges,
@@ -196,6 +198,7 @@ impl NodeSnapshots {
         self.repair_log(log.damage(), node);
         self.readers.serve(&mut *self.disk, now);
         self.disk.logged(node.applied.since_snapshot());
+        // The disk is full, so truncate without waiting for the other stores' digests.
         if !log.has_space() {
             self.own.await_comparison(now, |_| false);
         }
@@ -209,6 +212,7 @@ impl NodeSnapshots {
     }
 
     fn tick_transfer(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        // The lowest acceptable snapshot slot, if a rebuild is waiting for a snapshot with data.
         let rows_from = match self.changes.rebuild() {
             Some(StoreRebuild::Clearing) => return,
             Some(StoreRebuild::Fetching(from)) => Some(*from),
@@ -270,6 +274,7 @@ impl NodeSnapshots {
     /// log file. Without the replacement, this node could not restart, and peers might be unable to
     /// catch up. Does nothing during a rebuild, because the new store comes with its own snapshot.
     fn write_from_memory(&mut self, node: &Node<impl World>) {
+        // `Some(false)` means that a scheduled snapshot of this slot is already being written.
         if self.changes.rebuild().is_none()
             && self.own.is_extra(node.applied.slot()) != Some(false)
             && let Some(due) = repair::from_memory(node)
@@ -287,6 +292,7 @@ impl NodeSnapshots {
         network: &mut Network<impl Peers>,
     ) {
         match message {
+            // A node without a log has no snapshot, which it reports with an empty chunk.
             SnapshotMessage::Ask { offset, .. } if node.replica().is_none() => {
                 let none =
                     SnapshotPiece { slot: Slot(0), file_bytes: 0, offset, bytes: Bytes::new() };
@@ -295,6 +301,8 @@ impl NodeSnapshots {
             SnapshotMessage::Ask { slot, offset } => {
                 let takes_part = node.newest().is_some_and(|newest| newest.takes_part(from));
                 let is_withheld = self.comparison.withholds(from, node, network);
+                // `None` asks for the newest snapshot. If the store is suspect, offer the newest
+                // snapshot that a majority has confirmed instead.
                 let slot = slot.or(self.held().confirmed().filter(|_| is_withheld));
                 self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
                 self.readers.serve(&mut *self.disk, node.now());
@@ -352,6 +360,7 @@ impl NodeSnapshots {
                 let is_extra = self.own.is_extra(slot) == Some(true);
                 self.own.taken(slot, bytes, node.now());
                 self.problem = None;
+                // An extra (unscheduled) snapshot has no counterpart on other nodes to compare.
                 if node.applied.store().is_some() && !is_extra {
                     self.compare(slot, digest, node);
                     self.comparison.report(&self.own, node, network);
@@ -459,6 +468,8 @@ impl NodeSnapshots {
         self.comparison.update_dispute(node, &mut *self.disk);
     }
 
+    /// Starts building a store, or cleans up after a dropped store, when this node's roles require
+    /// it.
     fn follow_role(&mut self, node: &mut Node<impl World>) {
         let is_in_doubt = self.held().is_in_doubt();
         match self.changes.follow_role(node) {

@@ -80,7 +80,9 @@ impl Newest {
 /// A pending truncation of the log.
 #[derive(Debug, Clone, Copy)]
 struct Truncation {
+    /// The slot of the snapshot that allows the truncation.
     snapshot: Slot,
+    /// The last slot to remove from the log.
     covers: Slot,
     /// Whether to truncate even if a peer is still downloading an older snapshot.
     is_overdue: bool,
@@ -98,6 +100,7 @@ pub(super) struct OwnSnapshots {
     newest: Option<Newest>,
     /// A truncation that is waiting for the other stores' digests, and when the wait began.
     uncompared: Option<(Truncation, Duration)>,
+    /// A truncation that has finished waiting for digests, and that `truncate` will perform.
     truncation: Option<Truncation>,
     /// How many consecutive snapshots have been skipped.
     skipped: u32,
@@ -220,6 +223,7 @@ impl OwnSnapshots {
     /// waiting for the other stores' digests, it may now proceed.
     pub(super) fn taken(&mut self, slot: Slot, bytes: u64, now: Duration) {
         let written = self.writing.remove(&slot);
+        // Forget the older unfinished snapshots, which this one supersedes.
         self.writing = self.writing.split_off(&slot);
         let Some(Writing { time, covers, is_extra }) = written else { return };
         if self.newest.is_none_or(|newest| newest.slot < slot) {
@@ -245,6 +249,8 @@ impl OwnSnapshots {
         }
     }
 
+    /// Releases the truncation that was waiting for digests. It is overdue if the previous
+    /// truncation is still pending, so a slow download cannot postpone truncation twice.
     fn end_comparison(&mut self) {
         if let Some((next, _)) = self.uncompared.take() {
             self.truncation = Some(Truncation { is_overdue: self.truncation.is_some(), ..next });

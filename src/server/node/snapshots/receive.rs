@@ -115,6 +115,7 @@ struct Incoming {
     requested: u64,
     /// When `written` last grew, or when the first request was sent to the current source.
     since: Duration,
+    /// How long the source may be silent before the download switches to another peer.
     timeout: Duration,
     /// The start of the current speed measurement, and the value of `written` at that time.
     measured: (Duration, u64),
@@ -245,7 +246,8 @@ impl SnapshotTransfer {
         self.source.take()
     }
 
-    /// Starts a download if one is needed, and switches away from an unresponsive source.
+    /// Starts a download if one is needed, and switches away from an unresponsive source. `rows` is
+    /// the new value of the field of that name.
     pub(crate) fn tick(
         &mut self,
         rows: Option<Slot>,
@@ -258,6 +260,7 @@ impl SnapshotTransfer {
         }
         self.rows = rows;
         let for_rows = || self.rows.and_then(|_| self.sources(node, network).first().copied());
+        // `hint` is a peer that should have a snapshot. Without one, there is nothing to download.
         let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
             (self.current, self.failed) = (None, 0);
             self.chunk_times.clear();
@@ -276,6 +279,8 @@ impl SnapshotTransfer {
                 self.fail(now);
             }
         } else if waited > incoming.timeout || network.peers.link(incoming.from) == Some(false) {
+            // Rank the source that failed. A peer that is not known to have a store, and has sent
+            // nothing, is assumed to have no usable snapshot.
             let is_guess = needs_rows(node)
                 && incoming.slot.is_none()
                 && !has_store(incoming.from, node, network);
@@ -389,6 +394,7 @@ impl SnapshotTransfer {
         let Some(incoming) = self.current.as_mut() else { return Vec::new() };
         let is_source = incoming.from == from;
         let is_first = is_source && incoming.slot.is_none() && chunk.offset == 0;
+        // Reject a snapshot that is too old, or that has only a header although rows are needed.
         let rows = self.rows.filter(|_| !node.lacks_entries());
         let oldest = rows.unwrap_or(node.applied.slot().next());
         let is_head = is_first && needs_rows(node) && lacks_rows(&chunk.bytes);
@@ -487,6 +493,7 @@ impl SnapshotTransfer {
     }
 }
 
+/// Returns whether this node has a store, or is a learner that should have one.
 fn needs_rows(node: &Node<impl World>) -> bool {
     node.applied.store().is_some() || node.lacks_store()
 }

@@ -42,6 +42,8 @@ impl Damaged {
     /// yet.
     fn target(&self, node: &Node<impl World>) -> Option<Slot> {
         let LogDamage { unreadable, last } = self.damage;
+        // Cover the whole segment if its last slot is applied. Otherwise, after the timeout, cover
+        // just the unreadable entry.
         let whole = last.map(|last| last.max(Slot(1))).filter(|last| *last <= node.applied.slot());
         let part = (node.now() >= self.since + CHOSEN_TIMEOUT).then_some(unreadable);
         whole.or(part).filter(|slot| *slot > node.dropped())
@@ -69,6 +71,7 @@ impl LogRepair {
         let Some(target) = damaged.target(node) else { return false };
         let store = node.applied.store();
         let has_failed = has_problem && now >= tried.1 + TRY_AGAIN_AFTER;
+        // An earlier attempt, or a snapshot in progress, may already cover the target.
         let is_pending = target <= tried.0 || own.is_writing_from(target);
         let is_due = store.is_some_and(|store| store.cluster_version() >= SNAPSHOTS_VERSION)
             && own.newest().is_none_or(|newest| newest.slot < target)

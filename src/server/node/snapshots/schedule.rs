@@ -67,6 +67,7 @@ pub(crate) struct DueSnapshots {
     bundles: VecDeque<(u64, Bytes)>,
     /// Bytes of entries since the last snapshot.
     counted: u64,
+    /// The minimum bytes of entries between two snapshots.
     counted_min: u64,
     due: Option<Due>,
     /// The slot up to which nodes without a store may truncate their logs, according to the applied
@@ -154,9 +155,11 @@ impl DueSnapshots {
             self.compared_at = slot;
         }
         match (store, &entry.payload) {
+            // The cluster version does not allow snapshots yet.
             (Some(_), _) if before < SNAPSHOTS_VERSION => {}
             (Some(store), payload) => {
                 self.counted = self.counted.saturating_add(SLOT_BYTES + command_bytes(payload));
+                // See `STORE_DIVISOR` for how the interval is computed.
                 let parts = if before < COORDINATION_VERSION { STORE_DIVISOR } else { 1 };
                 let size = store.bytes() / parts + store.history().bytes_from(0);
                 let times = size / self.counted_min.max(1);

@@ -110,12 +110,15 @@ impl StoreChanges {
                 self.early_drop = EarlyDrop::Done { bytes: 0, since: now };
                 return true;
             }
+            // The rebuild has ended.
             EarlyDrop::Done { .. } if self.rebuild.is_none() => self.early_drop = EarlyDrop::Used,
+            // The download has made progress, or is not awaited now. Restart the stall timer.
             EarlyDrop::Done { bytes, .. }
                 if !is_fetching || received.is_some_and(|now| now != bytes) =>
             {
                 self.early_drop = EarlyDrop::Done { bytes: received.unwrap_or(0), since: now };
             }
+            // The snapshot is not needed after all, or the download has stalled.
             EarlyDrop::Done { since, .. }
                 if !node.lacks_entries() || now > since + STALL_TIMEOUT =>
             {

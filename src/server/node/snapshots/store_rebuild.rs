@@ -58,7 +58,9 @@ pub(crate) struct Replay {
     /// another read, during which more entries would arrive. The new store would then never catch
     /// up while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
+    /// When the pending log read was started.
     requested: Option<Duration>,
+    /// The number of log reads since the last one that returned the next entry.
     attempts: u32,
 }
 

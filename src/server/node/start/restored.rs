@@ -24,7 +24,8 @@ use std::sync::Arc;
 pub const SNAPSHOTS: &str = "store";
 
 /// Creates the first snapshot from the backup, and returns its position in the log. Returns `None`
-/// if the genesis refers to no backup, or if the backup has already been restored.
+/// if the genesis refers to no backup, or if the backup has already been restored, in which case
+/// `chosen`, the log's last chosen slot, covers it.
 pub(super) fn first_snapshot(
     data_dir: &Path,
     me: NodeId,

@@ -63,6 +63,7 @@ fn records(
         return recovery_records(recovered, me, recovery);
     };
     let (voter, promise) = (Record::Voter(generation), Record::Promised(recovered.promised));
+    // Compute the recovery's own records from the state in which this node is already a voter.
     let mut reborn = recovered.clone();
     reborn.replay(voter.clone()).map_err(|_| UnsafeRecoveryError::NoGenesis)?;
     Ok([vec![voter, promise], recovery_records(&reborn, me, recovery)?].concat())

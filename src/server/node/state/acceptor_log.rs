@@ -37,7 +37,9 @@ struct Learned {
     slot: Slot,
     /// The log position after the entries' records.
     end: LogPosition,
+    /// When the entries were found to be chosen.
     since: Duration,
+    /// Whether a sync has been requested for them. It may not have completed yet.
     is_synced: bool,
 }
 
@@ -47,7 +49,9 @@ pub(crate) struct AcceptorLog<L> {
     durable: LogPosition,
     /// The position up to which a sync has been requested.
     synced_to: LogPosition,
+    /// The pledges that wait for their records to become durable, oldest first.
     held: VecDeque<PendingPledge<Bytes>>,
+    /// The pledges that this acceptor may have sent, for detecting a rollback.
     memory: Memory,
     own_votes: OwnVotes,
     /// All slots up to this one are chosen and durable in the log.
@@ -109,6 +113,7 @@ impl<L: Log> AcceptorLog<L> {
     pub(crate) fn write(&mut self, effects: &mut Effects<Bytes>) {
         let records = effects.take_records();
         for record in &records {
+            // The node starts over as a new voter, so its earlier pledges do not count.
             if let Record::Voter(generation) = record {
                 self.memory.reborn(*generation);
                 self.own_votes.forget();
@@ -151,6 +156,7 @@ impl<L: Log> AcceptorLog<L> {
         match &mut self.learned {
             None if slot > self.durable_slot => {
                 self.learned = Some(Learned { slot, end, since: now, is_synced: false });
+                // The entries' records may already be durable.
                 self.persisted(self.durable);
             }
             Some(learned) if is_overdue(learned, now) => {

@@ -100,6 +100,7 @@ pub(crate) struct Applied {
     /// The highest stamp of any entry that was not void.
     time: ClusterTime,
     clock: ClusterClock,
+    /// Follows the entries' marks, to determine which entries are void.
     order: TermTracker,
     /// The known cluster version. A node without a store can detect only versions 4 and later.
     cluster_version: u16,
@@ -213,6 +214,7 @@ impl Applied {
         replica: &Replica<Bytes>,
         world: &impl World,
     ) -> Result<(), RebuildError> {
+        // The snapshot must reach the last slot that was truncated from the log.
         let before = replica.truncation_point().previous();
         if self.slot < before {
             return Err(RebuildError::NoSnapshot { before, chosen });
@@ -346,6 +348,8 @@ impl Applied {
         Executed { slot, entry, contents, outcome }
     }
 
+    /// Applies one entry. For a large slot, `applied` holds the store to which another thread has
+    /// already applied the entry, and the outcome.
     fn apply_entry(
         &mut self,
         slot: Slot,
@@ -391,6 +395,8 @@ impl Applied {
         if effect == EntryValidity::Valid {
             self.time = self.time.max(entry.stamp);
         }
+        // A node without a store infers the cluster version from the entries. Marks exist only from
+        // `COORDINATION_VERSION` on.
         let shown = match (&self.store, contents.upkeep) {
             (Some(store), _) => store.cluster_version(),
             (None, Some(Upkeep::Version(version))) => version,

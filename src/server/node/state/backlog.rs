@@ -108,6 +108,7 @@ impl Backlog {
         self.work = self.work.saturating_add(work);
     }
 
+    /// Makes the current turn apply no more slots, even if it has not reached its work limit.
     pub(crate) fn yield_early(&mut self) {
         self.has_yielded = true;
     }

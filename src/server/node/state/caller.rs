@@ -26,7 +26,9 @@ pub struct Caller(Arc<State>);
 struct State {
     requester: Requester,
     tenant: Tenant,
+    /// The tenant's usage counters, looked up on first use.
     activity: OnceLock<Arc<Activity>>,
+    /// How much the caller may see about lease holders.
     visibility: Visibility,
     connection: u64,
     is_gone: AtomicBool,
@@ -64,6 +66,7 @@ impl Caller {
         Caller::on(0, Requester { user: user.into(), ..Requester::default() }, Visibility::Nothing)
     }
 
+    /// Creates a caller with the given connection number.
     pub(crate) fn on(connection: u64, requester: Requester, visibility: Visibility) -> Caller {
         let (tenant, (activity, is_gone, renewals)) = (requester.tenant(), Default::default());
         let state =

@@ -27,6 +27,7 @@ pub(crate) struct Distance(Option<Samples>);
 
 impl Distance {
     pub(crate) fn add(&mut self, took: Duration, now: Duration) {
+        // After a whole period without samples, start over.
         self.0.take_if(|it| now >= it.last + PERIOD);
         let first = Samples { first: now, last: now, period_began: now, quickest: (took, took) };
         let it = self.0.get_or_insert(first);

@@ -38,6 +38,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 struct LastHeartbeat {
     statement: Statement<Bytes>,
+    /// When `statement` arrived from the network.
     came: Duration,
     /// When `statement` was last delivered.
     delivered: Duration,
@@ -63,6 +64,8 @@ impl LastHeartbeat {
                 self.saturated_until = now + SATURATED_FOR;
             }
         }
+        // Either bytes arrived in this tick, or the link is saturated and went silent only
+        // recently.
         self.arrived == now || (now < self.saturated_until && now < self.arrived + SILENCE_MAX)
     }
 }

@@ -39,10 +39,12 @@ const FINDINGS_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct Network<P> {
     links: P,
     pub(crate) peers: PeerTable,
+    /// How far each learner's store is durable.
     pub(crate) copies: StoreCopies,
     late_heartbeats: LateHeartbeats,
     /// The highest pledge received from each acceptor.
     highest_pledges: BTreeMap<NodeId, HighestPledge>,
+    /// The connection problems that the transport last reported for each node.
     findings: BTreeMap<NodeId, LinkFindings>,
     findings_due: Duration,
     timeouts: Timeouts,
@@ -197,6 +199,8 @@ impl<P: Peers> Network<P> {
         if !configurations.is_some_and(|known| known.is_voter(of, seen.generation)) {
             return;
         }
+        // A pledge under a new voter generation replaces the old pledge. Within one generation, the
+        // higher pledge is kept.
         let known = self.highest_pledges.insert(of, seen);
         let Some(known) = known.filter(|known| known.generation == seen.generation) else { return };
         self.highest_pledges.insert(of, known.max(seen));
@@ -243,9 +247,11 @@ impl<P: Peers> Network<P> {
         let measured = Measured { round_trip, gap: self.peers.gap(), sync: self.sync_time };
         self.timing = timeouts::timing(&self.timeouts, &measured);
         replica.retime(self.timing);
+        // Links count as low-latency if a round trip is faster than a sync of the log.
         let link = self.peers.longest_link(replica.configurations().newest());
         replica.set_low_latency(link.is_some() && link < self.sync_time.mean());
         replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
+        // Also compute the timeouts that would apply without any queueing delay.
         let round_trip = self.peers.idle_round_trip(replica.configurations().newest());
         let idle = Measured { round_trip, gap: Smoothed::default(), ..measured };
         replica.set_idle_timeouts(IdleWaits {

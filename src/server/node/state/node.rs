@@ -141,6 +141,8 @@ impl<W: World> Node<W> {
         let prepared = applied.prepare(|apply| world.offload_slot(slot_then_wake(apply, wake)))?;
         let slot = self.applied.slot().next();
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.has_stamped(slot));
+        // An entry from another ballot resets this node's estimate of replicated time. An entry
+        // that this leader timestamped itself does not; `cluster_clock` explains why.
         if !is_own || planted!(TimeStartsAgain) {
             self.stamped = None;
             return Some(self.applied.apply(prepared, Some(self.world.steady())));
@@ -236,6 +238,7 @@ impl<W: World> Node<W> {
     pub(crate) fn follow_roles(&mut self) {
         let Some(replica) = &self.replica else { return };
         let next = replica.status().chosen.next();
+        // Keep the store if any configuration that governs an unchosen slot lists this learner.
         let mut open = replica.configurations().from(next);
         if !open.any(|open| open.keeps_store(self.id)) {
             self.applied.drop_store();
@@ -249,7 +252,8 @@ impl<W: World> Node<W> {
         if is_queued == Some(true) { usual.max(QUEUED_RESEND_AFTER) } else { usual }
     }
 
-    /// Submits a command for consensus. The command may be lost before it reaches a leader.
+    /// Submits a command for consensus. The command may be lost before it reaches a leader. `token`
+    /// identifies the pending write if the command is rejected, and is 0 if there is no such write.
     pub(crate) fn propose(&mut self, token: u64, command: Bytes) {
         if let Some((replica, effects)) = self.protocol() {
             replica.propose(Token(token), command, effects);
@@ -259,6 +263,8 @@ impl<W: World> Node<W> {
     /// Requests a read index from the leader: the slot that must be applied before the reads with
     /// this token can be served.
     pub(crate) fn read(&mut self, token: u64) {
+        // From cluster version 4 on, all nodes support direct reads, which the leader and one
+        // follower confirm between them.
         let is_version_4 = self.applied.has_marks();
         if let Some((replica, effects)) = self.protocol() {
             if is_version_4 {

@@ -92,6 +92,7 @@ pub(crate) struct Peer {
     shortest: Option<Duration>,
     /// When the latest burst of acknowledgements began, and its shortest round trip.
     burst: Option<(Duration, Duration)>,
+    /// The slot up to which the peer last reported all slots to be chosen.
     pub(crate) chosen: Option<Slot>,
     /// The voter generation (the ID of the acceptor's log) that the peer last reported.
     /// `Some(None)` means that the peer cannot vote, because its log is lost or was found to be
@@ -171,6 +172,7 @@ impl Peer {
             Some((began, quickest)) if now.saturating_sub(*began) < BURST => {
                 *quickest = took.min(*quickest);
             }
+            // A new burst begins, so the previous burst's shortest round trip becomes a sample.
             burst => {
                 if let Some((_, quickest)) = burst.replace((now, took)) {
                     self.round_trip.add(quickest);
@@ -190,7 +192,9 @@ pub(crate) struct PeerTable {
     spaces: BTreeMap<NodeId, (MemberSpace, Duration)>,
     /// The latest report of each peer that has faults, with its arrival time.
     conditions: BTreeMap<NodeId, (Condition, Duration)>,
+    /// The ballot, round number and send time of this node's recent heartbeats.
     heartbeats: VecDeque<(Ballot, u64, Duration)>,
+    /// The round number and send time of this node's recent pre-votes.
     pre_votes: VecDeque<(u64, Duration)>,
     /// The smoothed interval between received heartbeats of the same ballot.
     gap: Smoothed,
@@ -259,6 +263,7 @@ impl PeerTable {
         match message {
             Message::Statement(Statement::HeartbeatAck { ballot, round, chosen, disk, .. }) => {
                 (peer.chosen, peer.disk) = (Some(*chosen), *disk);
+                // A round number that holds a token marks a read request, not an acknowledgement.
                 if token_in(*round).is_none()
                     && let Some((_, _, sent)) =
                         self.heartbeats.iter().rfind(|(b, r, _)| r == round && b == ballot)
@@ -349,6 +354,7 @@ impl PeerTable {
             if !newest.keeps_store(*id) {
                 peer.no_learner_in = Some(newest.number);
             } else if before < previous {
+                // This node has skipped at least one configuration.
                 peer.no_learner_in = Some(previous);
             }
         }
@@ -495,6 +501,7 @@ impl PeerTable {
         let mut all: Vec<Duration> =
             configuration.acceptors().filter_map(|id| self.distance(id, now)).collect();
         all.sort_unstable();
+        // This node counts as one of the acceptors, so one peer fewer is needed.
         all.into_iter().take(configuration.quorums().campaign() - 1).next_back()
     }
 

@@ -22,6 +22,7 @@ const FIRST_TOKEN: u64 = 1 << 61;
 
 #[derive(Default)]
 pub(crate) struct Probes {
+    /// The number of probes sent so far. `sent` is the time of the last one.
     count: u64,
     sent: Duration,
     /// When the upstream last responded to a probe.

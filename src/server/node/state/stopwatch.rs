@@ -8,6 +8,7 @@ use std::time::Duration;
 /// short timeouts.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
+    /// When the stopwatch was last resumed, or `None` while it is paused.
     since: Option<Duration>,
     /// The time accumulated before the last pause.
     before: Duration,

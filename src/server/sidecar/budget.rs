@@ -56,6 +56,7 @@ pub(super) const AS_BYTES: usize = 1;
 /// The memory accounts of a sidecar.
 #[derive(Debug)]
 pub(super) struct Budget {
+    /// Request bodies that are being read or processed.
     pub(super) requests: Arc<Account>,
     /// Responses that clients have not read yet.
     pub(super) responses: Arc<Account>,
@@ -117,6 +118,7 @@ impl Budget {
         RequestLimits { timeout, memory_wait, growth }: RequestLimits,
     ) -> Result<(Response, Option<Charge>), Failure> {
         let started = Instant::now();
+        // The time left for the cluster after a wait for memory: at least a quarter of the timeout.
         let after_wait = || timeout.saturating_sub(started.elapsed()).max(timeout / 4);
         let most = match &request.request {
             Request::Txn { txn, .. } if txn.may_write() => results_bytes_max(txn),
@@ -145,6 +147,7 @@ impl Budget {
             }
             return Ok((response, charge));
         }
+        // The read's response does not fit. Drop it, wait for memory, and repeat the read.
         drop(response);
         let memory_wait = memory_wait.saturating_sub(started.elapsed());
         let _reserved = self.responses.reserve(bytes * growth, memory_wait).await?;

@@ -33,6 +33,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// Decodes the requests of one client.
 struct Requests<'a> {
     stdin: Stdin,
+    /// Input that has been received, but not yet passed to `decoder`.
     unread: Bytes,
     decoder: FrameDecoder,
     memory: &'a Arc<Account>,
@@ -78,6 +79,7 @@ pub(super) async fn serve(
     output: &Output,
     unread: &Arc<Account>,
 ) -> u8 {
+    // The greeting tells the client the cluster's ID. Not every protocol dialect has one.
     let announced = cluster.id();
     if let Some(greeting) = dialect.greeting(announced) {
         let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;

@@ -75,6 +75,7 @@ const QUERIES_MAX: usize = 8;
 pub struct Cluster {
     ssh_config: PathBuf,
     login: ArcSwap<Login>,
+    /// The highest revision that the sidecar has served. Later reads must not go below it.
     floor: ArcSwap<Floor>,
     /// See [`Cluster::id`].
     id: Mutex<Option<ClusterId>>,
@@ -84,6 +85,7 @@ pub struct Cluster {
     /// Whether a node has served a request, or was too busy for it, since the last check began.
     has_response: AtomicBool,
     metrics: Arc<Metrics>,
+    /// Signals a forced reload of the credentials, after SIGHUP.
     reload: Notify,
     queries: Arc<Pool>,
 }
@@ -91,7 +93,8 @@ pub struct Cluster {
 /// A client, together with the state of the files that its credentials were read from.
 struct Login {
     client: Client,
-    /// Whether a node has reported cluster version 4 or later to this client.
+    /// Whether a node has reported cluster version 4 or later to this client. That version added
+    /// the history, and reads with a minimum revision.
     has_history: AtomicBool,
     nodes: Arc<[Node]>,
     /// Whether [`Login::learn_name`] has succeeded.
@@ -343,6 +346,7 @@ impl Cluster {
                 outcome => return outcome,
             };
             left = timeout.saturating_sub(started.elapsed());
+            // Retry only if a change of permissions has closed the connections.
             if left.is_zero() || !login.connections.is_closed() {
                 return Err(failure);
             }
@@ -406,6 +410,8 @@ impl Cluster {
 
     /// Keeps the connection open and reloads changed credentials. Runs until the future is dropped.
     pub async fn keep(&self) {
+        // `refused` is the retry state of new credentials. `last` is the time of the last version
+        // query, and `listed` is the time of the next query for the member list.
         let (mut refused, mut last) = (None, None::<Instant>);
         let mut listed = Instant::now();
         let mut is_forced = false;
@@ -451,6 +457,7 @@ impl Cluster {
         if let Ok(reply) = query_node(&login.client, Verb::Status, QUERY_TIMEOUT).await
             && let Some(id) = reply.json["cluster_id"].as_str()
         {
+            // A different id means a different cluster, whose revisions need a new floor.
             if self.floor().cluster.get_or_init(|| id.to_owned()) != id {
                 self.floor.store(Arc::default());
                 self.floor().cluster.get_or_init(|| id.to_owned());
@@ -520,6 +527,7 @@ impl Cluster {
         let (login, before) = (self.login.load_full(), self.state().trouble);
         self.has_response.store(false, Ordering::Relaxed);
         let mut health = HealthResult::of(&login.client, QUERY_TIMEOUT).await;
+        // The sidecar was ready. Ask other nodes before one bad result makes it unready.
         if before.is_none() {
             health = Box::pin(health.confirmed(&login.client, &login.nodes)).await;
         }

@@ -34,7 +34,8 @@ pub(super) enum Revisions {
 }
 
 /// Parses a header value into a set of revisions. Returns `None` if the value is malformed. An ETag
-/// that is not a number, such as `"abc"`, is accepted but matches no revision.
+/// that is not a number, such as `"abc"`, is accepted but matches no revision. Neither does a weak
+/// ETag (`W/"7"`), unless `takes_weak` is set.
 fn parse_etags(text: &[u8], takes_weak: bool) -> Option<Revisions> {
     if text.trim_ascii() == b"*" {
         return Some(Revisions::Except(vec![ABSENT]));
@@ -78,6 +79,7 @@ impl Revisions {
         }
     }
 
+    /// Returns the revisions that are in this set but not in `other`.
     fn without(self, other: Revisions) -> Revisions {
         let kept = |listed: Vec<u64>, keep: &dyn Fn(u64) -> bool| {
             Revisions::Only(listed.into_iter().filter(|revision| keep(*revision)).collect())
@@ -136,6 +138,8 @@ impl Revisions {
         let compares = listed.iter().map(differs).collect();
         // If the condition fails, read the key so that the error can report its current revision.
         let read = Op::Get(RangeRead::new(keys).with_detail(Detail::Keys));
+        // The comparisons hold if the revision is none of those listed. For `Only`, the write
+        // therefore belongs in the `otherwise` branch.
         let (then, otherwise) = if is_only { (read, write) } else { (write, read) };
         Ok(Request::txn(Txn { compares, then: vec![then], otherwise: vec![otherwise] }))
     }
@@ -149,6 +153,7 @@ pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Comma
         (_, Some(OpResult::Get(found))) => {
             Err(condition_failed(&key, found.items.first().map(|item| item.revision)))
         }
+        // The branch with the read ran, so the condition failed, but the read's result is missing.
         ([Op::Get(_)], _) => Err(Failure::new(
             Code::ConditionFailed,
             format!("the condition on \"{}\" did not hold; nothing was written", printable(&key)),
@@ -176,6 +181,7 @@ pub(super) fn is_cached(headers: Headers<'_>, key: &[u8], revision: u64) -> Resu
 /// Checks the conditional headers for a resource that has no ETag, which is any resource other than
 /// a single key.
 pub(super) fn check_untagged(headers: Headers<'_>, is_read: bool) -> Result<(), Failure> {
+    // A read ignores `If-None-Match`, because there is no cached ETag that it could match.
     let headers = Headers { if_none_match: headers.if_none_match.filter(|_| !is_read), ..headers };
     match Revisions::for_write(headers)? {
         None | Some(Revisions::Except(_)) => Ok(()),

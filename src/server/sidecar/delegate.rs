@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// One user's connection to the cluster. It is opened on the user's first request.
 pub(super) struct Delegate {
+    /// The name of the SSH subsystem to request. It encodes the user's name and permissions.
     subsystem: Arc<str>,
     cached: Mutex<Option<CachedClient>>,
 }

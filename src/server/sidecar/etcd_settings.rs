@@ -28,6 +28,7 @@ pub(crate) struct AwaitedImport {
     pub(super) prefix: Option<String>,
 }
 
+/// The settings that all TCP ports of the etcd API share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Port {
     /// The addresses to listen on. Never empty.
@@ -105,6 +106,7 @@ fn url(given: &SettingText, text: &str) -> Result<String, Failure> {
 }
 
 impl Values {
+    /// Validates the settings of the etcd API, and adds them to `settings`.
     pub(super) fn add_etcd(&self, settings: SidecarSettings) -> Result<SidecarSettings, Failure> {
         if let Some((one, other)) = NEEDS.iter().find(|(a, b)| self.is_on(a) && !self.is_on(b)) {
             let [one, key] = [one, other].map(|flag| flag.replace('-', "_"));
@@ -152,6 +154,7 @@ impl Values {
         Ok(SidecarSettings { access, etcd_socket, etcd_port, etcd_import, ..settings })
     }
 
+    /// Parses the listen addresses, and checks them against the TLS and trusted-network settings.
     fn listens(&self, has_certificate: bool) -> Result<Vec<Listen>, Failure> {
         let list = |it: &SettingText| {
             Listen::list(&it.text, has_certificate).map_err(|hint| it.invalid(hint))
@@ -189,6 +192,7 @@ impl Values {
         self.is_on(flag).then(|| home_path::resolved(&self.given(flag).text))
     }
 
+    /// Selects the authentication method, and refuses settings that would leave a port unprotected.
     fn login(&self, listens: &[Listen]) -> Result<AuthSetting, Failure> {
         let is_external = listens.iter().any(|it| it.is_tls && it.is_external());
         let (auth, has_ca) = (self.given("etcd-auth"), self.is_on("etcd-client-ca"));
@@ -201,6 +205,7 @@ impl Values {
                  machine could use the sidecar's credentials",
                 "set --etcd-client-ca, --etcd-users or --token-file, without --etcd-auth none",
             )),
+            // Without a token or users, every port must require a client certificate.
             ("token", ..) if listens.iter().any(|it| !(it.is_tls && has_ca)) => Err(refused(
                 "etcd_listen is set, but token_file is not: any process that can reach the port \
                  could use the sidecar's credentials",

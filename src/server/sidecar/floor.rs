@@ -23,6 +23,7 @@ impl Floor {
         self.revision.load(Ordering::Relaxed)
     }
 
+    /// Makes a local get or list require at least the floor. Other requests are left unchanged.
     pub(super) fn apply_to(&self, request: &mut Request) {
         let revision = self.revision();
         if revision == 0 || !self.is_supported.load(Ordering::Relaxed) {
@@ -40,6 +41,7 @@ impl Floor {
         };
     }
 
+    /// Raises the floor to the revision that `response` shows.
     pub(super) fn raise(&self, response: &Response) {
         #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
         let revision = match response {

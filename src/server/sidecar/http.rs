@@ -243,6 +243,7 @@ impl Http {
             }
         }
         let style = if is_events { Style::Events } else { Style::Lines(Format::Json) };
+        // A recipe that does not wait or stream needs no permit for long-lived requests.
         let is_short = match &recipe {
             Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
             other => matches!(other, Recipe::Import { .. } | Recipe::Show { .. }),
@@ -258,6 +259,7 @@ impl Http {
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }
 
+    /// Runs an operation that takes a single request to the cluster.
     async fn call(
         &self,
         (HttpCall { request: mut call, timeout, has_precondition, is_raw }, key): (
@@ -448,6 +450,7 @@ fn not_modified() -> Response {
     response
 }
 
+/// Adds the revision to the response as its ETag.
 fn tagged(mut response: Response, revision: u64) -> Response {
     let tag =
         HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header");

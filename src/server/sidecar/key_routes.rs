@@ -41,6 +41,7 @@ pub(crate) struct Parts<'a> {
 pub(crate) struct HttpCall {
     pub(crate) request: ClientRequest,
     pub(crate) timeout: Duration,
+    /// Whether the write has an `If-Match` or `If-None-Match` header.
     pub(crate) has_precondition: bool,
     /// Whether to return the value as raw bytes, regardless of the `Accept` header.
     pub(crate) is_raw: bool,
@@ -62,6 +63,7 @@ pub(crate) fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     })
 }
 
+/// Returns the revision to read at: the parameter `revision`, or else the newest.
 fn at(query: &Query) -> Result<At, Failure> {
     let revision = query.get("revision").map(|text| number(text, "revision", 1, u64::MAX >> 1));
     Ok(revision.transpose()?.map_or(At::Newest, At::Revision))
@@ -162,6 +164,7 @@ fn consistency(query: &Query) -> Result<Consistency, Failure> {
     }
 }
 
+/// Returns the request's time limit: the parameter `timeout`, or `otherwise` if it is absent.
 pub(crate) fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Failure> {
     let Some(text) = query.get("timeout") else { return Ok(otherwise) };
     match parse_timeout(text) {

@@ -99,6 +99,7 @@ impl RequestLimiter {
         RequestPermit { _permit, taken: &self.taken }
     }
 
+    /// Returns the permit, or the error for a shutdown or for a missing permit.
     fn or_busy(&self, permit: Option<Permit>) -> Result<RequestPermit<'_>, Failure> {
         if self.closing.is_cancelled() {
             return Err(shutting_down());

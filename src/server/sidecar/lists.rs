@@ -81,6 +81,7 @@ impl Listing<'_> {
             return Err(mismatch());
         };
         let is_json = self.format == Format::Json;
+        // Only the JSON output shows each key's lease, which takes further requests.
         let leases = if is_json {
             let cluster = Prepaid(self.cluster, limits.timeout);
             let start = (&self.scan.prefix, self.scan.after.take());
@@ -88,6 +89,7 @@ impl Listing<'_> {
         } else {
             KeyLeases::new()
         };
+        // Later pages are read at the revision of the first page, so they need no quorum.
         (self.scan.at, self.scan.consistency) = (At::Revision(revision), Consistency::Local);
         // Copy the key, so that it does not keep the page's buffer alive.
         self.scan.after = items.last().map(|last| Bytes::copy_from_slice(&last.key));

@@ -61,6 +61,7 @@ pub struct Metrics {
     /// The number of requests in progress.
     pub requests_in_progress: Gauge,
     pub(super) awaits_import: Gauge,
+    /// For each file of the etcd API, 1 if its last reload succeeded.
     etcd_reloads: Family<[(&'static str, &'static str); 1], Gauge>,
     /// The serial number of the SSH certificate in use. 0 if there is no certificate.
     certificate_serial: Gauge,

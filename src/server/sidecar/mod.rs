@@ -132,6 +132,7 @@ pub(crate) async fn run_until(
         let limits = Limits { connections_max: settings.connections_max, body_bytes_max: 0 };
         serving.spawn(serve(listen(address).await?, limits, Arc::new(pages.clone()), stop.clone()));
     }
+    // SIGHUP rereads the token file, and clears the etcd API's cached copy of the token.
     let mut token_cache = None;
     let etcd_token = settings.etcd_port.as_ref().and_then(Port::token);
     let token_file = settings.api_listen.as_ref().map(|(_, file)| file.clone()).or(etcd_token);
@@ -142,6 +143,7 @@ pub(crate) async fn run_until(
     }
     let socket = settings.socket.as_deref();
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
+    // Serve the `paxos` command on the local socket.
     let verbs = socket.transpose()?.map(|socket| {
         socket.connections().set_max(limits.connections_max);
         let verbs = Verbs::new(Arc::clone(&cluster), metrics, Arc::clone(&limiter), waits());

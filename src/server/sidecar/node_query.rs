@@ -66,6 +66,7 @@ impl HealthResult {
                 HealthResult::Serves => return health,
                 // Further logins would be refused too, and a bastion may ban the address for them.
                 HealthResult::Unreachable(Failure { code: Code::Denied, .. }) => continue,
+                // A node's own reason is more informative than a connection error.
                 HealthResult::Fails(_) if !self.is_from_node() => self = health,
                 _ => {}
             }

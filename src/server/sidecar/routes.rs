@@ -218,6 +218,7 @@ fn parse_as(
     let mut sorted = Sorted { verb: None, flags: Vec::new(), operands };
     for flag in verb.spec.flags {
         let name = parameter_of(flag.long);
+        // `None` omits the flag. A flag that takes no value is given an empty one.
         let value = match flag.value {
             _ if switches.contains(&flag.long) => Some(&[][..]),
             _ if !parameters.contains(&name.as_str()) => None,
@@ -228,6 +229,7 @@ fn parse_as(
     }
     let timeout = limit(&query, parts.timeout)?;
     Ok(match (verb.parse)(&Arguments { sorted: &sorted, spelling: parameter_of })? {
+        // Without a lease, the command would keep running to hold the lock. HTTP requires a lease.
         RequestOrRecipe::Recipe(Recipe::Hold(_)) => return Err(missing("lease")),
         RequestOrRecipe::Recipe(recipe) => Routed::Recipe(recipe, timeout),
         RequestOrRecipe::Request(request) => {

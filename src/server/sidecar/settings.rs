@@ -319,10 +319,12 @@ impl Values {
         !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)
     }
 
+    /// Returns whether the setting has any value other than `off`.
     pub(super) fn is_on(&self, flag: &str) -> bool {
         self.given(flag).text != OFF
     }
 
+    /// Returns the setting's value, or its default if it was not set.
     pub(super) fn given(&self, flag: &str) -> SettingText {
         self.0.get(flag).cloned().unwrap_or_else(|| {
             let setting = SETTINGS.iter().find(|setting| setting.flag == flag);

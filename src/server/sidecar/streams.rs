@@ -199,11 +199,13 @@ pub(super) async fn respond(
         let requests = &Requests { context: &context, socket: None, unprinted: Mutex::default() };
         let (console, limiter) = (HttpConsole { requests, input, output, begun }, &context.limiter);
         let running = command::run(requests, &recipe, style, &console);
+        // A shutdown cancels an endless recipe, which gives `None`, but waits for any other recipe.
         let ended = match (!is_endless(&recipe)).then(|| limiter.enter_unlimited()) {
             None => limiter.closing.run_until_cancelled(running).await,
             Some(Ok(_in_progress)) => Some(running.await),
             Some(Err(refusal)) => Some(Err(refusal)),
         };
+        // If the recipe has produced no output, its result determines the HTTP status.
         if let Some(begun) = lock(&console.begun).take() {
             return drop(begun.send(ended.unwrap_or_else(|| Err(shutting_down())).map(drop)));
         }

@@ -125,6 +125,7 @@ impl Verbs {
         let ExecSession { request: ExecRequest::Exec(line), stdin, output, .. } = session else {
             return finish(session.output, Code::Usage.exit()).await;
         };
+        // The command line either requests a binary RPC channel, or is an ordinary command.
         let Some(dialect) = dialect_of(&line) else {
             return self.serve_command(&line, stdin, output, unread).await;
         };
@@ -151,6 +152,7 @@ impl Verbs {
         };
         let permit = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
         let (closing, mut recipe_exit) = (&self.limiter.closing, None);
+        // The result is the exit status, or `None` to close the socket without one.
         let result = match (request, &permit) {
             (Err(failure), _) => Err(failure),
             // Serve health probes even if no permit is available. Otherwise a busy sidecar would
@@ -221,6 +223,7 @@ impl Verbs {
                 unreachable!("`is_call` accepts only data commands")
             };
             let limits = RequestLimits::of_call(timeout, AS_TEXT);
+            // The JSON output of `get` includes the key's lease, which takes more than one request.
             if matches!((&call.request, format), (Request::Get { .. }, Some(Format::Json))) {
                 self.cluster.floor().apply_to(&mut call.request);
                 let cluster = Budgeted::new(budget, &self.cluster, limits);
@@ -398,6 +401,7 @@ async fn relay(
                 ChannelEvent::Stderr(bytes) => (held(bytes).map(ChannelEvent::Stderr), false),
                 last => (Some(last), true),
             };
+            // Returning disconnects the client. After the last event, wait for `passing` to finish.
             if event.is_none_or(|event| queue.try_send(event).is_err()) {
                 return;
             } else if is_last {

@@ -29,7 +29,9 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct WaitPermits {
     permits: Arc<RevocablePool>,
+    /// The number of permits.
     count: usize,
+    /// The number of connections that are reserved for short requests.
     reserved: usize,
     /// Ensures that only one request waits for a permit at a time, because waiting also occupies a
     /// connection.

@@ -124,6 +124,7 @@ impl Authenticator {
             AuthMethod::Users(users) => users.with_login(login),
         };
         let (client_info, is_valid) = (&at.client_info, user.is_some());
+        // Rate-limit the attempt, unless it repeats this connection's last valid token.
         if !is_valid || !client_info.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into())
         {
             let _waiting = at.charge_anonymous()?;
@@ -135,7 +136,8 @@ impl Authenticator {
         Ok(user)
     }
 
-    /// Authenticates a call, and returns the API handle of its user.
+    /// Authenticates a call by its token, or else by the client's certificate. Returns the API
+    /// handle of its user.
     pub(super) async fn check(
         &self,
         at: &Connection,
@@ -167,6 +169,7 @@ impl Authenticator {
     }
 }
 
+/// Serves `Authenticate`: derives the login token from the password, and returns it if it is valid.
 pub(super) async fn authenticate(
     at: &Connection,
     AuthenticateRequest { name, password }: AuthenticateRequest,

@@ -84,8 +84,11 @@ fn string<'a>(block: &mut &'a [u8]) -> Option<(&'a [u8], bool)> {
 /// literal authority.
 fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
     let has = |flag: u8| usize::from(frame[4] & flag != 0);
+    // Skip the frame header, and the optional pad length (1 byte) and priority (5 bytes).
     let mut block = frame.get(HEAD_BYTES + has(PADDED) + 5 * has(PRIORITY)..)?;
     loop {
+        // The first byte gives the kind of field (RFC 7541 §6). In order: an index, a literal that
+        // is added to the table, a table size update, and any other literal.
         let (bits, is_literal) = match *block.first()? {
             0x80.. => (7, false),
             0x40.. => (6, true),
@@ -96,6 +99,7 @@ fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
         if !is_literal {
             continue;
         }
+        // Index 0 means that the header's name follows as a string.
         let is_authority =
             name == AUTHORITY || (name == 0 && string(&mut block)?.0 == b":authority");
         let mut out =
@@ -103,6 +107,7 @@ fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
         let (value, is_coded) = string(&mut block)?;
         if is_authority {
             let length = if is_coded { huffman_length(value) } else { value.len() };
+            // Write the length as an HPACK integer with a 7-bit prefix, without the Huffman flag.
             match length.checked_sub(0x7f) {
                 None => out.push(length as u8),
                 Some(rest) => out.extend([0x7f, rest as u8 | 0x80, u8::try_from(rest >> 7).ok()?]),
@@ -120,6 +125,7 @@ fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
 /// unchanged.
 pub(super) struct AnyAuthority<R> {
     reader: R,
+    /// Whether the first bytes have been compared with the HTTP/2 preface.
     has_begun: bool,
     /// How many more bytes to forward without parsing: the rest of the current frame, or
     /// `usize::MAX` if the client does not use HTTP/2.

@@ -46,6 +46,7 @@ const URGENT_BYTES: usize = 4 << 10;
 
 /// Reads the request messages of a call.
 pub(super) struct Input {
+    /// The API handle of the calling user.
     user: Arc<Etcd>,
     body: Incoming,
     format: Format,
@@ -110,6 +111,7 @@ impl Input {
         tokio::time::timeout(BODY_WAIT_MAX, self.whole()).await.unwrap_or(Err(LATE))?.decode()
     }
 
+    /// Reads the body to its end, and returns its message. An empty JSON body counts as `{}`.
     async fn whole(&mut self) -> Result<Raw, Status> {
         if self.format == Format::Json {
             // Check the declared length before reading the body. The first read makes hyper send
@@ -192,7 +194,9 @@ impl Sink {
 /// The body of a response.
 pub(super) struct ResponseBody {
     format: Format,
+    /// The chunks to send next.
     ready: VecDeque<Bytes>,
+    /// The queue of further messages, as long as a streaming call has not ended.
     stream: Option<mpsc::Receiver<Queued>>,
     /// The final status of the call, if it has not been sent yet.
     end: Option<Status>,
@@ -244,6 +248,7 @@ impl ResponseBody {
         let body = match format {
             Format::Json if is_stream => error_in_stream(status),
             Format::Json => json!({"error": message, "code": code, "message": message}),
+            // gRPC reports an error in headers, with the HTTP status 200.
             Format::Grpc => {
                 let empty =
                     ResponseBody { format, ready: VecDeque::new(), stream: None, end: None };

@@ -65,6 +65,7 @@ pub(super) async fn handle(
             return refuse(Status::fixed(UNIMPLEMENTED, "paxos: use the method POST"));
         }
         Ok(method) => method,
+        // The path is not an API method, but may be a page such as `/health` or `/metrics`.
         Err(status) => {
             let Ok(_waiting) = call.0.charge_anonymous() else {
                 return refuse(Status::TOO_MANY_REQUESTS);
@@ -160,6 +161,7 @@ fn time_limit(headers: &HeaderMap) -> Option<Duration> {
     unit.checked_mul(number.parse().ok()?)
 }
 
+/// Returns whether the client wants the call to fail while there is no leader (`hasleader`).
 fn needs_leader(headers: &HeaderMap) -> bool {
     headers.iter().any(|(name, value)| {
         matches!(name.as_str(), "hasleader" | "grpc-metadata-hasleader") && value == "true"
@@ -280,6 +282,7 @@ async fn lost(permit: Option<&RevocablePermit>) {
     }
 }
 
+/// Runs a streaming call until it ends or is interrupted, and then sends its final status.
 async fn stream(
     (call, permit): (InUse, Option<Arc<RevocablePermit>>),
     share: Arc<UserResources>,
@@ -307,6 +310,7 @@ async fn stream(
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
     };
     let mut has_leader = etcd.has_leader.subscribe();
+    // Keep-alive streams outlast the start of a shutdown, so that leases do not expire early.
     let shutdown = if method == Method::KeepAlive { &etcd.stop } else { &etcd.limiter.closing };
     let interrupted = async {
         tokio::select! {
@@ -321,6 +325,8 @@ async fn stream(
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
         status = when_woken(interrupted) => status,
     };
+    // Report two temporary errors as retryable: no leader if the client did not require one, and a
+    // denial that is caused by the sidecar's own credentials.
     let is_unexpected = status == Status::NO_LEADER && !needs_leader;
     let is_transient = is_unexpected || (status == Status::DENIED && etcd.is_key_rejected());
     let status =

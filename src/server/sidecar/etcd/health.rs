@@ -14,6 +14,7 @@ use hyper::{Response, StatusCode, Uri};
 use serde_json::json;
 use std::sync::Arc;
 
+/// The etcd cluster version that `/version` reports. It is unrelated to this cluster's version.
 const CLUSTER_VERSION: &str = "3.5.0";
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -24,6 +25,8 @@ const NOT_SERVING: i32 = 2;
 const SERVICE_UNKNOWN: i32 = 3;
 
 impl Etcd {
+    /// Checks readiness by running an empty transaction. A local check ignores the cluster's
+    /// health.
     async fn is_ready(&self, consistency: Consistency) -> Result<(), Failure> {
         self.run(Arc::default(), consistency).await?;
         let trouble = self.cluster.state().trouble.filter(|_| consistency != Consistency::Local);

@@ -141,6 +141,7 @@ impl StaleImports {
     async fn observe(&mut self, complete: &[String], ports: &[TcpPort]) -> bool {
         let holders = join_all(ports.iter().map(TcpPort::holder)).await;
         let sees_etcd = holders.contains(&PortOwner::Etcd);
+        // A sidecar that already serves the imported data has accepted the import as current.
         if !sees_etcd && holders.contains(&PortOwner::ServingSidecar) {
             self.set(Stale::NONE);
         } else {
@@ -171,6 +172,9 @@ impl Etcd {
         }
     }
 
+    /// Returns whether this sidecar's own address is among the space-separated addresses in
+    /// `source`. If so, etcd was still serving on that address during the import, so the import is
+    /// stale.
     fn replaces(&self, source: &str, ports: &[TcpPort]) -> bool {
         source.split(' ').any(|entry| {
             self.advertised_id == Some(member::id_of(entry))

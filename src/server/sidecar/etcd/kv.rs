@@ -92,6 +92,8 @@ fn consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Local } else { Consistency::Linearizable }
 }
 
+/// Returns whether the transaction consists only of reads that allow stale data, which etcd calls
+/// serializable.
 fn is_serializable(request: &TxnRequest) -> bool {
     let is_stale = |it: &RequestOp| it.request_range.as_ref().is_some_and(|it| it.serializable);
     let mut all = request.success.iter().chain(&request.failure).peekable();
@@ -108,6 +110,8 @@ impl Etcd {
         account: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let (may_write, txn) = (txn.may_write(), Arc::new(txn));
+        // A result that the node has truncated must be completed page by page, which needs a
+        // permit. The loop repeats a read whose large result lacks memory or that permit.
         let (mut permit, mut needs_permit) = (None, false);
         loop {
             self.wait_for_space(account).await?;
@@ -137,6 +141,8 @@ impl Etcd {
                     None => self.large_response_permit().await.map_err(|_| Status::TIMED_OUT)?,
                 };
                 let branch = txn.branch(result.succeeded);
+                // `before < last` means that the transaction wrote. The error must then not suggest
+                // that it had no effect.
                 match Box::pin(self.complete(branch, &mut results, (before, last))).await {
                     Err(_) if before < last => return Err(Status::TIMED_OUT),
                     completed => completed?,
@@ -216,6 +222,7 @@ impl Etcd {
     ) -> Result<TxnResponse, Status> {
         let (consistency, size) = (consistency(is_serializable(&request)), check_size(&request));
         let txn = requests::txn(request)?;
+        // The size was checked before the request was consumed, but limits only writes.
         if txn.may_write() {
             size?;
         }

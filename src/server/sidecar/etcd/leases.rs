@@ -58,7 +58,8 @@ impl Etcd {
             self.send(Request::GrantLease { id, ttl_seconds, note: String::new() }).await,
         ) {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, started),
-            // If the cluster version is too low for leases, the failure has a reason.
+            // A failed condition without a reason means that the id is in use. The same code with a
+            // reason means that the cluster version is too low for leases.
             Err(failure) if failure.code == Code::ConditionFailed && failure.reason.is_none() => {
                 Err(Status::LEASE_EXISTS)
             }
@@ -77,10 +78,13 @@ impl Etcd {
         let (cluster, started) = (self.cluster_handle(), Instant::now());
         match lease_in(cluster.send(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
             Some(lease) => self.renewed(&lease, started),
+            // etcd reports a missing lease with a TTL of 0, and not with an error.
             None => Ok(Renewed { header: self.header(), id, ttl: 0 }),
         }
     }
 
+    /// Serves a keep-alive stream. Renewals run concurrently, and their responses are sent in
+    /// order.
     pub(super) async fn keep_alive(
         &self,
         connection: &Arc<Connection>,

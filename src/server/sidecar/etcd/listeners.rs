@@ -57,6 +57,7 @@ pub(in crate::sidecar) async fn open(
     serving.spawn(Arc::clone(&etcd).monitor_quorum());
     let Some(port) = port else { return Ok(None) };
     let auth_method = auth_method(&port, &etcd, serving).await?;
+    // `guard` authenticates the clients of all TCP ports, and `trust` is their TLS configuration.
     let token =
         if let Some(AuthMethod::Token(token)) = &auth_method { Some(token.clone()) } else { None };
     let guard =

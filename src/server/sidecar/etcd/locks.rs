@@ -41,6 +41,8 @@ fn refusal(failure: Failure) -> Status {
     }
 }
 
+/// Returns the comparison that holds while the leader's key exists with its original creation
+/// revision. An invalid revision becomes `u64::MAX`, which never matches.
 fn still_leads(leader: &LeaderKey) -> Compare {
     Compare::create_revision(&leader.key, positive(leader.rev).unwrap_or(u64::MAX))
 }

@@ -87,6 +87,7 @@ impl LoginRateLimiter {
         if debts.len() >= SOURCES_MAX {
             debts.retain(|_, paid| *paid > now);
         }
+        // If the table is full, a new source shares the entry `None`.
         let source = source.filter(|_| debts.len() < SOURCES_MAX || debts.contains_key(&source));
         let paid = debts.get(&source).map_or(now, |paid| now.max(*paid));
         if paid > now + DEBT_MAX {

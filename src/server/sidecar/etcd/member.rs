@@ -69,6 +69,7 @@ impl Etcd {
     pub(super) fn members(&self, at: &Connection, headers: &HeaderMap) -> MemberListResponse {
         let (listener, reached) = (&*at.listener, reached_url(at, headers));
         let member = |(id, url): (u64, &str)| {
+            // A member is named after its advertised address. Without one, its name is `paxos`.
             let host =
                 url.split_once("://").map(|it| it.1).filter(|_| !listener.members.is_empty());
             let url = reached.as_deref().unwrap_or(url);

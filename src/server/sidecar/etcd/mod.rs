@@ -116,6 +116,7 @@ pub(super) struct Etcd {
     removed: CancellationToken,
     /// The sidecar's member id, if it advertises a URL in the member list.
     advertised_id: Option<u64>,
+    /// Whether calls are rejected until an import from etcd is complete.
     awaits_import: Arc<AtomicBool>,
     cluster: Arc<Cluster>,
     limiter: Arc<RequestLimiter>,
@@ -126,6 +127,7 @@ pub(super) struct Etcd {
     /// Counts the completed requests that needed a quorum. As long as the count keeps increasing,
     /// the cluster has a quorum.
     served: Arc<AtomicU64>,
+    /// The memory accounts for requests, unauthenticated calls and responses. See `memory`.
     requests: Arc<Account>,
     anonymous: Arc<Account>,
     responses: Arc<Account>,
@@ -194,6 +196,8 @@ impl Etcd {
 
     /// Monitors whether the cluster has a quorum and updates `has_leader`, until the sidecar stops.
     pub(super) async fn monitor_quorum(self: Arc<Etcd>) {
+        // `logged` is the last error code that was logged. `unserved` counts the timer ticks since
+        // a request last reached a quorum.
         let (mut logged, mut unserved) = (None, 0);
         let trying = async {
             loop {
@@ -275,6 +279,7 @@ impl Etcd {
     /// Advances an empty store to revision 1. An empty etcd starts at revision 1, and Kubernetes
     /// rejects revision 0.
     async fn ensure_first_revision(&self) -> Result<(), Failure> {
+        // The empty transaction fetches the current revision. `Begin` is sent only if that is 0.
         for request in [Request::txn(Txn::default()), Request::Begin] {
             if self.revision() == 0 {
                 Box::pin(keys::send(&self.cluster, &mut request.into(), TIMEOUT)).await?;
@@ -327,6 +332,7 @@ impl Etcd {
         lacks_id.then_some("no node has reported the cluster id yet")
     }
 
+    /// Builds a response header with `revision`, and records that the store has reached it.
     fn header_at(&self, revision: u64) -> Option<Header> {
         let floor = self.cluster.floor();
         floor.raise_to(revision);

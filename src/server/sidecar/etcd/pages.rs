@@ -79,6 +79,8 @@ fn flatten<'a>(
 }
 
 impl Etcd {
+    /// Fetches the items that are missing from `results`. `revisions` holds the revisions before
+    /// and after the transaction.
     pub(super) async fn complete(
         &self,
         operations: &[Op],
@@ -116,6 +118,7 @@ impl Etcd {
                 _ => return Err(mismatch()),
             }
             let bytes = std::mem::take(&mut point.bytes);
+            // `further` is the total for all operations except the largest.
             (largest, further) = (bytes.max(largest), further + bytes.min(largest));
             if further > FURTHER_BYTES_MAX {
                 let failure = too_many_large_reads();
@@ -138,6 +141,8 @@ impl Etcd {
         }
         let mut rest = read.clone();
         (rest.sort_by, rest.descending) = (SortBy::Key, false);
+        // A read in ascending key order continues after its last item. For any other order, read
+        // the whole range again and sort it here.
         if rest == *read {
             // Read one item beyond the limit to find out whether more items exist.
             rest.limit = read.limit.map(|limit| limit - found.items.len() as u64 + 1);

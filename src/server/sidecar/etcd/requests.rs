@@ -27,6 +27,8 @@ pub(super) fn positive(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|number| *number > 0)
 }
 
+/// Converts etcd's `key` and `range_end`. An empty end selects a single key. An end of one zero
+/// byte selects all keys from `key` on.
 pub(super) fn key_range(key: Bytes, end: Bytes) -> Result<KeyRange, Status> {
     match &end[..] {
         _ if key.is_empty() => Err(Status::EMPTY_KEY),
@@ -47,6 +49,7 @@ pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
     }
     let after = is_beyond.then(|| request.key.clone());
     let keys = key_range(request.key, request.range_end)?;
+    // The numbers here and below are the values of etcd's enums `SortTarget` and `SortOrder`.
     let sort_by = match request.sort_target {
         0 => SortBy::Key,
         1 => SortBy::Version,
@@ -60,6 +63,7 @@ pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
         2 => true,
         _ => return Err(Status::INVALID_SORT),
     };
+    // Converts a pair of revision filters to a range. In etcd, 0 means no bound.
     let within = |least: i64, most: i64| {
         let most = if most == 0 { u64::MAX } else { positive(most).unwrap_or(0) };
         (positive(least).unwrap_or(0), most)
@@ -96,6 +100,7 @@ pub(super) fn delete(request: DeleteRequest) -> Result<Op, Status> {
 fn compare(given: etcd::Compare) -> Result<Compare, Status> {
     const UNKNOWN: Status = Status::fixed(INVALID_ARGUMENT, "paxos: unknown comparison type");
     let keys = key_range(given.key, given.range_end)?;
+    // The numbers here and below are the values of etcd's `CompareResult` and `CompareTarget`.
     let relation = match given.result {
         0 => Relation::Equal,
         1 => Relation::Greater,
@@ -131,6 +136,8 @@ fn operation(given: RequestOp, ops_left: usize) -> Result<Op, Status> {
     }
 }
 
+/// Translates a transaction. As in etcd, each level of nesting uses up as much of the operation
+/// limit `ops_left` as its longest list has entries.
 fn nested(request: TxnRequest, ops_left: usize) -> Result<Txn, Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let ops_left = ops_left.checked_sub(longest).ok_or(Status::TOO_MANY_OPERATIONS)?;

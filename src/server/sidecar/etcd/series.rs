@@ -41,7 +41,9 @@ pub(super) struct EtcdMetrics {
     handled: [[AtomicU64; CODES.len()]; Method::ALL.len()],
     failed_writes: AtomicU64,
     seen: Mutex<Seen>,
+    /// Set once the first scrape has fetched a node's status.
     first_poll: OnceCell<()>,
+    /// Starts the periodic polling in `follow`.
     scraped: Notify,
 }
 

@@ -60,6 +60,7 @@ pub(super) struct ListenerState {
     pub(super) members: Vec<String>,
     /// Authenticates clients. `None` if the listener requires no login.
     pub(super) auth: Option<Arc<Authenticator>>,
+    /// Permits for long-lived calls, such as watches.
     pub(super) waits: WaitPermits,
     pub(super) connections: Arc<Connections>,
     /// Permits that divide the listener's connections fairly among users. If a user exceeds their
@@ -88,11 +89,14 @@ pub(super) struct Connection {
     pub(super) listener: Arc<ListenerState>,
     pub(super) client_info: ClientInfo,
     may_half_close: bool,
+    /// The resources of each user who has made a call on this connection.
     shares: Mutex<Vec<Arc<UserResources>>>,
     /// Tracks and limits the memory used by calls that have no login, or whose login has not been
     /// verified yet.
     pub(super) anonymous: Arc<Account>,
+    /// This connection's place within the listener's connection limit.
     permit: HttpPermit,
+    /// The number of calls in progress that mark the connection as busy. See `InUse`.
     calls: Mutex<usize>,
     /// Cancel this token to close the connection gracefully. Streaming calls, such as watches, are
     /// aborted, and other calls run to completion.
@@ -139,7 +143,8 @@ impl Connection {
 /// are evicted to make room for new clients, but busy connections are not.
 ///
 /// The connection of an unauthenticated client is never marked as busy. Otherwise such clients
-/// could occupy all connections and lock other clients out.
+/// could occupy all connections and lock other clients out. The second field is whether this guard
+/// has marked the connection.
 pub(super) struct InUse(pub(super) Arc<Connection>, bool);
 
 impl InUse {

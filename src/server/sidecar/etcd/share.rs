@@ -44,6 +44,7 @@ pub(super) struct UserResources {
     /// serves only as a flag that tasks can wait for: cancelling it sets the flag, and aborts
     /// nothing.
     protected: CancellationToken,
+    /// Stops the background tasks that `new` spawns, when this value is dropped.
     _watched: DropGuard,
 }
 
@@ -54,6 +55,7 @@ impl UserResources {
         let requests = etcd.requests.child(REQUESTS.connection, reserve);
         let responses = etcd.responses.child(RESPONSES.connection, reserve);
         let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
+        // Close the connection gracefully if its user is removed, or it is evicted.
         if etcd.user.is_some() {
             let keeping = hold_permit(Arc::clone(listener), Arc::clone(&etcd), protected.clone());
             let (closing, removed) = (closing.clone(), etcd.removed.clone());
@@ -62,6 +64,7 @@ impl UserResources {
                 closing.cancel();
             }));
         }
+        // Abort the connection if its client stalls while the sidecar is out of response memory.
         let (unread, all) = (Arc::clone(&responses), Arc::clone(&listener.etcd.responses));
         let (tenant, abort) = (etcd.tenant.clone(), abort.clone());
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
@@ -127,6 +130,8 @@ async fn hold_permit(listener: Arc<ListenerState>, user: Arc<Etcd>, protected: C
     loop {
         match &permit {
             Some(permit) => {
+                // Protect the permit once the connection is used for a lease or a lock, and then
+                // wait until the permit is lost.
                 permit.lost.run_until_cancelled(protected.cancelled()).await;
                 permit.protect();
                 permit.lost.cancelled().await;

@@ -30,6 +30,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A listener that yields connections after their TLS handshake has completed.
 pub(super) struct TlsListener {
+    /// The connections that have completed their handshake.
     finished: Mutex<mpsc::Receiver<TlsStream<TcpStream>>>,
     /// The current TLS configuration. After its handshake, each connection clones this receiver,
     /// and rechecks its client's certificate whenever the configuration changes.

@@ -26,12 +26,14 @@ const LABELS: [&str; 3] = ["certificate", "client_ca", "client_crl"];
 /// The TLS configuration built from the files.
 pub(super) struct LoadedTls {
     pub(super) config: Arc<ServerConfig>,
+    /// Verifies client certificates. `None` if no client CA is configured.
     pub(super) clients: Option<Arc<Verifier<dyn ClientCertVerifier>>>,
 }
 
 /// The last good content of each file.
 struct Contents {
     files: TlsFiles,
+    /// The server's certificate and its private key.
     identity: (Pem, Pem),
     authorities: Option<Pem>,
     revocations: Option<Pem>,
@@ -109,6 +111,7 @@ impl Contents {
         }
     }
 
+    /// Builds the TLS configuration from the current contents.
     fn trust(&self) -> Result<LoadedTls, String> {
         let builder = ServerConfig::builder_with_provider(tls::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;

@@ -59,6 +59,7 @@ pub(super) struct Users {
     all: ArcSwap<UserMap>,
 }
 
+/// Computes a login token. `delegation` holds the user's name and permissions.
 fn login(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> String {
     let entry = delegation.map(Delegation::subsystem).unwrap_or_default();
     format!("{}.{}", hex(name.as_bytes()), digest(&[entry.as_bytes(), b"\0", password]))
@@ -108,6 +109,7 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
     for entry in &entries {
         let at = |why: &str| unusable(&format!("line {}: {why}", entry.line));
         let (delegation, password_file) = parse(entry).map_err(|why| at(&why))?;
+        // A relative path is resolved against the directory of the users file.
         let password_file = password_file.map(|path| file.with_file_name("").join(path));
         let listed = (delegation, password_file, entry.line.to_string());
         if users.insert(entry.key.clone(), listed).is_some() {
@@ -221,6 +223,7 @@ impl Users {
         login(if known.is_some() { name } else { "" }, known, password)
     }
 
+    /// Returns the API handle of the user whose login token is `given`.
     pub(super) fn with_login(&self, given: &[u8]) -> Option<Arc<Etcd>> {
         let is_given = |login: &String| login.as_bytes().ct_eq(given).into();
         let all = self.all.load();

@@ -172,7 +172,9 @@ impl Stream<'_> {
         let [key, end] = [&mut plan.key, &mut plan.range_end]
             .map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
         let charge = input.account().charge(WATCH_BYTES + key.len() + end.len());
+        // As in etcd, an empty key stands for the smallest key, a single zero byte.
         let keys = key_range(if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end)?;
+        // A temporary error closes the stream, so that the client retries. Others reject the watch.
         let revision = match check_permission(self.etcd, keys.clone()).await {
             Ok(revision) => revision,
             Err(failure) => match Status::from(failure) {
@@ -194,6 +196,7 @@ impl Stream<'_> {
             _ if matches!(&keys, KeyRange::Between(start, end) if start >= end) => {
                 return Ok(Err(EMPTY_RANGE.to_owned()));
             }
+            // Id 0 asks the server to pick an unused id.
             0 => loop {
                 self.next_id += 1;
                 if !self.watchers.contains_key(&(self.next_id - 1)) {
@@ -216,6 +219,7 @@ impl Stream<'_> {
         Ok(Ok((id, revision)))
     }
 
+    /// Removes a watch, and returns whether it existed.
     fn remove(&mut self, id: i64) -> bool {
         if let Progress::At { behind, .. } = &mut self.progress {
             behind.remove(&id);
@@ -267,6 +271,7 @@ impl Stream<'_> {
         again.into_iter().for_each(|id| self.poll(id, Duration::ZERO));
     }
 
+    /// Sends the pending progress notification once all watches have reached its revision.
     fn report_progress(&mut self) -> Result<(), Status> {
         while matches!(&self.progress, Progress::At { behind, .. } if behind.is_empty())
             && let Progress::At { revision, held, .. } = std::mem::take(&mut self.progress)
@@ -316,9 +321,11 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Handles the result of a poll: sends its events if there is memory, and starts the next poll.
     async fn polled(&mut self, (id, page, permit): Polled) -> Result<(), Status> {
         self.retrying.remove(&id);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
+        // A watch that is collecting a multi-page revision continues even if memory is short.
         let is_assembling = watcher.permit.is_some();
         let has_space = is_assembling || self.sink.account.has_capacity();
         let mut page = match page {
@@ -336,6 +343,7 @@ impl Stream<'_> {
             }
             Progress::Idle | Progress::Requested => false,
         };
+        // If the page ends within a revision, fetch it again with a permit to buffer that revision.
         let is_cut = page.events.last().is_some_and(|last| last.revision == page.next.revision);
         if is_cut && watcher.permit.is_none() {
             watcher.needs_permit = true;

@@ -50,14 +50,17 @@ pub(super) type Polled = (i64, Result<Events, Failure>, Option<Permit>);
 
 pub(super) struct Watcher {
     poll: Poll,
+    /// The cluster in which the watch began. Its revisions mean nothing in another cluster.
     origin: Origin,
     /// The revision at which the watch starts.
     pub(super) start: u64,
+    /// The options from the client's request to create the watch.
     plan: WatchCreate,
     /// The events collected so far for a revision that spans several pages.
     partial: Vec<Event>,
     /// The permit to collect a multi-page revision. Only a few watches may do so at the same time.
     pub(super) permit: Option<Permit>,
+    /// Whether the next poll must first acquire `permit`.
     pub(super) needs_permit: bool,
     polling: Option<AbortHandle>,
     last_message: Instant,

@@ -57,6 +57,7 @@ struct Page {
 }
 
 impl Page {
+    /// Adds a labelled value. If the value wraps, only its first line has the label.
     fn field(&mut self, mut label: &str, text: &str) {
         for part in wrapped(&one_line(text), self.columns.saturating_sub(LABEL)) {
             let label = format!("{:LABEL$}", std::mem::take(&mut label));

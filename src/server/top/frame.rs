@@ -48,7 +48,8 @@ CERT     time until the member's next certificate expiry
 p99      99th percentile of request latency, measured on the nodes
 The first N contenders of a semaphore all hold it.";
 
-/// Draws the whole frame, and clamps the view's scroll positions to the content.
+/// Draws the whole frame, and clamps the view's scroll positions to the content. `is_live` is false
+/// for a frame that is printed once, which has no shortcut bar.
 pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
     let mut buffer = Buffer::empty(area);
     let body = area.height.saturating_sub(2 + u16::from(is_live));
@@ -160,6 +161,7 @@ fn health_line(view: &View) -> Line<'static> {
     let needed = quorum.phase1.max(quorum.phase2);
     spans.push(format!("  {votes} of {} acceptors, ", quorum.acceptors).into());
     let sample = view.report.samples().find(|sample| sample.status.node == status.node);
+    // The margin is how many more nodes can fail. Older nodes do not report it, so estimate it.
     let margin = sample.and_then(|it| it.margin).unwrap_or(votes.saturating_sub(needed) as i64);
     spans.push(match margin {
         _ if votes < needed => format!("{needed} needed").red(),

@@ -61,6 +61,7 @@ impl Grid<'_> {
             let (widest, is_last) = (cells.max().unwrap_or(0), column + 1 == head.len());
             let usual = if is_last { left } else { COLUMN_MAX.min(left * 2 / 3) };
             let width = widest.min(self.first_max.filter(|_| column == 0).unwrap_or(usual));
+            // Omit this column and all later ones if too little of it would be visible.
             if column > 0 && width < widest.min(COLUMN_MAX / 4) {
                 break;
             }
@@ -68,6 +69,7 @@ impl Grid<'_> {
             left = left.saturating_sub(width + usize::from(GAP));
         }
         let height = usize::from(area.height.saturating_sub(1));
+        // The scroll position closest to `scroll` at which `row` is visible.
         let scroll_to_show = |row: usize| scroll.max((row + 1).saturating_sub(height)).min(row);
         let scroll = self
             .selected

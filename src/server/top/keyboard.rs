@@ -32,6 +32,7 @@ impl Keyboard {
     pub(super) fn decode(&mut self, bytes: &[u8]) -> Vec<Key> {
         let mut keys = Vec::new();
         for &byte in bytes {
+            // ESC starts a sequence only if `[` or `O` follows. Otherwise it was the Escape key.
             if self.sequence == [ESCAPE] && !matches!(byte, b'[' | b'O') {
                 self.sequence.clear();
                 keys.push(Key::Escape);
@@ -67,6 +68,7 @@ fn named(parameters: &[u8], last: u8) -> Option<Key> {
         (_, b'A') => Key::Up,
         (_, b'B') => Key::Down,
         (_, b'C') => Key::Right,
+        // `Z` is Shift-Tab, which selects the previous tab, as the left arrow does.
         (_, b'D' | b'Z') => Key::Left,
         (_, b'H') | (b"1" | b"7", b'~') => Key::Home,
         (_, b'F') | (b"4" | b"8", b'~') => Key::End,

@@ -45,6 +45,7 @@ impl Load {
         self.nodes.get(node)?.1.as_ref()
     }
 
+    /// Records the samples of a report, and adds a data point if any node has a new interval.
     pub(super) fn add(&mut self, report: &Report) {
         let (mut before, mut is_new) = (std::mem::take(&mut self.nodes), false);
         for sample in report.samples() {
@@ -99,6 +100,7 @@ impl Latencies {
         (self.count() > 0.0).then(|| self.sum_seconds / self.count())
     }
 
+    /// Returns the histogram of the observations made since `old`.
     fn since(&self, old: &Latencies) -> Latencies {
         let pairs = self.buckets.iter().zip(&old.buckets);
         let buckets = pairs.map(|(new, old)| (new.0, new.1.saturating_sub(old.1))).collect();

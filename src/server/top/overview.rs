@@ -40,6 +40,8 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let members = members(view);
     let free = area.height.saturating_sub(problems.len() as u16);
     let table = (members.rows.len() as u16 + 1).min(free / 2);
+    // From the top: the warnings, the member table, its scroll hint, the graphs, the store usage,
+    // and the events in the remaining rows.
     let heights = [problems.len() as u16 + 1, table, 1, (free / 4 + 1).min(12), 1, u16::MAX];
     let [above, table, below, graphs, store, events] = stacked(area, heights);
     let count = view.report.leader_or_self().member_count;
@@ -103,6 +105,7 @@ fn wrapped(label: &str, text: &str, width: usize) -> Vec<Line<'static>> {
     labels.zip(lines).map(line).collect()
 }
 
+/// Returns the seconds until the first of the node's certificates expires.
 fn certificate(sample: &Sample) -> Option<i64> {
     let certificates = sample.status.certificates?;
     Some(certificates.host.remaining_seconds.min(certificates.peer.remaining_seconds))
@@ -157,6 +160,7 @@ fn members(view: &View) -> Grid<'static> {
         "RTT" => member.listed.rtt_seconds,
         "SYNC" => member.sync,
         "REQ/S" => member.rate,
+        // When sorting by name, list the members that have a role first.
         _ => Some(f64::from(!member.listed.roles.is_empty())),
     };
     members.sort_by(|a, b| {

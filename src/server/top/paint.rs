@@ -39,12 +39,14 @@ impl Painter {
         let buffer = frame::draw(view, Rect::new(0, 0, columns, rows), true);
         let styled = |cells| styled_line(cells, !view.query.no_color);
         let lines: Vec<String> = buffer.content.chunks(columns.into()).map(styled).collect();
+        // Clear the screen before the first frame, and then rewrite only the changed lines.
         let mut out = String::from(if self.lines.is_empty() { "\x1b[0m\x1b[2J" } else { "" });
         for (row, line) in lines.iter().enumerate() {
             if self.lines.get(row) != Some(line) {
                 let _ = write!(out, "\x1b[{};1H{line}", row + 1);
             }
         }
+        // Put the cursor at the end of the prompt if it is open, and otherwise in the last corner.
         let typed = view.typed.as_ref().map(|typed| frame::prompt(typed).width() + 1);
         let _ = write!(out, "\x1b[{rows};{}H", typed.unwrap_or(columns.into()));
         self.lines = lines;

@@ -69,6 +69,7 @@ pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
             let first = names[group[0]];
             let others = group.iter().map(|at| names[*at]).filter(|name| *name != first);
             let Some(shared) = others.map(|name| shared_bytes(first, name)).min() else { continue };
+            // Start a little before the first difference, to give it some context.
             let from = shared - tail(&first[..shared], front).len();
             let mark = if from > 0 { "…" } else { "" };
             for at in group {

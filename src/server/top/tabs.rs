@@ -79,6 +79,7 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
         selected: view.selected(),
         first_max: None,
     };
+    // The keys get the width that the numbers and values leave, but at least a third of the table.
     let numbers = grid.width_of(1) + grid.width_of(2);
     let width = usize::from(table.width);
     let for_values = grid.width_of(3).min(width / 4 + 2);
@@ -104,6 +105,7 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
         vec![cell(&row.id), ttl, left, user, age, cell(row.keys.join("  "))]
     };
     let sorted = Some((view.sorted_by(&LOCK_SORTS), view.is_reversed));
+    // The selection runs through the rows of the locks, and then through those of the leases.
     let selected_lease = view.selected().and_then(|row| row.checked_sub(contenders.len()));
     let of_locks = Grid {
         head: &["LOCK", "PLACE", "USER", "AGE", "LEFT", "TOKEN", "VALUE", "NOTE"],

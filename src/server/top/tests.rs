@@ -14,6 +14,7 @@ use serde_json::json;
 use std::path::Path;
 use tokio_util::sync::CancellationToken;
 
+/// 12:00:00 UTC on an arbitrary day, in microseconds since the Unix epoch.
 const NOON: u64 = 1_795_608_000_000_000;
 
 /// Returns a histogram with `count` requests in the 2.5 ms bucket and `count / 10` in the 10 ms
@@ -23,6 +24,7 @@ fn latencies(count: u64) -> Latencies {
     Latencies { buckets, sum_seconds: count as f64 * 0.0011 }
 }
 
+/// Returns the sample of node `id` after `second` seconds, in a cluster that node 2 leads.
 fn sample(id: u64, second: u64) -> Sample {
     let member = |other: u64| {
         json!({
@@ -83,6 +85,7 @@ fn view() -> View {
     view
 }
 
+/// Fills the protocol, keys and locks tabs with rows that contain `text`.
 fn with_lists(mut view: View, text: &str) -> View {
     let row = |n: u64| KeyRow {
         key: format!("services/{text}/{n}"),
@@ -279,11 +282,13 @@ fn a_frozen_view_keeps_its_data_and_shows_that_answers_stop() {
 fn rates_and_percentiles_come_from_the_last_interval_and_survive_a_restart() {
     let mut view = view();
     let newest = view.load.points[0];
+    // In the last second, the nodes served 660 reads in total, and 209 writes each.
     assert_eq!(newest.requests_per_second, 660.0 + 3.0 * 209.0);
     // Of the 660 reads, 600 are fast and 60 are in the bucket from 5 to 10 ms. The p99 is at
     // position 0.99 × 660 = 653.4, which is 53.4 reads into that bucket. Linear interpolation gives
     // 5 ms + 5 ms × 53.4 / 60 = 9.45 ms.
     assert!((newest.read_p99.unwrap() - 0.009_45).abs() < 1e-9, "{newest:?}");
+    // The clock of node 2 goes back, as after a restart. Node 3 repeats its last sample.
     view.update(Ok(Report { peers: vec![sample(2, 1), sample(3, 10)], ..report(11) }));
     assert!(view.load.of("node2").is_none());
     assert_eq!(view.load.of("node3").unwrap().requests_per_second, 330.0 + 209.0);
@@ -335,7 +340,8 @@ proptest! {
     }
 }
 
-/// A fake client that stops reading its output while the second report is being fetched.
+/// A fake client that stops reading its output while the second report is being fetched. The tokens
+/// serve as flags that can be awaited: cancelling one sets it.
 #[derive(Default)]
 struct StalledClient {
     was_called: std::cell::Cell<bool>,

@@ -99,6 +99,7 @@ impl View {
                     let now_at = self.subjects().into_iter().position(|it| Some(it) == selected);
                     self.cursor = now_at.unwrap_or(self.cursor);
                 } else if self.report.key.is_none() {
+                    // A key that is opened while the view is frozen still needs its details once.
                     self.report.key = report.key;
                 }
             }
@@ -147,6 +148,7 @@ impl View {
         Next::Continue
     }
 
+    /// Switches to a tab, and resets the sort order and the position.
     fn open(&mut self, tab: Tab) {
         (self.query.tab, self.report.refused) = (tab, None);
         (self.sort, self.scroll, self.is_reversed, self.is_frozen) = (0, 0, false, false);
@@ -154,6 +156,7 @@ impl View {
         self.show(None);
     }
 
+    /// Opens the detail page of `subject`, or closes the page if `subject` is `None`.
     fn show(&mut self, subject: Option<Subject>) {
         self.query.key =
             if let Some(Subject::Key(key)) = &subject { Some(key.clone()) } else { None };
@@ -170,6 +173,7 @@ impl View {
             (None, None) => (&mut self.scroll, None),
         };
         let from = from.unwrap_or(*position);
+        // The protocol tab counts rows from the bottom, so its direction is inverted.
         *position = if is_up == (self.query.tab == Tab::Protocol) {
             from.saturating_add(rows)
         } else {

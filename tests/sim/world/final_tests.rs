@@ -20,9 +20,9 @@ use std::time::Duration;
 /// A unique value, used to locate the last entry in the log files.
 const MARKER_VALUE: &str = "the last value";
 
-/// Enough time for an entry to become durable, even by the slowest clock. `REPLACED_WITHIN` is the
-/// corresponding time for replacing a small damaged file.
+/// Enough time for an entry to become durable, even by the slowest clock.
 const DURABLE_WITHIN: Duration = Duration::from_secs(3);
+/// The deadline for a node to find and replace a small damaged file.
 const REPLACED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The number of consecutive power cuts, and the maximum number of records being written during
@@ -60,6 +60,7 @@ impl World {
             return;
         }
         for test in self.params.final_tests.clone() {
+            // Test a random learner of the newest configuration.
             let learners: Vec<Machine> = self.checks.members.newest().1.learners().collect();
             let learner = learners[self.random.below(learners.len() as u64) as usize];
             let has_store = self.nodes[&learner]
@@ -70,7 +71,9 @@ impl World {
                     self.nodes.keys().for_each(|machine| self.check_logged_promise(*machine));
                     self.check_log_recovery(learner);
                 }
-                // The other tests need a store at the target version, which must be at least 4.
+                // The other tests need a store at the target cluster version, and that version must
+                // be at least 4. Leaders mark their entries with their ballot only from version 4,
+                // so `has_leader_marks` tests for it.
                 _ if !has_store || !self.checks.time.has_leader_marks() => {}
                 FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),
                 FinalTest::ExpensiveUser => {
@@ -114,6 +117,7 @@ impl World {
             while matches!(writer.step(), Ok(Step::SegmentFull | Step::Rotated)) {}
             copy.disk.cut_power();
         }
+        // After a bit flip, the log must either fail to open or end at the same position.
         let end = open().2.end;
         let damage = copy.disk.flip_bit();
         if copy.open().is_ok_and(|(_, _, recovered)| recovered.end != end) {
@@ -134,6 +138,7 @@ impl World {
         let Ok(Ok(Response::Lease(lease))) = granted else { return false };
         let attach = Attach::Lease(lease.id);
         let batch = |number| put_keys(&format!("large/{number}/"), KEYS_PER_REQUEST, attach);
+        // Attach more than `LARGE_WORK` keys, the amount of work above which a request is large.
         let batches = (0..=LARGE_WORK as usize / KEYS_PER_REQUEST).map(batch);
         for request in batches.chain([Request::RenewLease(lease.id)]) {
             match self.send_as_large_user(at, request).wait(self) {
@@ -176,6 +181,7 @@ impl World {
         let newest_snapshot = |world: &World| world.status_at(machine)?.snapshots.slot;
         self.trace(&format!("a bit flips in a file of {machine}"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
+        // The damage is repaired once the node has a snapshot beyond this slot.
         let damaged_slot = if newest_snapshot(self).is_some() && self.random.per_mille(750) {
             // Any newer snapshot counts as a replacement, even the retry of a snapshot that was
             // already due.

@@ -18,9 +18,11 @@ impl World {
         }
         let wait = self.random.between(STEP_MICROS.0, STEP_MICROS.1);
         self.schedule(wait, Action::JoinStep);
+        // The joining nodes have the highest ids.
         let id =
             NodeId(self.params.roles.len() as u64 - self.random.below(self.params.joining_nodes));
         let name = format!("node{}", id.0);
+        // The node's roles in the newest configuration, or `None` if it is not a member yet.
         let roles =
             self.checks.members.newest().1.member(id).map(|member| RoleSet::of(member.roles));
         let all = RoleSet { proposer: true, acceptor: true, learner: true };

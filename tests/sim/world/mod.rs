@@ -77,6 +77,7 @@ pub struct World {
     /// The scheduled events: due time, a sequence number that breaks ties, and an index into
     /// `actions`.
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    /// The actions that `queue` refers to.
     actions: Vec<Option<Action>>,
     /// The unused indexes in `actions`.
     free_indexes: Vec<usize>,
@@ -96,10 +97,11 @@ pub struct World {
     /// The events that wait for a paused or busy process.
     queued_events: BTreeMap<Machine, Vec<Event>>,
     pub clients: Clients,
+    /// The clients for transactions, watches, leases and locks.
     actors: Actors,
     /// The last request to raise the cluster version.
     pub version_raise: Option<Pending<Outcome>>,
-    /// True until `heal` is called.
+    /// True until `heal` is called, which ends all faults. The cluster must then recover.
     pub faults_enabled: bool,
     pub damage: DamageTracker,
     /// The stores in which a value was corrupted in memory.
@@ -123,10 +125,11 @@ pub struct World {
     /// Backups of data directories that may be restored later, each with the log records that were
     /// durable when it was taken.
     pub backups: BTreeMap<Machine, (SimDisk, Vec<Record<Bytes>>)>,
-    /// The number of snapshot chunks sent to each node since healing. They extend the recovery
-    /// deadline.
+    /// The number of snapshot chunks sent to each node since healing. The deadline for the
+    /// cluster's recovery is extended by the time needed to send them.
     pub chunks_sent: BTreeMap<NodeId, u64>,
-    /// The number of complete snapshots per node whose chunks count in `chunks_sent`.
+    /// Limits `chunks_sent` to this many snapshots per node, so that endless transfers cannot
+    /// extend the deadline forever.
     pub counted_snapshots_max: u64,
     /// The time until which sending a snapshot chunk may break its connection.
     pub break_transfers_until: u64,
@@ -191,6 +194,7 @@ impl World {
         for (millis, episode) in world.params.episodes.clone() {
             world.schedule(millis * 1000, Action::Episode(EpisodeStep::Begin(episode)));
         }
+        // Every cluster starts at version 1, and a simulated operator raises it.
         if world.params.version > 1 {
             world.schedule(world.params.raise_version_at_millis * 1000, Action::OperatorStep);
         }
@@ -204,6 +208,7 @@ impl World {
     /// machines.
     fn create_cluster(&mut self) {
         let seed = self.seed;
+        // A voter generation identifies an acceptor's log. Any distinct numbers will do.
         let generation = move |id: u64| VoterGeneration(seed.wrapping_mul(31) + id);
         let all_nodes: BTreeMap<NodeId, Member> = (1..)
             .zip(&self.params.roles)

@@ -26,6 +26,7 @@ impl World {
 
     /// Checks that a process's latest step followed the protocol's rules.
     pub fn check_step(&mut self, machine: Machine, input: &Input, notes: &[Note]) {
+        // Only some scenarios enable these checks, which are in `checks::conduct`.
         if !self.params.checks_each_step {
             return;
         }
@@ -88,6 +89,7 @@ impl World {
             if self.params.has_concurrent_changes && matches!(note, Note::Leading(_)) {
                 self.maybe_schedule_change(machine);
             }
+            // In a clash, a proposer has seen a ballot from another process with its own id.
             self.clashes += u64::from(matches!(note, Note::ProposerClash(_)));
             // An acceptor is fenced, that is, barred from voting, when a peer remembers a promise
             // or vote that it has lost.
@@ -110,6 +112,7 @@ impl World {
     /// Passes the ballot that an acceptor claims to have promised to the checks.
     pub fn check_reported_promise(&mut self, machine: Machine) {
         let node = &self.nodes[&machine];
+        // A machine that was wiped and reinitialized is not bound by its earlier promises.
         let is_voter =
             self.roles(machine).acceptor.is_some() && !self.damage.is_reinitialized(machine);
         if let Some(replica) = node.replica().filter(|_| is_voter) {
@@ -130,6 +133,7 @@ impl World {
             return;
         };
         assert_eq!(*process_id, node.process_id, "the position belongs to an earlier process");
+        // `Recall` asks the node for a page of its events, and is answered immediately.
         loop {
             let recalled: Arc<Mutex<Recalled>> = Arc::default();
             let destination = Arc::clone(&recalled);

@@ -42,6 +42,7 @@ impl World {
         // The operator also discards stores that were corrupted in memory.
         let has_damaged_stores = self.repair_corrupted_stores();
         let stores = self.nodes.values().filter_map(SimNode::store);
+        // The highest cluster version of any running store. It is raised in steps of one.
         let version = stores.map(Store::cluster_version).max();
         let is_raised = version.is_some_and(|version| version >= self.params.version);
         if self.faults_enabled || has_damaged_stores || !is_raised {
@@ -104,6 +105,7 @@ impl World {
         let member = members.into_values().nth(index).expect("the index is in range");
         let (name, roles) = (member.name, RoleSet::of(member.roles));
         let mut coin_flip = || self.random.per_mille(500);
+        // A promotion grants the roles that come up true, and a demotion keeps them.
         let (proposer, acceptor) = (coin_flip(), coin_flip());
         match self.random.below(100) {
             0..40 => {
@@ -117,7 +119,8 @@ impl World {
             65..72 => MemberChange::Remove { name },
             72..80 => MemberChange::Replace { name },
             80..86 => self.draw_address(name),
-            // Change the quorum sizes. The first coin flip decides whether they are majorities.
+            // Change the quorum sizes. The coin flip `proposer` is reused to decide whether they
+            // are majorities.
             _ => {
                 let (majority, uses_majorities) = (acceptors / 2 + 1, proposer);
                 let phase1 =

@@ -13,9 +13,9 @@ use std::time::Duration;
 /// The base deadline for recovery after healing. It is several times the longest backoff.
 const LIVENESS_BOUND: Duration = Duration::from_secs(20);
 
-/// The recovery deadline is extended by this many syncs of the slowest disk. With the smallest
-/// proposal window, only two commands are chosen per sync, and retries from the fault phase are
-/// served first.
+/// The recovery deadline is extended by this many syncs of the slowest disk. It must be large: with
+/// the smallest proposal window, only two commands are chosen per sync, and new requests queue
+/// behind the retries that are left from before the healing.
 const SYNCS_UNTIL_SERVED: u32 = 200;
 
 /// How often the nodes' status is checked for lag during recovery.
@@ -52,8 +52,8 @@ impl World {
         }
     }
 
-    /// Removes the clone of a node, as an operator would. While both instances run, they may
-    /// preempt each other forever.
+    /// Removes the *clone*, a second machine that runs a copy of one node, as an operator would.
+    /// While both instances run, they may preempt each other forever.
     fn remove_clone(&mut self) {
         if let Some(id) = self.params.cloned_node.take() {
             let machine = NodeId(id + CLONE_OFFSET);
@@ -104,6 +104,7 @@ impl World {
             self.run_for(CHANGES_END_WITHIN);
         }
         let is_undamaged = |id: &Machine| !self.damage.is_damaged(*id);
+        // `campaign` is the larger of the two quorum sizes.
         let can_work = |members: &Configuration| {
             let mut undamaged = members.members().iter().filter(|(id, _)| is_undamaged(id));
             members.acceptors().filter(is_undamaged).count() >= members.quorums().campaign()
@@ -114,6 +115,7 @@ impl World {
         let mut learners = self.checks.members.newest().1.learners().filter(is_undamaged);
         let has_data =
             learners.any(|id| self.checks.copies.has_all_dropped_entries(id) && has_store(id));
+        // The previous configuration may still be in effect, so it must be able to work too.
         let is_excessive = !has_data || !self.checks.members.last_two().all(can_work);
         *self.stats.faults.entry("excess damage").or_default() += u64::from(is_excessive);
         is_excessive
@@ -137,6 +139,7 @@ impl World {
             world.clients.have_reached(&goal, is_gone)
         };
         let mut has_recovered = false;
+        // `is_loaded` is true until the load is stopped for the sake of a lagging node.
         let (mut deadline, mut is_loaded) = (self.now() + bound, true);
         while !has_recovered && self.now() < deadline + self.time_for_transfers() {
             has_recovered = self.run(self.now() + LAG_CHECK_INTERVAL, &mut is_goal_reached);
@@ -199,6 +202,7 @@ impl World {
         self.stats.lost_machines = self.damage.lost_machines();
         // A node publishes its store only at the end of a batch of events.
         self.machines().into_iter().for_each(|machine| self.end_batch(machine));
+        // Configurations are numbered from 1.
         self.stats.changes = self.checks.members.newest().1.number.0 - 1;
         // Skip former learners, which may not know of their demotion and so keep an outdated store.
         let is_checked = |(machine, _): &(&Machine, &SimNode)| {

@@ -21,14 +21,15 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// The base timeout of the simulated clients' requests.
 const BASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout is extended by this many syncs of the slowest disk, and by `TIMEOUT_TRANSFERS` times
-/// the transfer time of the largest value.
+/// The timeout is extended by this many syncs of the slowest disk.
 const TIMEOUT_SYNCS: u32 = 5;
+/// With large values on slow links, it is also extended by the time to send this many of them.
 const TIMEOUT_TRANSFERS: u64 = 8;
 
-/// Replaces `TIMEOUT_SYNCS` below cluster version 4, where the leader does not know request
-/// deadlines. With the smallest proposal window, only two commands are chosen per sync, so a dozen
-/// clients with a shorter timeout would never be served.
+/// Replaces `TIMEOUT_SYNCS` while the leader does not know the deadlines of requests. Such a leader
+/// also proposes requests that have already timed out. If the timeout were shorter than the wait in
+/// its queue, clients would keep refilling the queue, and every request would time out. That wait
+/// can be long: with the smallest proposal window, a dozen clients need six syncs.
 const TIMEOUT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
 
 /// A handle that receives a node's response.
@@ -64,6 +65,7 @@ impl<T: Send + 'static> Pending<T> {
 
     /// Returns whether the node has responded or crashed.
     pub fn is_finished(&self) -> bool {
+        // The callback holds the other reference, until it is called or dropped.
         Arc::strong_count(&self.0) == 1
     }
 
@@ -122,6 +124,7 @@ impl World {
             let (pending, reply) = Pending::new();
             let (to, deadline) = (Some(machine), self.deadline_in(machine, TIMEOUT));
             self.deliver_event(machine, Event::Transfer(Transfer { to, deadline, reply }));
+            // If the transfer has failed, the loop requests it again.
             drop(pending.wait(self));
             self.run_for(Duration::from_millis(10));
         }
@@ -132,7 +135,8 @@ impl World {
         let rate = self.params.bytes_per_second.filter(|_| self.params.large_value_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
         let transfers = Duration::from_micros(transfer * TIMEOUT_TRANSFERS);
-        // `has_leader_marks` shows that the cluster has reached version 4.
+        // Cluster version 4 adds two features: the leader learns the deadlines of requests, and it
+        // marks its log entries with its ballot. Only the marks are easy to observe.
         let has_deadlines = self.checks.time.has_leader_marks();
         let syncs = if has_deadlines { TIMEOUT_SYNCS } else { TIMEOUT_SYNCS_WITHOUT_DEADLINES };
         BASE_TIMEOUT + self.slowest_sync() * syncs + transfers
@@ -152,7 +156,8 @@ impl World {
         node.lookups
     }
 
-    /// Sends a request of a client that may write all keys.
+    /// Sends a request of a client that may write all keys. Unlike `send_write`, it takes any kind
+    /// of request, such as a transaction or a watch.
     pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<CallResult> {
         let (caller, deadline) = (Caller::new("client", None), self.default_deadline(to));
         self.send_request_as(caller, to, request, None, deadline)
@@ -169,6 +174,7 @@ impl World {
     ) -> Pending<CallResult> {
         self.checks.validity.record_request(&request);
         let (pending, reply) = Pending::new();
+        // `Asked` is the product's type for a client's request with its deadline and callback.
         let event = Event::Request(Asked { caller, request, request_id, deadline, reply });
         self.deliver_event(to, event);
         pending

@@ -60,7 +60,7 @@ pub enum Action {
     PowerCut { machine: Machine, duration_micros: u64 },
     /// A machine crashes, and restarts after the duration.
     Crash { machine: Machine, duration_micros: u64 },
-    /// See [`World::wipe_as_laggard_returns`].
+    /// A machine's disk is wiped, just as the lagging node `laggard` reconnects.
     Wipe { machine: Machine, laggard: Machine, duration_micros: u64 },
     /// The connection between two nodes breaks for the duration.
     BreakConnection { link: Link, duration_micros: u64 },
@@ -76,7 +76,7 @@ pub enum Action {
     JoinStep,
     /// The key-value client with this id polls for its response, or sends a request.
     ClientStep(u64),
-    /// The same for the coordination client with this index.
+    /// The same for the client with this index among those for transactions, watches and leases.
     ActorStep(usize),
 }
 

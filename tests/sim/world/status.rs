@@ -1,5 +1,8 @@
 //! Queries about the state of the nodes: which are running, which is the leader, and what they
 //! report.
+//!
+//! The *newest configuration* is the latest membership that is known to be chosen. It may not be in
+//! effect yet.
 
 use crate::checks::Machine;
 use crate::world::World;
@@ -112,6 +115,7 @@ impl World {
 
     /// Returns whether the node is reported as lagging, in its own status or in the leader's.
     pub fn is_reported_as_lagging(&self, machine: Machine) -> bool {
+        // `why` is the part of the status that describes the problems.
         let reports = |at: Machine, text: &str| {
             self.status_at(at).is_some_and(|status| status.why.contains(text))
         };

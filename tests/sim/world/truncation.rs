@@ -12,8 +12,9 @@ use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
 use std::path::Path;
 use std::time::Duration;
 
-/// The limit on a log's size, as a percentage of the sum of its store, four segments and one
-/// snapshot interval. It is twice the maximum seen in a thousand simulations.
+/// The limit on a log's size, as a percentage of its expected size: that of the store, plus four
+/// segments, plus the entries between two snapshots. The limit is generous, at twice the maximum
+/// seen in a thousand simulations.
 const LOG_PERCENT_MAX: u64 = 1_000;
 
 /// The deadline for writing a small snapshot and truncating the log is this time plus
@@ -22,8 +23,8 @@ const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
 const SNAPSHOT_SYNCS: u32 = 20;
 
 impl World {
-    /// Checks that a snapshot is durable before the log records a truncation or an installation
-    /// that depends on it.
+    /// Checks that a snapshot is durable before the log drops the entries that it covers. A log
+    /// drops entries when it records a truncation point, or the installation of a peer's snapshot.
     pub fn check_truncation(&mut self, machine: Machine, records: &[Record<Bytes>]) {
         let dropped_slots = records.iter().filter_map(|record| match record {
             Record::TruncationPoint(first) => Some(first.previous()),
@@ -34,6 +35,7 @@ impl World {
         let installs = |record: &&Record<Bytes>| matches!(record, Record::Installed(_));
         self.stats.installed += records.iter().filter(installs).count() as u64;
         let disk = &self.nodes[&machine].disk;
+        // On a faulty disk, the snapshot may be missing through no fault of the node.
         if disk.is_ignoring_syncs() || self.damage.is_damaged(machine) {
             return;
         }
@@ -44,7 +46,7 @@ impl World {
         }
     }
 
-    /// Returns the size of each learner's log, in the unit of `LOG_PERCENT_MAX`. Skips cluster
+    /// Returns the size of each learner's log, as a percentage of its expected size. Skips cluster
     /// versions without snapshots.
     fn log_percents(&self) -> impl Iterator<Item = u64> {
         // A membership change adds a burst of no-ops, which may all fall between two snapshots.

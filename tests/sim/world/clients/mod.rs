@@ -28,10 +28,11 @@ use std::collections::BTreeMap;
 
 /// The range of intervals at which a client polls for its response.
 const POLL_MICROS: (u64, u64) = (500, 4_000);
-/// The same with `Clients::have_light_load`.
+/// Replaces `POLL_MICROS` if `Clients::have_light_load` is set.
 const LIGHT_POLL_MICROS: (u64, u64) = (2_000, 16_000);
 
-/// The offset of the ids of probe clients, which check that one node serves every kind of request.
+/// A *probe* is a client that checks that one node serves every kind of request. Its id is the
+/// node's id plus this offset.
 const PROBE_ID_OFFSET: u64 = 100_000;
 
 /// The bandwidth of a client, about 30 Mbit/s, if the network has no limit. Without it, six clients
@@ -148,7 +149,8 @@ pub struct Clients {
 
 impl Clients {
     /// Returns the request counts that each client must reach to show that the cluster has
-    /// recovered.
+    /// recovered. A probe needs one request of each kind, and any other client needs four more
+    /// writes.
     pub fn goal(&self) -> BTreeMap<u64, Completed> {
         let goal_of = |client: &Client| match client.is_probe {
             true => Completed { writes: 1, reads: 1, lists: 1 },
@@ -233,6 +235,7 @@ impl World {
     /// Runs one step of a client: polls for a response, and sends the next request if none is
     /// pending.
     pub fn step_client(&mut self, id: u64) {
+        // Take the client out of the map during its step, so that `self` can be borrowed.
         let Some(mut client) = self.clients.clients.remove(&id) else { return };
         if let Some(in_flight) = client.in_flight.take() {
             client.in_flight = self.poll_response(&mut client, in_flight);

@@ -1,5 +1,8 @@
 //! Handles the responses that the key-value clients receive. Each response is reported to the
 //! checks, and may cause a retry or a request for the next page of a listing.
+//!
+//! A write goes either to a key that is written only once, or to a *register*: a shared key whose
+//! operations are checked for linearizability.
 
 use super::{Client, InFlight, Listing, WriteRequest, decode_value, encode_value};
 use crate::checks::acknowledged::Acknowledged;
@@ -84,6 +87,7 @@ impl World {
             InFlight::Write { request, response } => match Attempt::poll(&response) {
                 Attempt::NoResponse if !is_late => Some(InFlight::Write { request, response }),
                 attempt => {
+                    // A store without space for another request id has rejected the write.
                     let is_full = matches!(attempt, Attempt::Succeeded(Outcome::RequestIdsFull));
                     let attempt = if is_full { Attempt::Full } else { attempt };
                     self.handle_write_attempt(client, request, attempt);
@@ -106,6 +110,7 @@ impl World {
                         self.checks.registers.end(history_entry, read, now);
                         None
                     }
+                    // A read that failed or timed out is abandoned.
                     _ => None,
                 }
             }
@@ -158,6 +163,7 @@ impl World {
         mut request: WriteRequest,
         attempt: Attempt<Outcome>,
     ) {
+        // A request that reuses the id of a completed request only needs its outcome compared.
         if let Some(expected_outcome) = &request.expected_outcome {
             if let Attempt::Succeeded(outcome) = attempt {
                 self.checks.sessions.check_repeated_response(
@@ -168,11 +174,13 @@ impl World {
             }
             return;
         }
-        // A rejection counts as progress if a store really is short of space.
+        // A rejection for lack of space counts as a completed write if a store really is short of
+        // space. Otherwise a cluster with full stores would seem to be stuck.
         client.completed.writes +=
             u64::from(matches!(attempt, Attempt::Full) && self.is_half_full());
         match attempt {
             Attempt::Succeeded(outcome) => self.handle_write_outcome(client, request, &outcome),
+            // No attempt of this write can have been applied.
             Attempt::Refused | Attempt::Full if !request.may_be_applied => match request.register {
                 Some((history_entry, _)) => self.checks.registers.discard(history_entry),
                 None => self.checks.acknowledged.record_rejection(&request.key),
@@ -201,7 +209,7 @@ impl World {
         request: WriteRequest,
         outcome: &Outcome,
     ) {
-        // The new revision, or `None` if the write changed nothing.
+        // `revision` is the new revision, or `None` if the write changed nothing.
         let may_fail = |condition: &Condition| *condition != Condition::Always;
         let revision = match (outcome, &request.operation) {
             (Outcome::Written { revision }, Operation::Request(StoreRequest::Put { .. }))
@@ -220,6 +228,7 @@ impl World {
         };
         client.completed.writes += 1;
         self.maybe_reuse_request_id(client, &request, outcome);
+        // A write that is not for a register is the only put of its key.
         let Some((history_entry, mut operation)) = request.register else {
             let Some(revision) = revision else {
                 violated("sessions", "an unconditional put failed");
@@ -255,6 +264,7 @@ impl World {
         }
         let key = Bytes::from_static(b"nobody's");
         let different_operation = Operation::delete(key, Condition::Always);
+        // 8% of the writes are repeated, and 2% are followed by a different request.
         let (operation, expected_outcome) = match self.random.below(1_000) {
             0..80 => (request.operation.clone(), *outcome),
             80..100 => (different_operation, Outcome::RequestIdReused),

@@ -1,5 +1,6 @@
-//! Generates and sends the requests of the key-value clients. The parent module describes the
-//! workload.
+//! Generates and sends the requests of the key-value clients. They write unique keys once each, and
+//! list those keys. They also read and modify a few shared keys, called *registers*, which are
+//! checked for linearizability.
 
 use super::{Client, InFlight, Listing, ReadResult, WriteRequest, encode_value};
 use crate::checks::linearizable::{self};
@@ -94,6 +95,8 @@ impl World {
     /// Chooses the kind of the client's next request.
     fn choose_request_kind(&mut self, client: &Client) -> RequestKind {
         let completed = client.completed;
+        // A client that is tied to one node only writes. If it is a probe, which tests that the
+        // node serves every kind of request, it also reads and lists once after its first write.
         if client.fixed_machine.is_some() {
             return match client.is_probe && completed.writes > 0 {
                 true if completed.reads == 0 => RequestKind::Read,
@@ -134,6 +137,7 @@ impl World {
         let value = encode_value(number, self.params.large_value_every);
         let put = |condition| Operation::put(key.clone(), value, condition);
         let last_read = client.last_read.get(&register).copied().flatten();
+        // A conditional request expects the register to hold what this client last read.
         let holds = last_read.map(|(number_read, _)| number_read);
         let condition = match last_read {
             None => Condition::Absent,
@@ -144,6 +148,7 @@ impl World {
             }
         };
         let delete = |condition| Operation::delete(key.clone(), condition);
+        // `recorded` is the same operation, in the form that the linearizability checker uses.
         let (operation, recorded) = match self.random.below(8) {
             0..4 => (put(Condition::Always), linearizable::Operation::Write(number)),
             4..6 => {
@@ -211,6 +216,7 @@ impl World {
         let register = self.random.below(REGISTERS);
         let key = register_key(register);
         let now = self.now_micros();
+        // The value `None` is a placeholder until the response arrives.
         let history_entry =
             self.checks.registers.begin(register, linearizable::Operation::Read(None), now);
         let (response, respond) = Pending::<ReadResult>::new();
@@ -254,6 +260,7 @@ impl World {
             self.deliver_event(machine, event);
             return InFlight::List { listing, response };
         };
+        // Start the page after a random name that has the form of a unique key.
         let number = self.random.below(self.clients.last_number.max(1));
         let after = Bytes::from(format!("c{}-{number}", self.random.below(8)));
         let from = after.clone();

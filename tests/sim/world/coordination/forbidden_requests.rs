@@ -21,7 +21,8 @@ pub(super) async fn send_forbidden_requests(ctx: Rc<ActorContext>) {
     let mut has_exceeded = false;
     loop {
         ctx.sleep(ctx.below(1_000_000)).await;
-        // The cluster rejects these requests from cluster version 5.
+        // The rules against these requests are enforced only from cluster version 5.
+        // `budgets_active_after` is set once the cluster has reached that version.
         if ctx.checks().change_log.budgets_active_after.is_some() {
             use_foreign_lease(&ctx).await;
             has_exceeded = has_exceeded || exceed_budget(&ctx).await;
@@ -31,6 +32,7 @@ pub(super) async fn send_forbidden_requests(ctx: Rc<ActorContext>) {
 
 /// Grants a lease as one user, and tries to renew or revoke it as another user.
 async fn use_foreign_lease(ctx: &ActorContext) {
+    // A negative id cannot collide with the ids that the cluster assigns.
     let id = LeaseId(-ctx.unique_number().cast_signed());
     ctx.caller.replace(restricted_user("owner"));
     let grant = Request::GrantLease { id: Some(id), ttl_seconds: 2, note: String::new() };
@@ -42,6 +44,7 @@ async fn use_foreign_lease(ctx: &ActorContext) {
         if ctx.per_mille(500) { Request::RenewLease(id) } else { Request::RevokeLease(id) };
     match ctx.try_once(&request, None).await {
         Some(Err(Refusal::ForeignLease(_))) => ctx.checks().count("foreign leases", 1),
+        // There was no response, or the lease has already expired.
         None | Some(Err(Refusal::NoLease)) => {}
         Some(other) => unexpected(&request, &other),
     }
@@ -60,6 +63,7 @@ async fn exceed_budget(ctx: &ActorContext) -> bool {
         Some([OpResult::Get(found)]) if found.count >= KEYS_MIN => found.count,
         _ => return false,
     };
+    // Each comparison visits all `count` keys. Use enough of them to exceed the budget.
     let compare = Compare { keys, relation: Relation::Greater, target: Target::Version(0) };
     let comparisons = Op::Txn(Txn { compares: vec![compare; TXN_WIDTH], ..Txn::default() });
     let request =

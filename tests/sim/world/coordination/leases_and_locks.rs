@@ -1,4 +1,7 @@
 //! Simulated clients that acquire leases and locks, and then renew, revoke or abandon them.
+//!
+//! Each client is an `async` function, and reports what it observes to the checks. Times and sleeps
+//! are in microseconds of simulation time.
 
 use super::watchers::{WAIT_MILLIS, poll_watch};
 use super::{ActorContext, unexpected};
@@ -50,6 +53,7 @@ impl HeldLease<'_> {
         let (request_id, sent) = (format!("w{}", ctx.unique_number()), ctx.stamp_request());
         let joined = loop {
             match ctx.try_once(&request, Some(&request_id)).await {
+                // There was no response, so retry with the same request id.
                 None => ctx.sleep(20_000).await,
                 Some(Ok(Response::Txn(joined))) => break joined,
                 Some(Err(Refusal::Version(_))) => return None,
@@ -57,15 +61,18 @@ impl HeldLease<'_> {
             }
         };
         ctx.checks().leases.record_grant_or_renewal(id, sent);
+        // For the statistics: a client got its lease and joined the queue in one command.
         ctx.checks().count("joins with their grant", 1);
         let mut lease = HeldLease { ctx, id, ttl_seconds, valid_until: 0 };
         lease.extend_validity(sent.micros);
         Some((lease, joined))
     }
 
-    /// Sets `valid_until` for a grant or renewal that was sent at `micros`. The holder's clock runs
-    /// 0.5% slower than the fastest node's clock.
+    /// Sets `valid_until` for a grant or renewal that was sent at the time `micros`.
     fn extend_validity(&mut self, micros: u64) {
+        // `rate` is the speed of the holder's clock, where 1000 means no drift. It is 0.5% slower
+        // than the fastest node's clock, so that the holder uses up half of the 1% that
+        // `trusted_millis` allows for drift.
         let rate = self.ctx.fastest_clock_rate * 995 / 1_000;
         self.valid_until = micros + trusted_millis(self.ttl_seconds) * 1_000_000 / rate;
     }
@@ -150,6 +157,7 @@ pub(super) async fn hold_leases(ctx: Rc<ActorContext>) {
 /// cluster version 5, this must also remove the lease, unless the same transaction attaches another
 /// key to it.
 pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
+    // The second key may inherit the first key's lease, so it is named `heir`.
     let [key, second_key] = ["key", "heir"].map(|name| format!("x/a/{}/{name}", ctx.id));
     let put = Op::put_with(&key, "", Attach::Ttl(3));
     loop {
@@ -177,7 +185,8 @@ pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
         if has_second_key && !exists {
             violated("leases", &format!("{id} has ended, but its second key remains"));
         }
-        // Revisions after `budgets_active_after` were written at cluster version 5 or later.
+        // The rule applies only to revisions written at cluster version 5 or later. That version
+        // also introduced work budgets, so `budgets_active_after` marks where it begins.
         if is_applied
             && !attaches_second_key
             && change_log.budgets_active_after.is_some_and(|after| revision > after)
@@ -238,8 +247,9 @@ pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders_max: u64) {
     }
 }
 
-/// Waits for the lock and returns its fencing token, or `None` if the client's lock key was
-/// deleted.
+/// Waits for the lock and returns its fencing token, or `None` if the client's lease or lock key is
+/// gone. `joined` is the result of joining the queue, if the client has already joined. Unless
+/// `renews` is set, the client lets its lease expire while it waits.
 async fn wait_for_lock(
     lease: &mut HeldLease<'_>,
     contender: &mut Contender,

@@ -54,6 +54,7 @@ pub struct ActorContext {
     fastest_clock_rate: u64,
     /// Set at the end of the simulation, for actors that finish by themselves.
     is_stopping: Cell<bool>,
+    /// The simulation time before which the actor is not polled again.
     wakes_at: Cell<u64>,
     last_number: Cell<u64>,
     /// The request that the simulator is to send next, with its request id.
@@ -80,6 +81,7 @@ impl ActorContext {
     /// Returns a number that is unique across all calls and actors.
     fn unique_number(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
+        // The last two digits are the actor's id.
         self.last_number.get() * 100 + self.id
     }
 
@@ -89,6 +91,7 @@ impl ActorContext {
         Moment { micros: self.now.get(), slot: self.checks().leases.slot }
     }
 
+    /// Sleeps for `micros`. It yields only once, because the next poll is not before `wakes_at`.
     async fn sleep(&self, micros: u64) {
         self.wakes_at.set(self.now.get() + micros);
         let mut has_slept = false;
@@ -201,8 +204,8 @@ impl World {
         }
     }
 
-    /// Starts an actor. Half of the actors may write only under `ROOT`, which exercises the
-    /// permission checks on leases.
+    /// Starts an actor. Half of the actors may write only under the key prefix `ROOT`, which
+    /// exercises the permission checks on leases.
     fn add_actor<F: Future<Output = ()> + 'static>(
         &mut self,
         at_end: AtEnd,
@@ -245,6 +248,7 @@ impl World {
     /// Passes any response to the actor, runs the actor until it waits again, and sends its next
     /// request.
     pub fn step_actor(&mut self, index: usize) {
+        // The actor is put back at the end of the step, unless it has finished.
         let Some(mut actor) = self.actors.all[index].take() else { return };
         let (ctx, now) = (Rc::clone(&actor.ctx), self.now_micros());
         ctx.now.set(now);
@@ -266,6 +270,7 @@ impl World {
                 return;
             }
         }
+        // If the chosen node is unusable, the request waits until the next step picks another.
         if ctx.request.borrow().is_some() {
             let machine = actor.machine.unwrap_or_else(|| self.random_machine());
             let is_usable =

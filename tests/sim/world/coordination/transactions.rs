@@ -55,6 +55,7 @@ impl TxnGenerator<'_> {
     /// removes those keys from the list. `depth` limits the nesting.
     fn txn(&mut self, unmodified: &mut Vec<Bytes>, depth: u64) -> Txn {
         let compares = (0..self.ctx.below(3)).map(|_| self.compare()).collect();
+        // Only one branch runs, so both may modify the same keys.
         let mut unmodified_otherwise = unmodified.clone();
         let (then, otherwise) =
             (self.branch(unmodified, depth), self.branch(&mut unmodified_otherwise, depth));
@@ -66,6 +67,7 @@ impl TxnGenerator<'_> {
         let ctx = self.ctx;
         let target = match ctx.below(4) {
             0 => Target::Revision(self.recent_revision()),
+            // Half of these compare with 0, which tests whether the key exists.
             1 => Target::CreateRevision(ctx.below(2) * self.recent_revision()),
             2 => Target::Version(ctx.below(3)),
             _ => Target::Value(ctx.below(10).to_string().into()),
@@ -82,6 +84,7 @@ impl TxnGenerator<'_> {
         let (ctx, keys) = (self.ctx, draw_range(self.ctx));
         let is_unmodified =
             KEYS.map(shared_key).iter().all(|key| !keys.contains(key) || unmodified.contains(key));
+        // Whether a put or a delete returns the previous values.
         let previous = ctx.per_mille(500);
         match ctx.below(10) {
             0..5 if !unmodified.is_empty() => {
@@ -110,6 +113,7 @@ impl TxnGenerator<'_> {
             use SortBy::{CreateRevision, Key, Revision, Value, Version};
             read.sort_by = [Key, Version, CreateRevision, Revision, Value][ctx.below(5) as usize];
             read.descending = ctx.per_mille(500);
+            // Filter by ranges of modification revisions and creation revisions.
             read.changed = (ctx.below(2) * self.recent_revision(), u64::MAX);
             read.created = (0, if ctx.per_mille(300) { self.recent_revision() } else { u64::MAX });
         }
@@ -128,6 +132,7 @@ pub(super) async fn current_revision(ctx: &ActorContext) -> u64 {
 
 /// Runs random transactions, and checks each result against the model of the store.
 pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
+    // Reads of past revisions go back no further than this revision.
     let first = current_revision(&ctx).await;
     // Half of the clients number their writes within a session, as the Rust client does.
     let (has_session, compacts) = (ctx.per_mille(500), ctx.per_mille(300));
@@ -138,12 +143,12 @@ pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
         let mut generator =
             TxnGenerator { ctx: &ctx, readable: (first, min_revision), oldest_read: None };
         let mut txn = generator.txn(&mut KEYS.map(shared_key).to_vec(), 2);
-        // A request id of this form carries the session and the sequence number.
+        // In a session, the id has the form `session-NONCE-SEQUENCE-ACKNOWLEDGED`.
         let id = match has_session {
             true => format!("session-{nonce:032x}-{sequence}-{sequence}"),
             false => format!("t{}", ctx.unique_number()),
         };
-        // Start each session with a transaction that is certain to be a write.
+        // Only a write can open a session, so replace the first transaction with a write.
         if has_session && sequence == 0 {
             (txn, generator.oldest_read) = (Txn::of(vec![Op::delete(shared_key("c"))]), None);
         }
@@ -158,6 +163,7 @@ pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
             (Err(Refusal::Compacted { .. }), Some(oldest_read)) => {
                 ctx.checks().change_log.check_compacted("transactions", oldest_read);
             }
+            // The session has expired, so start a new one.
             (Err(Refusal::NoSession), _) => (nonce, sequence) = (ctx.unique_number(), 0),
             (other, _) => unexpected(&request, &other),
         }
@@ -170,6 +176,7 @@ pub(super) async fn run_transactions(ctx: Rc<ActorContext>) {
 /// Reads with a short timeout, so that new reads start during an election while all other clients
 /// are blocked on earlier requests.
 pub(super) async fn read_impatiently(ctx: Rc<ActorContext>) {
+    // Wait until the cluster supports transactions.
     current_revision(&ctx).await;
     let millis = ctx.random.borrow_mut().between(SHORT_TIMEOUT_MILLIS.0, SHORT_TIMEOUT_MILLIS.1);
     ctx.timeout.set(Some(Duration::from_millis(millis)));
@@ -194,6 +201,7 @@ pub(super) async fn compact(ctx: &ActorContext, revision: u64) {
     if ctx.write(&Request::Compact(revision)).await.is_ok() {
         let mut read = RangeRead::new(KeyRange::Prefix(shared_key("")));
         read.revision = Some(revision);
+        // The read may fail only if the history has since been compacted further.
         if ctx.retry(&Request::txn(Txn::of(vec![Op::Get(read)])), None).await.is_err() {
             ctx.checks().change_log.check_compacted("transactions", revision);
         }

@@ -38,6 +38,7 @@ async fn read_history_page(ctx: &ActorContext, lookback: &Lookback) -> Option<Ch
 /// Reads the history that `goal` needs. Returns `None` if a part of it has been compacted.
 async fn plan_undo(ctx: &ActorContext, goal: Goal) -> Option<(Undo, SeenRevisions)> {
     let (mut undo, mut seen) = (Undo::new(goal, SHARED.into()), SeenRevisions::new());
+    // `read` returns the next history request, and `take` adds the response to the plan.
     while let Some(lookback) = undo.read() {
         let page = read_history_page(ctx, lookback).await?;
         for change in &page.changes {
@@ -55,6 +56,7 @@ async fn check_undo(ctx: &ActorContext, revision: u64, seen: &SeenRevisions) {
     for change in read_history_page(ctx, &lookback).await.into_iter().flat_map(|page| page.changes)
     {
         let replaced = change.previous.as_ref().map(|item| item.revision);
+        // Only the changes that this client made belong to the undo.
         if *change.user == format!("actor{}", ctx.id) && seen.get(&change.key) != Some(&replaced) {
             violated("undo", &format!("an undo overwrote a newer write: {change:?}"));
         }
@@ -68,6 +70,7 @@ pub(super) async fn undo_recent_changes(ctx: Rc<ActorContext>) {
         let revision =
             current_revision(&ctx).await.saturating_sub(ctx.below(REVISIONS_BACK_MAX)).max(1);
         let goal = if ctx.per_mille(500) { Goal::Revision(revision) } else { Goal::To(revision) };
+        // Skip a revision that no client has seen yet, as happens while the store is empty.
         let is_known = revision <= ctx.min_revision.get();
         let Some((undo, seen)) = (if is_known { plan_undo(&ctx, goal).await } else { None }) else {
             continue;
@@ -86,6 +89,7 @@ pub(super) async fn undo_recent_changes(ctx: Rc<ActorContext>) {
                     check_undo(&ctx, result.revision, &seen).await;
                     break;
                 }
+                // The results are omitted if the history that they need has been compacted.
                 let Some(results) = result.results else { break };
                 if part.remove_changed(&results).is_empty() {
                     violated("undo", &format!("{request:?} failed, and no key has changed"));

@@ -1,4 +1,7 @@
 //! Simulated clients that watch keys through random nodes, and occasionally fall behind.
+//!
+//! A watch is a series of *polls*. Each returns the events from a given revision onwards, and the
+//! position at which the next poll continues. `change_log` is the checks' record of all changes.
 
 use super::transactions::{compact, current_revision, draw_range};
 use super::{ActorContext, unexpected};
@@ -19,6 +22,7 @@ pub(super) async fn watch(ctx: Rc<ActorContext>) {
     let (watcher, previous) = (ctx.unique_number(), ctx.per_mille(500));
     let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
     while !ctx.is_stopping.get() || poll.from.revision <= ctx.checks().change_log.revision {
+        // Occasionally pause for up to two seconds, and so fall behind.
         if ctx.per_mille(20) {
             ctx.sleep(ctx.below(2_000_000)).await;
         }
@@ -34,6 +38,7 @@ pub(super) async fn compact_and_watch(ctx: Rc<ActorContext>) {
     let (first, watcher) = (current_revision(&ctx).await + 1, ctx.unique_number());
     loop {
         ctx.sleep(ctx.below(400_000)).await;
+        // Compact up to one of the last twenty revisions that clients have seen.
         let revision = ctx.min_revision.get().saturating_sub(ctx.below(20));
         if revision < first {
             continue;
@@ -42,6 +47,7 @@ pub(super) async fn compact_and_watch(ctx: Rc<ActorContext>) {
         let from = Position::at(revision.saturating_sub(ctx.below(8)).max(first));
         let (keys, previous) = (KeyRange::prefix(ROOT), ctx.per_mille(500));
         let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
+        // Repeat until a poll starts at a revision that is not compacted.
         while !poll_watch(&ctx, &mut poll).await {}
         ctx.checks().count("replays", 1);
     }

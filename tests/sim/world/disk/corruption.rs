@@ -1,5 +1,8 @@
 //! Permanent damage to a simulated disk: hardware faults, and operator mistakes such as deleting a
 //! directory.
+//!
+//! A file's `cache` holds its contents, so damage to `cache` is permanent. `data_end` is the end of
+//! the records in the file, which may be followed by preallocated space.
 
 use super::State;
 use super::file::SECTOR_BYTES;
@@ -22,7 +25,8 @@ impl SimDisk {
         Some((file, state.random.below(bound as u64) as usize))
     }
 
-    /// Flips a random bit, and returns a description of the damage.
+    /// Flips a random bit, and returns a description of the damage, or `None` if no file has
+    /// records.
     pub fn flip_bit(&self) -> Option<String> {
         let state = &mut *self.state();
         let (file, at) = SimDisk::random_position(state)?;
@@ -53,7 +57,7 @@ impl SimDisk {
     }
 
     /// Simulates a misdirected write, which overwrites a few sectors with data from elsewhere on
-    /// the disk.
+    /// the disk. Returns a description of the damage, or `None` if it found nothing to damage.
     pub fn misdirect(&self) -> Option<String> {
         let state = &mut *self.state();
         let (file, at) = SimDisk::random_position(state)?;
@@ -93,6 +97,7 @@ impl SimDisk {
         state.names.clear();
         state.durable_names.clear();
         state.directory_changes.clear();
+        // Also cancel any pending faults.
         (state.sync_fails, state.ignores_syncs, state.operations_left) = (false, false, None);
     }
 

@@ -43,14 +43,14 @@ impl File {
         if self.cache.len() < end {
             self.cache.resize(end, 0);
         }
-        // A write to a page makes the whole page dirty.
+        // A write makes a dropped page dirty again, so the next sync covers the whole page.
         for page in offset / PAGE_BYTES..=end.saturating_sub(1) / PAGE_BYTES {
             if let Some(old_bytes) = self.dropped.remove(&page) {
                 self.unsynced.push((page * PAGE_BYTES, old_bytes));
             }
         }
         match self.unsynced.last_mut() {
-            // Merge this write with the previous write at the same offset.
+            // The previous write began at the same offset, so only extend its undo copy.
             Some((at, old_bytes)) if *at == offset => {
                 let from = (offset + old_bytes.len()).min(end);
                 old_bytes.extend_from_slice(&self.cache[from..end]);
@@ -63,6 +63,7 @@ impl File {
         if self.is_initialized {
             self.data_end = self.data_end.max(end);
         }
+        // This comes last, so that the write that fills the file does not count as data.
         self.is_initialized |= end == self.cache.len();
     }
 
@@ -86,6 +87,7 @@ impl File {
             let end = offset + old_bytes.len();
             for page in offset / PAGE_BYTES..=end.saturating_sub(1) / PAGE_BYTES {
                 let (from, to) = (page * PAGE_BYTES, (page + 1) * PAGE_BYTES);
+                // On disk, the page equals the cached page with this write undone.
                 let Some(cached) = self.cache.get(from..to.min(self.cache.len())) else { continue };
                 let page_on_disk = self.dropped.entry(page).or_insert_with(|| cached.to_vec());
                 let (first, last) = (offset.max(from), end.min(to));
@@ -114,6 +116,7 @@ impl File {
                 2 | 3 => self.undo_write(offset, &old_bytes, |_| true),
                 // A random subset of the sectors survives.
                 4 => {
+                    // One random bit for each sector.
                     let survived = random.next();
                     self.undo_write(offset, &old_bytes, |at| {
                         survived >> (at / SECTOR_BYTES % 64) & 1 == 0

@@ -45,7 +45,8 @@ struct State {
     sync_fails: bool,
     /// If set, syncs report success but do nothing.
     ignores_syncs: bool,
-    /// The number of operations until a power cut, which interrupts the last of them.
+    /// The number of operations until a power cut, which interrupts the last of them. `Some(0)`
+    /// means that the power is off, and `None` that no power cut is scheduled.
     operations_left: Option<u64>,
 }
 
@@ -192,7 +193,8 @@ impl SimDisk {
             return;
         }
         state.sync_fails = false;
-        // The kernel may evict the pages that a failed sync has dropped before the next start.
+        // Before the next start, the kernel may evict the pages whose sync failed. Reads then
+        // return the older contents that are on the disk.
         if state.random.per_mille(500) {
             state.files.iter_mut().for_each(File::evict);
         }
@@ -229,6 +231,7 @@ impl SimDisk {
     /// Stops injecting faults. Existing damage remains.
     pub fn heal(&self) {
         let state = &mut *self.state();
+        // A power cut that has already happened must still take effect.
         if state.operations_left != Some(0) {
             (state.sync_fails, state.ignores_syncs, state.operations_left) = (false, false, None);
         }

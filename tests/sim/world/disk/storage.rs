@@ -1,5 +1,8 @@
 //! Implements the product's file system traits for [`SimDisk`]. Every operation fails while the
 //! power is off, and the modifying operations also suffer the faults that were set on the disk.
+//!
+//! `names` maps each path to an index into `files`, and a file's `cache` is what reads return.
+//! `run_operation` and `run_sync` may interrupt an operation with a scheduled power cut.
 
 use super::file::File;
 use super::{DirectoryChange, simulated_error};
@@ -98,6 +101,8 @@ impl Storage for SimDisk {
     }
 }
 
+/// An open file. `file` is its index on the disk, and `_handle` marks it as open, so that its
+/// contents are kept even if it is removed.
 struct OpenFile {
     disk: SimDisk,
     file: usize,
@@ -152,6 +157,7 @@ impl Handle for OpenFile {
     fn sync(&self) -> io::Result<()> {
         self.disk.state().run_sync(|state| {
             if std::mem::take(&mut state.sync_fails) {
+                // As in Linux, some unsynced pages are marked clean without being written.
                 state.files[self.file].drop_pages(&mut state.random);
                 return Err(simulated_error("input/output error"));
             }

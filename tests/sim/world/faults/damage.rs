@@ -26,6 +26,7 @@ pub struct DamageTracker {
     proposers: BTreeSet<Machine>,
     acceptors: BTreeSet<Machine>,
     learners: BTreeSet<Machine>,
+    /// The quorum sizes of the two Paxos phases.
     phase1: usize,
     phase2: usize,
     /// Whether damage may exceed what the cluster can tolerate.
@@ -93,6 +94,7 @@ impl DamageTracker {
         let overlap = (self.phase1 + self.phase2).saturating_sub(self.acceptors.len());
         let unreliable_acceptors = self.silent_loss_allowed.intersection(&self.acceptors);
         let others = unreliable_acceptors.filter(|other| **other != machine).count();
+        // The overlap must be larger than the number of unreliable acceptors, including this one.
         let is_safe = !self.acceptors.contains(&machine) || overlap > others + 1;
         if self.allows_excess_damage || !is_safe || !self.is_expendable(machine) {
             return false;

@@ -42,6 +42,7 @@ impl World {
                 self.checks.copies.was_disk_full = true;
                 self.schedule(duration_micros, Action::FreeDiskSpace(machine));
             }
+            // The remaining kind is `DiskHang`.
             _ => {
                 self.trace(&format!("the disk of {machine} hangs"));
                 self.disk_hangs_until.insert(machine, self.now_micros() + duration_micros);
@@ -122,6 +123,7 @@ impl World {
     pub fn delete_log(&mut self, machine: Machine) {
         self.nodes[&machine].disk.delete_directory(Path::new(LOG_DIRECTORY));
         self.damage.record_damage(machine);
+        // This keeps the simulator from restarting the machine.
         self.damage.record_rejected_log(machine);
     }
 
@@ -154,6 +156,7 @@ impl World {
     /// identity.
     fn reinitialize(&mut self, machine: Machine) {
         let node = self.nodes.get_mut(&machine).unwrap();
+        // The generation is the voter identity. A node that was no voter gets none.
         let drawn = self.random.next() | 1 << 63;
         let generation = node.generation.map(|_| VoterGeneration(drawn));
         let record = Record::Genesis { genesis: self.genesis.clone().unwrap(), generation };
@@ -165,7 +168,7 @@ impl World {
     }
 
     /// Injects silent data loss: either the disk ignores syncs until a power cut, or an old backup
-    /// is restored. Some calls only take the backup.
+    /// is restored. Some calls only take the backup. Returns false if it did nothing.
     pub fn inject_silent_loss(&mut self, duration_micros: u64) -> bool {
         let machine = self.random_machine();
         let lost = self.damage.stays_down(machine) || self.damage.was_ever_wiped(machine);
@@ -173,7 +176,7 @@ impl World {
             return false;
         }
         let disk = self.nodes[&machine].disk.clone();
-        // 0: restore a backup if there is one. 1: take a backup. Otherwise: ignore syncs.
+        // 1 takes a backup. 0 restores one if it exists. In all other cases, syncs are ignored.
         let draw = self.random.below(3);
         if draw == 1 {
             self.trace(&format!("an operator copies the directory of {machine}"));
@@ -215,7 +218,7 @@ impl World {
     }
 
     /// Swaps the data directories of two machines temporarily. Both must refuse to start, and must
-    /// not modify the directories.
+    /// not modify the directories. Returns false if the random machines were unsuitable.
     pub fn swap_directories(&mut self, duration_micros: u64) -> bool {
         let (first, second) = (self.random_machine(), self.random_machine());
         let is_undamaged = |machine: Machine| !self.damage.is_damaged(machine);

@@ -10,13 +10,13 @@ use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::wire::peer::member_call::MemberMessage;
 use std::time::Duration;
 
-/// The range of outage durations. It exceeds two seconds, the most that an outage may deduct from a
-/// lease's TTL.
+/// The range of outage durations. An outage may use up at most two seconds of a lease's TTL, so it
+/// must be longer than that to test the limit.
 const OUTAGE_MICROS: (u64, u64) = (2_200_000, 4_500_000);
 
-/// The share of outages that pause the nodes instead of partitioning them. After a pause, the
-/// leader stays, and its next entry's timestamp jumps forward. A new leader would usually continue
-/// from a timestamp before the outage.
+/// The share of outages that pause the nodes instead of partitioning them. A pause is the harder
+/// test for leases: the leader stays, so the timestamp of its next entry includes the whole outage.
+/// A new leader would usually continue from a timestamp before the outage.
 const PAUSING_OUTAGE_PER_MILLE: u64 = 750;
 
 /// How many times an episode polls for a new leader before it gives up.
@@ -110,6 +110,7 @@ impl World {
             EpisodeStep::AwaitLeaderAfterPause { old, polls_left } => {
                 self.await_leader_after_pause(old, polls_left);
             }
+            // The new leader is down or paused, so end the episode early.
             EpisodeStep::Write { old, new } if !self.is_awake(new) => {
                 self.reconnect_old_leader(old)
             }
@@ -124,6 +125,7 @@ impl World {
             }
             EpisodeStep::AwaitResponse { old, new, write } => {
                 if let Some(Ok(Outcome::Written { revision })) = write.take() {
+                    // From here on, every read must see this write, even at the old leader.
                     self.checks.acknowledged.record_change(revision);
                 }
                 self.crash_new_leader(new);

@@ -151,7 +151,8 @@ impl World {
         let kind = self.params.fault_kinds[index];
         let duration_micros = self.random.between(DURATION_MICROS.0, DURATION_MICROS.1);
         let was_injected = match kind {
-            // After a memory corruption, the remaining copies of the data must stay intact.
+            // While a store is corrupted in memory, no disk may lose data, because the correct
+            // copies are needed for the repair.
             FaultKind::Damage | FaultKind::SilentLoss if !self.memory.corrupted.is_empty() => false,
             FaultKind::MemoryCorruption => self.damage_memory(),
             FaultKind::Damage => self.inject_damage(duration_micros),
@@ -241,6 +242,7 @@ impl World {
             | FaultKind::DiskHang => {
                 self.inject_disk_fault(kind, duration_micros);
             }
+            // These faults are not transient. `inject_random_fault` handles them.
             FaultKind::Damage
             | FaultKind::SilentLoss
             | FaultKind::SwappedDirectories
@@ -298,8 +300,8 @@ impl World {
         self.schedule(duration_micros, Action::RestoreLink(link));
     }
 
-    /// Applies a random partition. The current leader, if there is one, gets the leader's position
-    /// in the partition's layout.
+    /// Applies a random partition. Some layouts treat the first node as the leader, so the current
+    /// leader, if there is one, is put first.
     fn partition_network(&mut self, duration_micros: u64) {
         let mut order: Vec<NodeId> = (1..=self.params.roles.len() as u64).map(NodeId).collect();
         // Shuffle the nodes.
@@ -319,7 +321,8 @@ impl World {
         }
     }
 
-    /// Toggles a flapping link, and schedules the next toggle.
+    /// Toggles a flapping link, and schedules the next toggle. `is_cut` is the link's current
+    /// state.
     pub fn flap(&mut self, link: Link, toggles_left: u64, is_cut: bool) {
         if is_cut {
             self.network.restore(link);

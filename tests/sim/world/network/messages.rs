@@ -41,6 +41,7 @@ impl World {
                     self.schedule_delivery((id, peer), message.clone(), micros);
                 }
                 self.maybe_break_transfer((id, peer), &message);
+                // Tell the process how long its send queue for this peer stays busy.
                 let until = self.network.queued_until((id, peer), self.params.bytes_per_second);
                 self.nodes[&machine].state.set_queued_until(peer, until);
             }
@@ -127,7 +128,7 @@ impl World {
     }
 
     /// Returns the machine that receives a message for `id`. For a cloned node, the choice is
-    /// random.
+    /// random. A *cloned* node runs on two machines with the same id.
     fn machine_of(&mut self, id: NodeId) -> Machine {
         let is_cloned = self.params.cloned_node == Some(id.0);
         if is_cloned && self.random.per_mille(500) { NodeId(id.0 + CLONE_OFFSET) } else { id }
@@ -139,6 +140,7 @@ impl World {
         if self.params.uses_tcp {
             return self.tick_connections(machine);
         }
+        // Without a bandwidth limit, no message is ever partly sent.
         if self.params.bytes_per_second.is_none() {
             return;
         }

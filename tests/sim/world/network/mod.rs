@@ -75,7 +75,7 @@ pub struct Network {
     pub loses_large_packets: BTreeSet<Link>,
     /// A node whose requests to fetch log entries get no response.
     pub withholds_log_from: Option<NodeId>,
-    /// A node that cannot observe partially received messages.
+    /// A node that is not told when a message from a peer has partly arrived.
     pub hides_bytes_from: Option<NodeId>,
     /// Message counters for the statistics.
     pub lost: u64,
@@ -140,6 +140,7 @@ impl Network {
             self.lost += 1;
             return Delivery::Lost;
         };
+        // Record when the message is fully sent, for the progress that `bulk_lane` reports.
         match (outgoing.lane, outgoing.message) {
             (Lane::Bulk, Some(PeerMessage::Paxos(_))) => {
                 _ = self.paxos_send_ends.insert(link, now + send_micros)
@@ -184,8 +185,8 @@ impl Network {
         let send_end =
             |link| self.paxos_send_ends.get(&link).max(self.padding_send_ends.get(&link)).copied();
         lane.is_waiting = is_stalled || send_end((node, peer)) > Some(now);
-        // Nodes only check whether these counters increase, so timestamps can stand in for the
-        // counts.
+        // The next three fields count acknowledgements (receipts) and received bytes. Nodes only
+        // check whether they increase, so the time of the latest progress can stand in for a count.
         lane.receipts = if is_stalled { 0 } else { now };
         if self.hides_bytes_from != Some(node) {
             lane.received_bytes =
@@ -206,6 +207,7 @@ impl Network {
         now: u64,
         bytes_per_second: Option<u64>,
     ) -> Option<u64> {
+        // From here on, `link` is the bottleneck, whose queue several links may share.
         let Some((link, rate)) = self.bottleneck(link, bytes_per_second) else { return Some(0) };
         let send_micros = outgoing.bytes as u64 * 1_000_000 / rate;
         let end_of = |lane| self.queue_ends.get(&(link, lane)).copied().unwrap_or(0).max(now);
@@ -234,8 +236,8 @@ impl Network {
         Some(start + send_micros - now)
     }
 
-    /// Returns the time at which the sender's queue for a link becomes empty. One receive window of
-    /// data counts as in flight instead of queued.
+    /// Returns the time at which the sender's queue for a link becomes empty, or 0 if bandwidth is
+    /// unlimited. One receive window of data counts as in flight instead of queued.
     pub fn queued_until(&self, link: Link, bytes_per_second: Option<u64>) -> u64 {
         let Some((link, rate)) = self.bottleneck(link, bytes_per_second) else { return 0 };
         let in_flight_micros = u64::from(WINDOW_BYTES) * 1_000_000 / rate;

@@ -55,6 +55,7 @@ impl Partition {
         let mut chain: Vec<usize> = (0..hub).collect();
         chain.insert(hub.div_ceil(2), hub);
         let position = |node: usize| chain.iter().position(|other| *other == node).unwrap_or(0);
+        // `a` and `b` are indexes into `order`, so 0 is the leader.
         let connects = |a: usize, b: usize| match self {
             Partition::Split => (a < half) == (b < half),
             Partition::Ring => a.abs_diff(b) == 1 || a.abs_diff(b) == count - 1,

@@ -21,9 +21,7 @@ const START_MICROS: u64 = 20;
 const STARVED_PER_MILLE: u64 = 60;
 const STARVED_MICROS: (u64, u64) = (10_000, 1_500_000);
 
-/// The work of a slot that changes no row, such as a no-op in which nothing expires. After the
-/// faults are healed, these slots are never delayed, even on a CPU-starved node. Real nodes apply
-/// them on the event loop's thread, and each membership change adds many of them.
+/// The work of a log slot that changes no row, such as a no-op in which nothing expires.
 const EMPTY_SLOT_WORK: u64 = 1;
 
 impl World {
@@ -37,6 +35,9 @@ impl World {
             let (kind, work, deliver_result) = match offloaded {
                 Offloaded::Slot(apply) => {
                     let AppliedSlot { work, deliver, .. } = apply();
+                    // After the faults are healed, an empty slot completes at once, even on a
+                    // CPU-starved node. Each membership change adds many such slots, and real nodes
+                    // apply them without a background thread.
                     if work <= EMPTY_SLOT_WORK && !self.faults_enabled {
                         deliver();
                         continue;
@@ -85,6 +86,7 @@ impl World {
     pub fn charge_cpu_time(&mut self, machine: Machine) {
         let Some(node) = self.nodes.get_mut(&machine) else { return };
         let Some(driver) = &mut node.driver else { return };
+        // A *turn* is one iteration of the event loop, whose production code is the driver.
         let work = driver.turn_work();
         self.stats.turn_work_max = self.stats.turn_work_max.max(work);
         let micros = work * self.params.speed.event_loop_nanos / 1_000;
@@ -102,6 +104,8 @@ impl World {
             return;
         };
         node.is_busy = false;
+        // The queued events must wait. `Event::Resume` joins them, and wakes the event loop once
+        // the pause has ended.
         if node.paused {
             return self.deliver_event(machine, Event::Resume);
         }

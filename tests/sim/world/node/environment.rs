@@ -39,7 +39,8 @@ pub struct MachineState {
 }
 
 impl MachineState {
-    /// Records when the send queue for `peer` becomes empty. A time of 0 is ignored.
+    /// Records when the send queue for `peer` becomes empty. A time of 0, which a link with
+    /// unlimited bandwidth gives, is ignored.
     pub fn set_queued_until(&self, peer: NodeId, micros: u64) {
         if micros > 0 {
             self.queued_until.lock().unwrap().insert(peer, micros);
@@ -84,6 +85,7 @@ impl Peers for SimPeers {
         None
     }
 
+    // Tells a node whether an address works, before it proposes that address for a member.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
         Some(if is_correct_address(&peer.name, &peer.address) {
             Reach::Reached
@@ -103,7 +105,7 @@ impl Peers for SimPeers {
     }
 }
 
-/// Work that a driver has given to another thread.
+/// Work that a driver (the production event loop) has given to another thread.
 pub enum Offloaded {
     /// Applies an expensive slot to the store.
     Slot(SlotTask),

@@ -40,7 +40,7 @@ impl World {
     }
 
     /// Passes one input to a running process by calling `apply`, and schedules the end of its
-    /// batch.
+    /// batch. `input` describes the same input for the checks.
     pub fn step_driver(
         &mut self,
         machine: Machine,
@@ -57,6 +57,7 @@ impl World {
         self.check_step(machine, input, &notes);
         self.report_to_checks(machine, notes);
         self.collect_output(machine);
+        // The end of an open batch is already scheduled.
         if was_batch_open {
             return;
         }
@@ -133,6 +134,7 @@ impl World {
 
     /// Updates a machine's clocks from the simulation time.
     pub fn set_clocks(&self, machine: Machine) {
+        // The speed of the machine's clock, where 1000 means no drift.
         let rate = self.clock_rates.get(&machine).copied().unwrap_or(1_000);
         let state = &self.nodes[&machine].state;
         state.monotonic_micros.store(self.now_micros * rate / 1_000, Ordering::Relaxed);

@@ -16,8 +16,9 @@ const STEP_MICROS: (u64, u64) = (10, 60);
 /// The retry interval on a full disk, as in the production writer thread.
 const DISK_FULL_RETRY_MICROS: u64 = 500_000;
 
-/// Speeds up the clock of the background log scrub. Otherwise no simulation would last long enough
-/// to run it. Simulations over TCP measure how soon faults are reported, and use the real speed.
+/// Speeds up the clock of the log *scrub*, which rereads the log in the background to find damage.
+/// Otherwise no simulation would last long enough to run it. Simulations over TCP measure how soon
+/// faults are reported, and use the real speed.
 const SCRUB_SPEED: u32 = 10;
 
 impl World {
@@ -32,6 +33,7 @@ impl World {
         else {
             return;
         };
+        // The writer has new records to sync, or has taken records that are not yet durable.
         if writer.is_wanted() || !writer.is_at_rest() {
             let micros = self.random.between(STEP_MICROS.0, STEP_MICROS.1);
             self.schedule_writer_step(machine, micros);
@@ -134,6 +136,8 @@ impl World {
         let mut events = Vec::new();
         let took = Duration::from_micros(took);
         writer.report(step, took, &mut |event| events.push(event));
+        // A *spare* is the next segment, which production creates ahead of time on another thread.
+        // Prepare it only sometimes, so that the writer must also cope without one.
         let prepares_spare = matches!(step, Step::Durable(_)) && self.random.per_mille(500);
         // While space is short, keep trying to prepare a spare segment, even if nothing was
         // written.
@@ -147,6 +151,7 @@ impl World {
         self.remove_segments(machine);
         let wait = match step {
             Step::Idle => None,
+            // The next step is the sync, so it is delayed by the sync time.
             Step::Written => Some(self.sync_micros(machine)),
             Step::NoRoom => Some(DISK_FULL_RETRY_MICROS),
             Step::Durable(_) | Step::SegmentFull | Step::Rotated => None,

@@ -89,7 +89,8 @@ pub struct SimNode {
     pub id: NodeId,
     pub disk: SimDisk,
     settings: LogSettings,
-    /// This field and the next two are copied from [`Params`].
+    /// The minimum bytes of log entries between two snapshots. This field and the next two are
+    /// copied from [`Params`].
     snapshot_after: u64,
     snapshot_chunk_bytes: usize,
     large_stores: bool,
@@ -124,6 +125,7 @@ pub struct SimNode {
     pub is_busy: bool,
     /// The background tasks that the simulator has not started yet.
     pub offloaded: Arc<Mutex<Vec<Offloaded>>>,
+    /// The number of background tasks that have started and not yet finished.
     pub running_threads: u64,
     /// The simulation time of the writer's last step, in microseconds.
     pub last_write_micros: u64,
@@ -287,9 +289,11 @@ impl SimNode {
         };
         let driver = self.driver.insert(Driver::new(parts).map_err(StartError::Store)?);
         if self.large_stores {
+            // With a threshold of 0 bytes, every store counts as large.
             driver.set_large_store(0);
         }
         if let Some(turn_work_max) = self.speed.turn_work_max {
+            // Vary the interval, so that nodes apply different slots on a background thread.
             let every = self.speed.large_slot_every.map(|every| every + random.below(2));
             driver.set_pacing(turn_work_max, every);
         }

@@ -35,10 +35,11 @@ impl World {
                 let is_voter =
                     self.roles(machine).acceptor.is_some() && !self.damage.was_ever_wiped(machine);
                 self.stats.silent_losses += u64::from(is_voter);
-                // Discard the backup, because it may contain records that are no longer part of
-                // this log's past.
+                // Discard the machine's backup. It may contain the records that were just lost, and
+                // so would not be an earlier state of this log.
                 self.backups.remove(&machine);
             }
+            // Unless the disk still ignores syncs, the next start must recover all durable records.
             if !self.nodes[&machine].disk.is_ignoring_syncs() {
                 self.damage.end_silent_loss(machine);
             }
@@ -47,6 +48,7 @@ impl World {
         }
         self.conduct.on_start(machine);
         self.report_loaded_snapshot(machine);
+        // The trace copies the new process's events from event number 0.
         self.recorder_positions.insert(machine, (process_id, 0));
         if let Some(bytes) = self.params.store_limit {
             self.deliver_event(machine, Event::StoreLimit(StoreLimit { bytes, is_default: false }));

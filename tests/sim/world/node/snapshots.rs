@@ -86,12 +86,15 @@ impl World {
                 && let Some(store) = &loaded.store
             {
                 self.checks.copies.record_snapshot(machine, store.applied());
-                // Check that the node did not discard a correct store to load this snapshot.
+                // The node may have discarded its store as corrupt to load this snapshot. Check
+                // that the store really was corrupt.
                 self.check_discarded();
                 // A value that was corrupted in memory spreads with the snapshot.
                 self.memory.corrupted.extend(is_damaged(&store.view()).then_some(machine));
             }
-            // Count the chunks that are sent after healing, which extend the recovery deadline.
+            // Once the faults are healed, each chunk that is sent extends the deadline for the
+            // cluster's recovery. Only a limited number count, so that endless transfers still
+            // fail.
             if let SnapshotEvent::Piece(to, chunk) = &event
                 && !self.faults_enabled
             {
@@ -137,6 +140,7 @@ impl World {
         self.stats.snapshots += 1;
         let node = &self.nodes[&machine];
         let has_store = node.store().is_some();
+        // Skip a snapshot that is already deleted, or that holds only metadata.
         let Some(file) = node.disk.contents(&snapshot_path(slot)).filter(|file| !lacks_rows(file))
         else {
             return;

@@ -72,10 +72,11 @@ const ISOLATED_LEADER_PER_MILLE: u64 = 400;
 const SILENT_LOSS_PER_MILLE: u64 = 250;
 
 impl Params {
-    /// Returns the parameters that the default scenario and `--hunt` use for `seed`.
+    /// Returns the parameters for `seed`. The search for deliberate bugs (`--hunt`) uses them too.
     pub fn for_default_scenario(seed: u64) -> Params {
         let random = &mut Random::new(seed);
         let mut params = Params { checks_each_step: true, ..Params::draw(random) };
+        // Older cluster versions, which lack transactions, watches and leases, get none of these.
         if params.version >= COORDINATION_VERSION {
             params.draw_episodes(random);
             params.draw_extra_load(random);
@@ -94,13 +95,15 @@ impl Params {
         {
             return;
         }
-        // Three acceptors cannot both overlap in two and have a spare, so add a fourth.
+        // With three acceptors, quorums that share two of them leave none that may fail. Add a
+        // fourth.
         self.roles.extend((acceptors == 3).then_some(NodeRoles::ACCEPTOR));
         // The smallest size at which any two quorums share two acceptors.
         let quorum = (acceptors + 2).div_ceil(2);
         (self.phase1, self.phase2) = (quorum, quorum);
         // Keep a tenth of the other faults.
         self.fault_kinds.retain(|_| random.per_mille(100));
+        // Listing a fault several times makes it more likely.
         self.fault_kinds.extend([FaultKind::SilentLoss; 6]);
         self.fault_every_millis = self.fault_every_millis.min(300);
     }
@@ -159,6 +162,7 @@ impl Params {
             self.roles.len() >= 3 && !self.fault_kinds.contains(&FaultKind::SilentLoss);
         if self.member_changes.is_none() && may_change && random.per_mille(MORE_CHANGES_PER_MILLE) {
             self.enable_member_changes(random);
+            // Half of the draws select the replacement of a voter. Change the learners instead.
             if self.member_changes == Some(MemberChanges::Replacement) {
                 self.member_changes = Some(MemberChanges::Learners);
             }
@@ -194,6 +198,8 @@ impl Params {
     }
 
     fn draw_final_tests(&mut self, random: &mut Random) {
+        // Simulations with large values get no final tests, and those with slow disks get only the
+        // first.
         if self.large_value_every.is_some() {
             return;
         }

@@ -138,11 +138,11 @@ pub struct Params {
     /// The cluster version that operators try to reach, starting at `raise_version_at_millis`.
     pub version: u16,
     pub raise_version_at_millis: u64,
-    /// How the membership changes. This needs cluster version 3 or later.
+    /// How the membership changes, or `None` if it is fixed. Changes need cluster version 3.
     pub member_changes: Option<MemberChanges>,
     /// The number of nodes, at the end of `roles`, that are not initial members and join later.
     pub joining_nodes: u64,
-    /// `store_bytes_max` of all nodes.
+    /// The setting `store_bytes_max` of all nodes, or `None` for no limit.
     pub store_limit: Option<u64>,
     /// The minimum bytes of log entries between two snapshots.
     pub snapshot_after: u64,

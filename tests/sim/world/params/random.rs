@@ -148,7 +148,7 @@ impl Params {
             drift_per_mille: [0, 0, 50, 400][random.below(4) as usize],
             clients: random.between(1, 6),
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
-            // Half of the simulations stay at one of the versions 1 to 6.
+            // Half of the simulations stay at one of the cluster versions 1 to 6.
             version: *[1, 2, 3, 4, 5, 6].get(random.below(12) as usize).unwrap_or(&NEWEST_VERSION),
             raise_version_at_millis: [0, 0, 1_000, 4_000][random.below(4) as usize],
             snapshot_after: [2, 4, 8, 16][random.below(4) as usize] * 1024,
@@ -156,6 +156,7 @@ impl Params {
             batch_max_micros: [0, 50, 300, 300, 2_000][random.below(5) as usize],
             ..Params::fault_free(1)
         };
+        // A clone is a second process with a copied data directory. It is unsafe for an acceptor.
         let can_be_cloned = |node: &NodeRoles| node.proposes && !node.accepts;
         let clone_candidate =
             (1..).zip(&params.roles).find(|(_, node)| can_be_cloned(node)).map(|(id, _)| id);
@@ -194,9 +195,9 @@ impl Params {
         params
     }
 
-    /// Enables membership changes. This disables silent data loss, because the membership
-    /// determines which disks may safely lose data. `World::has_excess_damage` decides what is
-    /// required after detectable damage.
+    /// Enables membership changes. Silent data loss is then disabled, because whether a disk may
+    /// safely lose data depends on the membership. Detectable damage stays enabled: at the end,
+    /// `World::has_excess_damage` decides whether the final members had to survive it.
     pub(super) fn enable_member_changes(&mut self, random: &mut Random) {
         self.member_changes =
             Some([MemberChanges::Any, MemberChanges::Replacement][random.below(2) as usize]);
@@ -210,6 +211,7 @@ impl Params {
             self.joining_nodes = random.below(3);
             self.roles.extend(vec![NodeRoles::CLIENT; self.joining_nodes as usize]);
         }
+        // The replacement scenario wipes a disk itself, so it gets no other damage.
         let replaces = self.member_changes == Some(MemberChanges::Replacement);
         self.fault_kinds.retain(|kind| {
             *kind != FaultKind::SilentLoss && !(replaces && *kind == FaultKind::Damage)
@@ -288,6 +290,7 @@ impl NodeRoles {
 
 impl ActorLoad {
     fn draw(random: &mut Random) -> ActorLoad {
+        // Each kind of client is omitted in half of the simulations.
         let mut zero_or_between = |min, max| random.below(2) * random.between(min, max);
         let (transaction_clients, watchers, lease_holders) =
             (zero_or_between(1, 2), zero_or_between(1, 2), zero_or_between(1, 2));

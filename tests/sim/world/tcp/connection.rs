@@ -1,5 +1,8 @@
 //! The states of one connection: keepalives, disconnects and redials. It mirrors `link.rs` and
 //! `dial.rs` in `src/protocol/transport/peers`.
+//!
+//! Each node dials one connection to each peer for each kind of traffic, which is called a *lane*.
+//! All times are in microseconds of simulation time.
 
 use super::lane::{Packet, Receiver, Sender};
 use super::paths::Paths;
@@ -23,7 +26,7 @@ const HANDSHAKE_RETRY_MICROS: u64 = 1_000_000;
 /// A broken connection is redialled this many times before the backoff begins.
 const IMMEDIATE_DIALS: u32 = 7;
 
-/// The count of disconnects is reset after this long without one.
+/// `recent_breaks` counts as zero after this long without another quick reconnect.
 const BREAKS_RESET_MICROS: u64 = 15_000_000;
 
 #[derive(Clone, Copy)]
@@ -71,13 +74,17 @@ pub(super) struct Stream {
 pub(super) struct Connection {
     pub(super) link: Link,
     pub(super) lane: Lane,
-    /// Counts the disconnects, so that packets of an earlier stream are ignored.
+    /// Identifies the current stream, so that packets of an earlier stream are ignored. It changes
+    /// whenever the connection breaks or a dial fails.
     pub(super) epoch: u64,
     pub(super) stream: Stream,
     state: State,
+    /// The number of dials in a row that have timed out.
     failed_dials: u32,
-    /// The number of recent disconnects, and the time of the last.
+    /// How often the connection recently broke and was reopened before the backoff began. The node
+    /// uses this to detect an unstable link.
     recent_breaks: u8,
+    /// The time of the last such reconnect.
     last_break_at: u64,
 }
 
@@ -103,12 +110,13 @@ impl Connection {
         matches!(self.state, State::Open { .. })
     }
 
-    /// Returns the number of recent disconnects.
+    /// Returns the number of recent disconnects that were followed by a quick reconnect.
     pub(super) fn breaks(&self, now: u64) -> u8 {
         if now < self.last_break_at + BREAKS_RESET_MICROS { self.recent_breaks } else { 0 }
     }
 
-    /// Restarts the keepalive timer, because the peer has responded.
+    /// Marks the connection as open, and restarts its keepalive timer. Called when a dial succeeds,
+    /// and whenever the peer responds.
     pub(super) fn reset_keepalive(&mut self, now: u64) {
         self.state = State::Open { silent_since: now, unanswered_keepalives: 0 };
     }
@@ -120,11 +128,13 @@ impl Connection {
         }
     }
 
-    /// Runs the timers of the node that dials.
+    /// Runs the timers of the node that dials. Returns the change, if the connection opened or
+    /// broke.
     pub(super) fn tick(&mut self, peer: Process, paths: &mut Paths, now: u64) -> Option<Change> {
         match self.state {
             State::Open { silent_since, unanswered_keepalives } => {
                 let settings = Settings::default();
+                // The host of an exited process resets the connection, if packets reach that host.
                 let refused = peer == Process::Exited && paths.delivers(self.link, 1);
                 let is_due = now >= silent_since + settings.peer_keepalive.as_micros() as u64;
                 if refused || (is_due && unanswered_keepalives >= settings.keepalive_max) {
@@ -149,6 +159,7 @@ impl Connection {
             State::Dialling { deadline, .. } if now >= deadline => {
                 let Settings { redial_min, redial_max, .. } = Settings::default();
                 self.failed_dials += 1;
+                // Back off exponentially, with jitter, once the immediate dials are used up.
                 let doublings = self.failed_dials.checked_sub(IMMEDIATE_DIALS);
                 let ceiling = doublings
                     .map(|doublings| (redial_min * (1 << doublings.min(16))).min(redial_max));
@@ -158,6 +169,7 @@ impl Connection {
                 None
             }
             State::Dialling { .. } if peer == Process::Running => self.dial(paths, now),
+            // The peer is paused or has exited, so the handshake makes no progress.
             State::Dialling { round, next, deadline } => {
                 self.state = State::Dialling { round, next: next.max(now), deadline };
                 None
@@ -165,6 +177,7 @@ impl Connection {
         }
     }
 
+    /// Closes the connection and discards its data. The next dial starts at the time `until`.
     fn close(&mut self, until: u64) {
         (self.state, self.stream) = (State::Closed { until }, Stream::default());
         self.epoch += 1;
@@ -177,6 +190,9 @@ impl Connection {
             && *next <= now
         {
             let Some(&(request, response)) = HANDSHAKE.get(*round) else {
+                // The handshake is complete. As in production, a disconnect is counted only here,
+                // and only if the reconnect was quick. The snapshot lane is dialled on demand, so
+                // its dials do not count.
                 let is_immediate = std::mem::take(&mut self.failed_dials) < IMMEDIATE_DIALS;
                 if is_immediate && self.lane != Lane::Snapshots {
                     self.recent_breaks = self.breaks(now).saturating_add(1);

@@ -1,5 +1,6 @@
 //! The sending and the receiving end of an open connection: the send queue, SSH flow control, and
-//! receipts.
+//! receipts. A node has three connections to each peer, called *lanes*: for small consensus
+//! messages, for bulk data, and for snapshots. Times are in microseconds.
 //!
 //! A *receipt* is an acknowledgement that the sender requests after some data. From receipts, a
 //! node learns whether its messages are getting through. The results are published to the driver in
@@ -75,12 +76,14 @@ pub(super) struct Sender {
     pub(super) outbox_bytes: u64,
     /// The sent bytes for which no window adjustment has arrived yet.
     window_used: u64,
+    /// The bytes written since the last request for a receipt.
     bytes_since_request: u64,
     /// When each outstanding receipt was requested.
     awaited_receipts: VecDeque<u64>,
     last_request_at: u64,
     /// The shortest time that a receipt has taken.
     quickest_receipt: Option<u64>,
+    /// When the lane counts as idle, and is tested with a padded request.
     next_probe: u64,
 }
 

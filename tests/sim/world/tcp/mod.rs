@@ -25,7 +25,7 @@ use socket::Burst;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Queued bytes count as moving for this long after the last bytes arrived.
+/// A backlog counts as `Backlog::Moving` for this long after data last reached the peer.
 const MOVING_MICROS: u64 = 2_000_000;
 
 /// Identifies one direction of one stream of a connection.
@@ -35,6 +35,7 @@ pub struct Flow {
     connection: usize,
     /// The value of `Connection::epoch` when the stream was opened.
     epoch: u64,
+    /// Whether the data flows back to the node that dialled.
     is_response: bool,
 }
 
@@ -111,6 +112,7 @@ impl World {
         }
         let index = self.tcp.lanes(link).start + lane(message, bytes) as usize;
         let connection = &mut self.tcp.connections[index];
+        // A closed connection drops the message. The snapshot lane queues it, and then dials.
         if connection.is_open() || connection.lane == Lane::Snapshots {
             connection.stream.sender.push(message, bytes);
             self.write_connection(index);
@@ -144,6 +146,7 @@ impl World {
                 let reverse = self.tcp.lanes((peer, node));
                 self.tcp.connections[reverse].iter_mut().for_each(Connection::end_backoff);
                 if lane == Lane::Bulk {
+                    // A message that the peer had partly received was lost with the old stream.
                     self.tcp.counters.entry((peer, node)).or_default().is_in_message = false;
                 }
                 ("opens", Event::LinkUp(peer))
@@ -154,6 +157,7 @@ impl World {
             }
         };
         self.trace(&format!("the {lane:?} connection from {node} to {peer} {verb}"));
+        // Only the consensus lane decides whether a node considers its peer connected.
         if lane == Lane::Consensus {
             self.deliver_event(node, event);
         }
@@ -175,7 +179,8 @@ impl World {
         }
         let state = &self.nodes[&link.0].state;
         state.lanes.lock().unwrap().insert(link.1, counters);
-        // The time at which the queue empties is not known, so use either never or long ago.
+        // The node treats the queue as busy until this time. The real time is not known, so use the
+        // far future for a busy queue, and the distant past for an empty one.
         state.set_queued_until(link.1, if is_backlogged { u64::MAX } else { 1 });
     }
 
@@ -217,6 +222,7 @@ impl World {
         let Connection { link, epoch, .. } = self.tcp.connections[flow.connection];
         let (from, to) = if flow.is_response { (link.1, link.0) } else { link };
         match step {
+            // The stream has been closed since, or the receiver has exited.
             _ if flow.epoch != epoch || !self.is_up(to) => {}
             Step::Send(_) => self.send_bursts(flow, true),
             Step::Arrive(_, burst) if self.is_awake(to) => self.read_burst(flow, (from, to), burst),

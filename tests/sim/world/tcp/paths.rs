@@ -1,4 +1,5 @@
-//! The IP network below the simulated TCP connections: latency, bandwidth and packet loss.
+//! The IP network below the simulated TCP connections: latency, bandwidth and packet loss. Times
+//! are in microseconds.
 
 use crate::world::network::Link;
 use paxos_ssh::paxos::ballot::NodeId;

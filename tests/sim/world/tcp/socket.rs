@@ -38,6 +38,7 @@ pub(super) struct Socket {
     pub(super) next_send: u64,
     /// Whether a `Step::Send` is scheduled.
     pub(super) is_scheduled: bool,
+    /// The time at which the last burst that was sent arrives, in microseconds.
     pub(super) last_arrival: u64,
     /// How many times in a row the first queued bytes were lost.
     losses: u32,
@@ -56,8 +57,10 @@ impl Socket {
         }
         let path = paths.get(link);
         // The congestion window in packets: 1.22 / sqrt(loss) is about sqrt(1500 / loss per mille).
+        // It is `None`, or unlimited, on a lossless path.
         let window = 1_500_u64.checked_div(path.loss_per_mille).map(|window| window.isqrt().max(1));
         let packets = path.bytes_per_second * BURST_MICROS / 1_000_000 / SEGMENT_BYTES;
+        // A retransmission is a single packet.
         let packets =
             if self.losses > 0 { 1 } else { packets.clamp(1, window.unwrap_or(u64::MAX)) };
         let bytes = self.queued_bytes.min(packets * SEGMENT_BYTES);
@@ -71,6 +74,7 @@ impl Socket {
             window.map_or(0, |window| paths.round_trip(link, now) * bytes / SEGMENT_BYTES / window);
         let sent = paths.enqueue(&path, bytes + bytes.div_ceil(SEGMENT_BYTES) * HEADER_BYTES, now);
         self.losses = 0;
+        // Send again once the bottleneck's queue has drained to its maximum waiting time.
         self.next_send = sent.saturating_sub(path.queue_micros).max(now + pause);
         self.last_arrival = self.last_arrival.max(sent + path.delay_micros);
         Some((self.last_arrival, self.take(bytes)))

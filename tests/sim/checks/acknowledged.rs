@@ -87,6 +87,7 @@ impl Acknowledged {
         }
         let listed: BTreeMap<&[u8], &Record> =
             page.records.iter().map(|record| (&record.key[..], record)).collect();
+        // The last page must have all remaining keys, and any other page those up to its last key.
         let end = if page.ended { Bound::Unbounded } else { Bound::Included(last.to_vec()) };
         let expected = self.writes.range((Bound::Excluded(after.to_vec()), end));
         for (key, (value, revision)) in

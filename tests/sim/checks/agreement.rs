@@ -15,6 +15,7 @@ use paxos_ssh::paxos::message::Entry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// A log entry with its hash, by which entries are compared.
 type DigestedEntry = (EntryDigest, Arc<Entry<Bytes>>);
 
 /// The entries that each node holds and has learned.

@@ -15,9 +15,11 @@ use paxos_ssh::paxos::ballot::{Ballot, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The hash of a proposed value, and the ballot that proposed it.
 type Proposal = (EntryDigest, Ballot);
 
-/// Checks that the second proposal, if its ballot is higher, repeats the chosen first proposal.
+/// Takes the chosen proposal of a slot and another proposal for that slot. If the other proposal
+/// has a higher ballot, it must have the chosen value.
 fn check_against_chosen(slot: Slot, (value, chosen_in): Proposal, (proposed, ballot): Proposal) {
     if ballot > chosen_in && proposed != value {
         let message =
@@ -45,6 +47,7 @@ impl Chosen {
     ) {
         let voters = self.votes.entry((slot, ballot)).or_default();
         voters.insert(voter);
+        // A vote counts only if the configuration lists the voter with the same log (generation).
         let counted =
             voters.iter().filter(|(id, generation)| governing.is_voter(*id, *generation)).count();
         if counted < governing.quorums().phase2() {
@@ -55,6 +58,7 @@ impl Chosen {
             let message = format!("slot {slot} was chosen twice, under {first} and under {ballot}");
             violated("chosen", &message);
         }
+        // Also check the proposals that were made before the value was seen to be chosen.
         let higher = self.proposals.get(&slot).into_iter().flat_map(|all| all.range(first..));
         for (ballot, proposed) in higher {
             check_against_chosen(slot, (value, first), (*proposed, *ballot));

@@ -53,6 +53,7 @@ pub struct Copies {
     proposed_droppable: Slot,
     /// The highest cluster version of any store.
     version: u16,
+    /// This field and the next record the two exceptions under which one copy is enough.
     pub was_disk_full: bool,
     pub was_memory_damaged: bool,
     /// How many truncation points were checked.

@@ -10,10 +10,11 @@ use super::violated;
 /// The maximum number of ballots after healing, for one seed. It is dozens of times the median.
 const CAMPAIGNS_MAX: u64 = 60;
 
-/// Counts the campaigns of one simulation.
+/// Counts the campaigns of one simulation. A *campaign* is a phase 1, and uses a new ballot.
 #[derive(Default)]
 pub struct Elections {
     campaigns: u64,
+    /// The value of `campaigns` when the faults were healed.
     before_healing: u64,
 }
 

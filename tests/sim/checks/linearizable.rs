@@ -213,6 +213,7 @@ impl Search {
         }
         candidates.retain(|index| self.events[*index].begun <= earliest_response);
         candidates.sort_by_key(|index| self.events[*index].ended);
+        // Then add the operations with an unknown outcome, but only one of each that are equal.
         let mut distinct: Vec<Operation> = Vec::new();
         for index in unknown {
             let operation = self.events[index].operation;
@@ -237,6 +238,7 @@ impl Search {
             let Event { operation, ended, .. } = self.events[index];
             let Some(after) = operation.apply(state) else { continue };
             let is_completed = ended.is_some();
+            // An unknown operation that would change nothing here can be left for later, or out.
             if !is_completed && after == state {
                 continue;
             }

@@ -28,6 +28,7 @@ pub type Voter = (Machine, VoterGeneration);
 pub struct Members {
     /// The number of slots after which a chosen configuration takes effect (α).
     window: u64,
+    /// Each chosen configuration, by the slot at which it takes effect.
     by_first_slot: BTreeMap<Slot, Configuration>,
     /// The current generation of each machine, according to its durable records.
     generations: BTreeMap<Machine, VoterGeneration>,
@@ -70,6 +71,7 @@ impl Members {
 
     /// Checks that an installed snapshot contains the expected configurations.
     pub fn check_installed_snapshot(&self, machine: Machine, point: &SnapshotPoint) {
+        // The snapshot's list must begin with the configuration in effect for the next slot.
         let governing = self.by_first_slot.range(..=point.slot.next()).next_back();
         let (first, _) = governing.expect("the genesis governs slot 1");
         // The snapshot cannot contain configurations that were chosen after its slot.

@@ -212,6 +212,8 @@ impl Checks {
                         self.versions.check_learned(slot, &entry);
                         self.snapshots.record_learned(slot, &entry);
                         self.coordination.borrow_mut().leases.record_renewals(slot, &entry);
+                        // This is true once per slot, and not for an ignored entry of an old
+                        // leader.
                         if self.time.check_learned(slot, digest, &entry) {
                             self.space.record_learned(slot, &entry);
                         }

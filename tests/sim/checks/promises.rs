@@ -142,7 +142,7 @@ impl Promises {
         }
     }
 
-    /// Checks a promise or a vote that is being sent.
+    /// Checks a *pledge*, that is, a promise or a vote, that is being sent.
     pub fn check_sent_pledge(&mut self, machine: Machine, pledge: &Pledge<Bytes>) {
         let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
         let acceptor = self.acceptors.entry(machine).or_default();
@@ -164,6 +164,7 @@ impl Promises {
                 let reported =
                     votes.iter().map(|v| (v.slot, (v.ballot, super::entry_digest(&v.entry))));
                 acceptor.reported_votes.extend(reported);
+                // A promise may omit slots that were not requested, or that it reports as chosen.
                 let requested = self.prepared_from.get(ballot).copied().unwrap_or_default();
                 let first = requested.max(*first_unchosen);
                 let is_last_part = part + 1 == *parts;

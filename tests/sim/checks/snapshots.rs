@@ -34,7 +34,8 @@ impl Snapshots {
     pub fn record_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let command = match &entry.payload {
             Payload::Command(command) => command.len() as u64,
-            // This special entry forces a snapshot.
+            // A truncation point at slot 1 drops nothing. It forces a snapshot, and so counts as a
+            // whole interval.
             Payload::TruncationPoint(Slot(1)) => self.min_bytes_apart,
             _ => 0,
         };
@@ -49,6 +50,7 @@ impl Snapshots {
             let message = format!("{machine} and {first} have different snapshots of slot {slot}");
             violated("snapshots", &message);
         }
+        // If all stores use the same slots, neighbouring snapshots are a full interval apart.
         let before = self.taken.range(..slot).next_back().map(|(before, _)| (*before, slot));
         let after = self.taken.range(slot.next()..).next().map(|(after, _)| (slot, *after));
         for (first, second) in [before, after].into_iter().flatten() {

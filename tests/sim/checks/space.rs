@@ -50,7 +50,8 @@ impl Space {
         if slot <= self.slot {
             return;
         }
-        // Each entry that is not void may account for one revision with a put.
+        // Each entry that is not void can create at most one revision that contains a put. If there
+        // are more such revisions than entries, a void entry has written a key.
         let applied = self.unapplied.partition_point(|pending| *pending <= slot);
         self.unapplied.drain(..applied);
         if store.revision() > self.revision + applied as u64 {
@@ -59,7 +60,8 @@ impl Space {
                 violated("space", &format!("a void entry before slot {slot} has written a key"));
             }
         }
-        // Cluster version 1 keeps at most `REQUEST_IDS_MAX` ids, regardless of their age.
+        // No id may be dropped before the cluster is `REQUEST_ID_KEPT_MIN` old. The exception is
+        // cluster version 1, which keeps at most `REQUEST_IDS_MAX` ids regardless of their age.
         if request_ids < self.request_ids.min(REQUEST_IDS_MAX)
             && store.time().0 < REQUEST_ID_KEPT_MIN
         {

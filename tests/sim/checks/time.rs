@@ -27,6 +27,7 @@ pub struct Time {
     now: u64,
     /// When each stamped entry was first seen in a slot.
     first_seen: HashMap<(Slot, EntryDigest), u64>,
+    /// The newest leader in the mark of any learned entry.
     newest_leader: Option<Leadership>,
     /// The replicated time after each slot, starting with slot 1.
     pub times: Vec<ClusterTime>,
@@ -72,6 +73,7 @@ impl Time {
             Payload::Command(command) => split_mark(command).0.map(|mark| mark.leadership),
             _ => None,
         };
+        // An entry without a mark is `None`, and so is void once any marked entry was learned.
         let is_void = leadership < self.newest_leader;
         self.void += u64::from(is_void && leadership.is_some());
         self.newest_leader = self.newest_leader.max(leadership);

@@ -28,6 +28,7 @@ pub struct Validity {
     checked: Slot,
 }
 
+/// Returns a hash that identifies an operation.
 fn fingerprint(operation: &Operation) -> u64 {
     match operation {
         // Formatting large values would slow the simulation down.
@@ -65,7 +66,8 @@ impl Validity {
             // These entries do not come from clients. `members.rs` checks membership changes.
             Payload::Noop | Payload::Configuration(_) | Payload::TruncationPoint(_) => return,
         };
-        // Skip clock ticks and other commands that nodes generate themselves.
+        // Skip the commands that nodes generate themselves: empty commands that advance the clock,
+        // maintenance such as compactions, refusals of request ids, and batched lease renewals.
         if split_mark(bytes).1.is_empty()
             || decode_upkeep(bytes).is_ok()
             || refuses_request_id(bytes)

@@ -31,6 +31,7 @@ impl Versions {
     /// Checks a learned entry. Relies on slots being first learned in order.
     pub fn check_learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let Payload::Command(bytes) = &entry.payload else { return };
+        // Skip the header that identifies the leader (the mark). An empty command has no kind.
         let Some(kind) = split_mark(bytes).1.first_chunk() else { return };
         if *kind == RAISE_KIND
             && decode_command(bytes)
@@ -47,6 +48,7 @@ impl Versions {
 
     /// Checks a store's actual version after `slot`, because a chosen raise may have had no effect.
     pub fn check_store(&self, machine: Machine, slot: Slot, version: u16) {
+        // A store that has applied the slot before the first such entry must be at version 5.
         if let Some(first) =
             self.first_entry.filter(|first| version < BUDGETS && slot.next() >= *first)
         {

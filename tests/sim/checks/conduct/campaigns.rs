@@ -1,5 +1,8 @@
 //! Checks the election rules in each step of a process: when it may campaign, when it must step
 //! down, and when it may offer its vote.
+//!
+//! A *step* is the handling of one input, and its `notes` are the protocol events that the process
+//! reported. Times are in clock ticks of that process.
 
 use super::{Input, Step};
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
@@ -57,11 +60,14 @@ impl Campaigns {
             }
         }
         for (_, statement) in step.statements() {
+            // A candidate that has promised no higher ballot must oppose a pre-vote. A response
+            // with `hears: None` supports it, because it reports that there is no leader.
             if self.candidacy >= Some(step.after.status.promised)
                 && matches!(statement, Statement::PreVoteAnswer { hears: None, .. })
             {
                 step.fail("supports a rival's pre-vote during its own campaign");
             }
+            // A generation identifies a voter's log, and may be reported only once it is durable.
             if let Statement::HeartbeatAck { generation: Some(generation), .. }
             | Statement::PreVoteAnswer { generation: Some(generation), .. } = statement
                 && !step.checks.members.was_durable((step.observed.id, *generation))
@@ -72,9 +78,12 @@ impl Campaigns {
         check_fencing_after_rollback(step);
     }
 
+    /// Checks that a leader steps down if no phase-2 quorum has responded for two election
+    /// timeouts.
     fn check_leader_has_quorum(&self, step: &Step<'_>) {
         let since =
             step.ticks.saturating_sub(2 * u64::from(step.observed.driver.timing().election));
+        // `has_lanes` means that the node can observe the traffic on its connections.
         let since = since.saturating_sub(u64::from(step.observed.has_lanes) * TRAFFIC_GRACE_TICKS);
         let is_responsive =
             |id: &NodeId| *id == step.observed.id || self.last_message_at.get(id) >= Some(&since);
@@ -103,11 +112,13 @@ fn check_campaign_trigger(step: &Step<'_>, first_noop: Option<Slot>) {
     let chosen = step.after.status.chosen;
     let is_new_leader = step.before.status.leading.is_some() && Some(chosen) < first_noop;
     match statement {
+        // A node needs no pre-vote if one acceptor is enough for both quorums.
         Statement::TransferLeadership { .. }
             if step.replica.governing().quorums().campaign() > 1 =>
         {
             step.fail("campaigns after a leadership transfer without a pre-vote");
         }
+        // These responses can reveal a rival's higher ballot.
         Statement::Refused { .. } | Statement::HeartbeatAck { .. }
             if is_new_leader && chosen == step.before.status.chosen =>
         {
@@ -123,6 +134,7 @@ fn check_fencing_after_rollback(step: &Step<'_>) {
     let (Input::RollbackCheck(from, pledge), id) = (step.observed.input, step.observed.id) else {
         return;
     };
+    // The report must concern this node's current log, and come from a proposer or a learner.
     let is_own = step.checks.members.voter(id) == Some((id, pledge.generation));
     let is_lost = (pledge.ballot, pledge.last) > step.checks.promises.highest(id);
     let reporter = step.replica.configurations().member(*from);

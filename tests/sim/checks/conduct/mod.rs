@@ -79,12 +79,13 @@ pub struct Observed<'a> {
     pub id: NodeId,
     pub driver: &'a SimDriver,
     pub input: &'a Input,
+    /// The protocol events that the process reported, such as becoming the leader.
     pub notes: &'a [Note],
     pub records: &'a [Record<Bytes>],
     pub sent: &'a [(Vec<NodeId>, PeerMessage)],
     /// Whether no disk and no store of the cluster was damaged.
     pub is_intact: bool,
-    /// Whether the node can observe byte-level progress on its connections.
+    /// Whether the node can observe partly transferred messages on its connections (lanes).
     pub has_lanes: bool,
     /// The limit on the units of work in one event loop iteration.
     pub turn_work_max: Option<u64>,
@@ -157,6 +158,7 @@ impl Conduct {
 
     /// Checks one step. Must be called before the step is reported to `checks`.
     pub fn check_step(&mut self, machine: Machine, observed: Observed<'_>, checks: &Checks) {
+        // These rules do not apply to a process without Paxos state.
         let Some(replica) = observed.driver.replica() else { return };
         let has_pending_configuration =
             replica.governing().number != replica.configurations().newest().number;

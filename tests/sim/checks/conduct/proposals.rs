@@ -2,7 +2,8 @@
 //!
 //! From cluster version 4, each command has a *mark*: a header with the ballot of the leader that
 //! first proposed it. These checks need the marks to distinguish new entries from entries recovered
-//! in phase 1, so they do not apply to earlier versions.
+//! in phase 1, so they do not apply to earlier versions. A mark also holds `applied`, a slot that
+//! the leader had applied when it proposed the entry.
 
 use super::{Input, Step};
 use crate::checks::digest;
@@ -26,6 +27,7 @@ struct Term {
     may_have_unsent_batches: bool,
     /// The slot of the no-op with which the leader began this ballot.
     first_noop: Option<Slot>,
+    /// Whether the leader has proposed a membership change.
     has_changed_members: bool,
     /// The difference between the leader's entry timestamps and its clock, in nanoseconds.
     clock_offset: Option<i128>,
@@ -100,6 +102,7 @@ impl Proposals {
         let request_id = bytes.request();
         let request = request_id.map_or_else(|| digest(&command), |request_id| digest(&request_id));
         let Some(mark) = mark.filter(|mark| mark.leadership.ballot == own_ballot) else { return };
+        // This is the no-op with which a leader begins its ballot.
         if command.is_empty() && mark.applied == Slot(0) {
             term.first_noop.get_or_insert(slot);
             return;
@@ -107,6 +110,7 @@ impl Proposals {
         if Some(mark.applied) < term.first_noop {
             step.fail(&format!("proposes slot {slot} before applying its first no-op"));
         }
+        // Within one ballot, timestamps must keep a constant offset from the leader's clock.
         let clock_offset =
             i128::from(entry.stamp.0) - step.observed.driver.now().as_nanos().cast_signed();
         if term.clock_offset.replace(clock_offset).is_some_and(|before| before != clock_offset) {
@@ -122,6 +126,7 @@ impl Proposals {
         if step.before.has_pending_configuration && step.stays_leader() {
             step.fail(&format!("proposes a command in slot {slot} during a membership change"));
         }
+        // The request is in flight if it was last proposed in a slot that is not chosen yet.
         let is_in_flight = term.requests.insert(request, slot) > Some(chosen);
         if is_in_flight && !term.may_have_unsent_batches {
             step.fail(&format!("proposes in slot {slot} a request that is in flight"));
@@ -151,6 +156,7 @@ impl Term {
             };
             next.acceptors().filter(is_reachable).count()
         };
+        // The change must keep a quorum reachable, or at least as many acceptors as before.
         let needed = count_reachable(step.replica.governing()).min(next.quorums().campaign());
         if count_reachable(next) < needed && next.participants().count() > 1 {
             step.fail("proposes an address with which no quorum can be reached");

@@ -1,5 +1,9 @@
 //! Checks that a leader returns a valid read index, and that a follower repeats its read index
 //! request while reads are waiting.
+//!
+//! A *read index* is the slot that a node must apply before it serves a linearizable read. The node
+//! requests it from the leader under a *token*. The leader first confirms that it still leads,
+//! usually with a round of heartbeats.
 
 use super::{Input, Step};
 use bytes::Bytes;
@@ -24,7 +28,7 @@ pub(super) type MinReadIndexes = HashMap<RequestId, Slot>;
 struct WaitingRead {
     requested_at: Duration,
     deadline: Duration,
-    /// The lowest read index received for this read.
+    /// The lowest read index received for this read, or `u64::MAX` if none has arrived.
     index: Slot,
 }
 
@@ -32,6 +36,7 @@ struct WaitingRead {
 pub(super) struct Reads {
     /// The deadline of a read that arrived in the current event loop iteration.
     new_read_deadline: Option<Duration>,
+    /// The node's own reads that are not served yet, by token.
     waiting: BTreeMap<u64, WaitingRead>,
     /// The number of heartbeat rounds that the node has started.
     rounds: u64,
@@ -54,7 +59,8 @@ impl Reads {
     pub(super) fn check(&mut self, step: &Step<'_>, min_indexes: &mut MinReadIndexes) {
         match step.observed.input {
             Input::Read { deadline } => self.new_read_deadline = Some(*deadline),
-            // Any message sent in this step is only relayed, so it is not checked.
+            // The node has received a read index. If it sends one in this step, it only relays the
+            // leader's response, so there is nothing to check.
             Input::Statement(_, Statement::ReadIndex { token, index, .. }) => {
                 self.waiting.entry(*token).and_modify(|read| read.index = read.index.min(*index));
                 return;
@@ -118,6 +124,7 @@ impl Reads {
     /// first sent in this step.
     fn check_retries(&mut self, step: &Step<'_>, new_tokens: &[u64]) {
         let (status, now) = (step.after.status, step.observed.driver.now());
+        // Track a new read only if its token is certain, because exactly one new token was sent.
         if matches!(step.observed.input, Input::EndOfIteration)
             && let (Some(deadline), [token]) = (self.new_read_deadline.take(), new_tokens)
         {

@@ -1,5 +1,8 @@
 //! Checks how many slots a node applies per event loop iteration, when it truncates its log, and
 //! what it reports about its store.
+//!
+//! Nodes report their snapshots to each other with a digest, and compare the digests to detect a
+//! corrupt store.
 
 use super::{Input, Step};
 use crate::world::params::COORDINATION_VERSION;
@@ -11,14 +14,15 @@ use paxos_ssh::paxos::record::Record;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Flag bits in the `slot` field of [`SnapshotMessage::Held`]. If a bit of `NO_SNAPSHOT` is set,
-/// the message does not describe a snapshot.
+/// Flag bits in the `slot` field of [`SnapshotMessage::Held`], a node's report on its store. `COPY`
+/// marks a store that was installed from a peer's snapshot, and `DISPUTED` a digest that differs
+/// from a peer's. If a bit of `NO_SNAPSHOT` is set, the report is not about a snapshot.
 const COPY: u64 = 1 << 63;
 const DISPUTED: u64 = 1 << 62;
 const NO_SNAPSHOT: u64 = 3 << 60;
 
-/// The deadline for reporting lag. A node counts as lagging after five seconds, and checks for lag
-/// twice a second.
+/// The deadline for reporting lag: 5.6 s. A node counts as lagging after five seconds, and checks
+/// for lag twice a second.
 const LAG_REPORTED_TICKS: u64 = 560;
 
 #[derive(Default)]
@@ -53,12 +57,14 @@ impl Stores {
             Input::Snapshots(from, message) => {
                 if let Some((slot, _)) = reported_snapshot(message) {
                     let newest = self.reported.entry(*from).or_insert(Some(slot));
+                    // Slot 0 means that the peer has no snapshot.
                     *newest = newest.filter(|_| slot > Slot(0)).map(|old| old.max(slot));
                 }
             }
             Input::Tick => self.check_lag_is_reported(step),
             _ => {}
         }
+        // The slots that an installed snapshot covers do not count as applied in this step.
         let mut before = step.before.applied;
         for record in step.observed.records {
             if let Record::Installed(point) = record {
@@ -70,6 +76,7 @@ impl Stores {
         if step.observed.turn_work_max.is_some_and(|max| slots > max) {
             step.fail(&format!("applies {slots} slots in one event loop iteration"));
         }
+        // The remaining rules need the flags in the reports, which exist from cluster version 4.
         let store = step.observed.driver.store();
         if store.is_none_or(|store| store.cluster_version() < COORDINATION_VERSION) {
             self.installed = None;
@@ -83,6 +90,7 @@ impl Stores {
         }
     }
 
+    /// Checks that a node does not report itself as healthy while a chosen slot stays unapplied.
     fn check_lag_is_reported(&mut self, step: &Step<'_>) {
         let (id, driver) = (step.observed.id, step.observed.driver);
         if step.after.applied >= self.awaited_slot || driver.store().is_none() {
@@ -118,6 +126,7 @@ impl Stores {
     /// Checks that a store installed from a peer's snapshot is flagged as a copy until a different
     /// peer confirms its digest.
     fn check_copy_flag(&self, step: &Step<'_>) {
+        // If several peers have sent chunks, this check cannot tell whose store was copied.
         let Some(slot) = self.installed.filter(|_| self.sources.len() == 1) else { return };
         for (_, message) in step.observed.sent {
             let mut others = self.reported.keys().filter(|peer| !self.sources.contains(peer));

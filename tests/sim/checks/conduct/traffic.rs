@@ -1,5 +1,8 @@
 //! Checks that a node does not waste bandwidth. It must not retransmit too early, send values to a
 //! peer that is too far behind to use them, or forward more writes than flow control allows.
+//!
+//! Times are in clock ticks of the node. A *batch* is the run of slots in one `Accept` message, and
+//! the *proposal window* is the number of slots that a leader may have in flight.
 
 use super::reads::READ_REQUEST_BIT;
 use super::{Input, Step};
@@ -18,8 +21,8 @@ const KEPT_WINDOWS: u64 = 4;
 /// For this many ticks, a heartbeat response counts as evidence that an acceptor is keeping up.
 const RECENT_TICKS: u64 = 10;
 
-/// The number of consecutive useless batches to tolerate, because the leader may briefly have newer
-/// information than this check.
+/// A batch is *useless* to a peer that is too far behind to keep it. This many in a row are
+/// tolerated, because the leader may briefly have newer information than this check.
 const USELESS_BATCHES_MAX: u64 = 20;
 
 /// Slack for the limit on forwarded writes, because large writes widen the flow control window for
@@ -59,6 +62,7 @@ impl Traffic {
             self.pending_max = self.pending_max.max(pending);
         }
         match *step.observed.input {
+            // After a connection opens or breaks, the leader may retransmit at once.
             Input::Link { peer, .. } => self.sends.retain(|(_, to), _| *to != peer),
             Input::Tick => self.sends.retain(|(first, _), _| *first > step.after.status.chosen),
             Input::Statement(
@@ -67,6 +71,7 @@ impl Traffic {
                     ballot, round, generation, promised, disk, chosen, ..
                 },
             ) if Some(ballot) == step.after.status.leading && round < READ_REQUEST_BIT => {
+                // This responds to a heartbeat. A `round` with `READ_REQUEST_BIT` would be a read.
                 let is_voter =
                     generation.is_some_and(|own| step.replica.governing().is_voter(from, own));
                 self.update_follower(
@@ -80,6 +85,7 @@ impl Traffic {
         }
         for (to, statement) in step.statements() {
             match statement {
+                // The leader may be an acceptor too, so track it like a follower.
                 Statement::Heartbeat { chosen, .. } => {
                     let (id, status) = (step.observed.id, step.after.status);
                     let is_healthy = status.disk == DiskHealth::Healthy && step.observed.is_intact;
@@ -89,6 +95,7 @@ impl Traffic {
                     to.iter().for_each(|peer| self.check_retransmission(step, *first, *peer));
                     self.check_receivers(step, *first, to);
                 }
+                // With `hops: 0`, these are the node's own writes, not writes that it relays.
                 Statement::Forward { commands, hops: 0 } => {
                     self.check_forwarded_writes(step, commands)
                 }
@@ -123,6 +130,8 @@ impl Traffic {
         self.newest_batch = first;
         let (members, window) = (step.replica.governing(), step.replica.configurations().window());
         let is_behind = |follower: &Follower| follower.chosen.0 + KEPT_WINDOWS * window < first.0;
+        // An acceptor keeps up if it is healthy, and behind by at most one window or 16 slots,
+        // whichever is less.
         let keeps_up = |follower: &&Follower| {
             first.0 <= follower.chosen.0 + window.min(KEPT_WINDOWS * KEPT_WINDOWS)
                 && follower.healthy_at.is_some_and(|at| step.ticks < at + RECENT_TICKS)

@@ -15,6 +15,7 @@ use paxos_ssh::store::Store;
 use paxos_ssh::wire::log::marks::renewed_leases;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// One second, in the nanoseconds of log timestamps.
 const SECOND: u64 = 1_000_000_000;
 
 /// A moment in the run: the real time, and the newest slot that any store had applied by then.
@@ -35,6 +36,7 @@ struct Lease {
     present: Option<(Slot, Slot)>,
     /// When the lease was first seen to be gone from a store.
     ended: Option<Moment>,
+    /// The slots whose entries renew the lease.
     renewed_in: BTreeSet<Slot>,
 }
 
@@ -70,7 +72,8 @@ impl Leases {
         }
     }
 
-    /// Returns whether every lease that was granted has expired or been revoked.
+    /// Returns whether every lease that was granted has expired or been revoked. A request that
+    /// never created a lease does not count.
     pub fn are_all_gone(&self) -> bool {
         self.live.iter().all(|id| self.leases[id].present.is_none())
     }
@@ -120,11 +123,12 @@ impl Leases {
                     violated("leases", &format!("{id} outlives its TTL: {lease:?}"));
                 }
             }
+            // The remaining checks are for early expiry, so they skip revoked leases.
             let Some((sent, ended)) = lease.sent.zip(lease.ended).filter(|_| !lease.is_revoked)
             else {
                 continue;
             };
-            // Clocks are read in whole microseconds.
+            // Allow 2 µs for rounding, because clocks are read in whole microseconds.
             if (ended.micros + 2).saturating_sub(sent.micros) * rate < ttl {
                 violated("leases", &format!("{id} expires early: {lease:?}"));
             }

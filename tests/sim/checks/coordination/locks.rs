@@ -16,7 +16,7 @@ pub struct Locks {
 
 impl Locks {
     /// Checks that a client's lock key existed at the revision at which the client was granted the
-    /// lock.
+    /// lock. The token must be the revision that created the key.
     pub fn check_grant(change_log: &ChangeLog, key: &[u8], token: u64, revision: u64) {
         if change_log.row_at(key, revision).map(|row| row.created) != Some(token) {
             violated("locks", &format!("token {token} is granted without its key"));

@@ -54,7 +54,8 @@ pub struct ChangeLog {
     history_bytes: u64,
     history_bytes_before: BTreeMap<u64, u64>,
     value_bytes_max: u64,
-    /// A revision after which the cluster version is known to be at least [`BUDGETS`].
+    /// A revision after which the cluster version is known to be at least [`BUDGETS`], which
+    /// enforces work budgets and lease permissions. `None` until a store reaches that version.
     pub budgets_active_after: Option<u64>,
 }
 
@@ -115,6 +116,7 @@ impl Coordination {
     pub fn record_vote(&mut self, entry: &Entry<Bytes>) {
         let Payload::Command(command) = &entry.payload else { return };
         let change_log = &mut self.change_log;
+        // A compaction comes either from the leader's own maintenance (upkeep) or from a client.
         match (decode_upkeep(command), request_in(command)) {
             (Ok(Upkeep::Compact(revision)), _) | (_, Some(Request::Compact(revision))) => {
                 change_log.compacted = change_log.compacted.max(revision);

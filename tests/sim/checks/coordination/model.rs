@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 pub struct Row {
     pub value: Bytes,
     pub revision: u64,
+    /// The revision that created the key. `revision` is that of its last change.
     pub created: u64,
     pub version: u64,
     pub lease: Option<LeaseId>,
@@ -31,7 +32,8 @@ pub type Keys = BTreeMap<Bytes, Row>;
 
 type Rows = Vec<(Bytes, Row)>;
 
-/// The model's equivalent of [`OpResult`].
+/// The model's equivalent of [`OpResult`]. `Put` and `Deleted` hold the previous rows if the
+/// operation asked for them, and `Txn` holds whether its comparisons held.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ModelResult {
     Put(Option<Row>),
@@ -141,6 +143,7 @@ fn compare_holds(compare: &Compare, keys: &Keys) -> bool {
 fn read_range(read: &RangeRead, keys: Keys) -> ModelResult {
     let is_read = |key: &Bytes| read.keys.contains(key) && read.after.as_ref() < Some(key);
     let mut rows: Rows = keys.into_iter().filter(|(key, _)| is_read(key)).collect();
+    // As in etcd, the count ignores the revision filters and the limit.
     let count = rows.len() as u64;
     if read.detail == Detail::Count {
         return ModelResult::Read { rows: Vec::new(), count, more: false };

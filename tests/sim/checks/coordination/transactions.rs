@@ -20,6 +20,7 @@ pub const SHARED: &str = "x/t/";
 /// The values and revisions that transactions have produced.
 #[derive(Default)]
 pub struct Transactions {
+    /// Every value written to a shared key. A repeated value reveals a second execution.
     values: BTreeSet<Bytes>,
     pub has_undo_clients: bool,
     /// The revisions created by transactions whose responses have been checked.
@@ -49,6 +50,7 @@ impl Transactions {
                 format!("a transaction at revision {revision} began after {min_revision}");
             violated("transactions", &message);
         }
+        // A response may lack its results only if some of the history can have been compacted.
         let Some(results) = &result.results else {
             if log.compacted == 0 && !log.may_exceed_limit(0) {
                 violated("transactions", "results are omitted, but nothing was compacted");
@@ -56,7 +58,8 @@ impl Transactions {
             return;
         };
         let actual = (result.succeeded, results.iter().map(ModelResult::of).collect::<Vec<_>>());
-        // Returns the model's results, whether the model wrote anything, and the keys afterwards.
+        // Runs the model on the keys as of revision `last`. Returns its results, whether it wrote
+        // anything, and the keys afterwards.
         let execute_after = |last: u64| {
             let (before, keys_at) = (log.keys_at(last), |revision| log.keys_at(revision));
             let mut execution = Execution {

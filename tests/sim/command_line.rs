@@ -131,6 +131,7 @@ pub fn is_command_line_run() -> bool {
     let is_named_paxos_sim =
         args.next().is_some_and(|path| Path::new(&path).ends_with(command.get_name()));
     let flags = command.get_arguments().filter_map(clap::Arg::get_long);
+    // The test harness has a `--list` too.
     let flags: Vec<String> =
         flags.filter(|flag| *flag != "list").map(|flag| format!("--{flag}")).collect();
     is_named_paxos_sim

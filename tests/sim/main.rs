@@ -89,6 +89,7 @@ fn run(options: &Options) -> Result<bool, String> {
     if let Some(bug) = &options.plant {
         planted::plant_named(bug)?;
     }
+    // Record passing seeds for `--resume`, except for a single seed or with a deliberate bug.
     let passed = match &seeds {
         Some(seeds) if seeds.end - seeds.start > 1 && options.plant.is_none() => {
             Some(PassedSeeds::open_next_to_executable(options.scenario().name, options.resume)?)
@@ -127,8 +128,8 @@ fn run_scenario(options: &Options, runner: &Runner) -> bool {
             true
         }
         Err(panic) => {
-            // A panic without `FailedSeeds` comes from a check on the totals, so all seeds must be
-            // replayed.
+            // A failing seed panics with `FailedSeeds`. Any other panic comes from a check on the
+            // statistics of all seeds (the totals), so all seeds must be replayed.
             let failed = panic.downcast_ref::<FailedSeeds>().map(|failed| &failed.replay);
             print_replay(options, failed.or(runner.seeds.as_ref()));
             false

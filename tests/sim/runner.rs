@@ -31,6 +31,7 @@ pub struct Runner {
     pub threads: u64,
     /// Whether the remaining seeds still run after one has failed.
     pub keep_going: bool,
+    /// The file that records passing seeds for `--resume`, if this run uses it.
     pub passed: Option<PassedSeeds>,
     /// How many consecutive seeds, starting with the failing seed, are needed to replay a failure.
     pub seeds_per_replay: u64,

@@ -1,6 +1,6 @@
 //! Randomized simulations, which are called *histories*. Each seed generates a cluster and a
 //! sequence of faults. All faults are then healed, and the cluster must serve requests again within
-//! a deadline.
+//! a deadline. `Params` describes what a seed generates, and `Stats` counts what happened.
 
 use crate::runner::Runner;
 use crate::scenarios::health::partial_failures;
@@ -61,6 +61,7 @@ pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
 
 /// Runs one seed of the default scenario. `--hunt` also uses this to search for deliberate bugs.
 pub fn ordinary(seed: u64, trace: &Trace) -> Stats {
+    // Invert the seed, so that this draw is independent of those that generate the parameters.
     if Random::new(!seed).per_mille(PARTIAL_FAILURE_PER_MILLE) {
         return partial_failures::history(seed, trace);
     }
@@ -73,7 +74,8 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
     let began = Instant::now();
     let total = runner.sum_stats(SEEDS, ordinary);
     total.print(began.elapsed());
-    // A history with a long partial failure counts no writes, and may be replayed on its own.
+    // Skip the next check for a single seed. It may be a long partial failure, which counts no
+    // acknowledged writes.
     let is_replay = total.seeds == 1;
     assert!(is_replay || total.acknowledged >= total.seeds, "too few writes were acknowledged");
     assert!(
@@ -95,7 +97,7 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         assert!(median <= 1, "[elections] {median} ballots after healing, in the median");
         assert!(p99 <= 5, "[elections] {p99} ballots after healing, in one of a hundred seeds");
         // In a false clash, a restarted node mistakes one of its own earlier ballots for that of a
-        // clone.
+        // second process with the same id.
         let are_few = total.false_clashes * 100 <= total.seeds;
         assert!(are_few, "[ballots] {} proposers reported a false clash", total.false_clashes);
         let is_noticed = total.fenced * FENCED_ONE_IN >= silent_losses;
@@ -160,6 +162,7 @@ pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
     let total = runner.sum_stats(FEWER_SEEDS, |seed, trace| {
         let params = Params::with_cloned_proposer(&mut Random::new(seed));
         let mut stats = history(seed, params, trace);
+        // Count each seed at most once.
         stats.clashes = stats.clashes.min(1);
         stats
     });

@@ -1,5 +1,6 @@
 //! Measures how quickly the cluster recovers from the three partial partitions of the Omni-Paxos
-//! paper, which `world/network/partitions.rs` describes.
+//! paper, which `world/network/partitions.rs` describes. In each, one follower, the *hub*, can
+//! still reach a quorum.
 //!
 //! Recovery time runs from the partition until any node completes a write that was sent after the
 //! partition. Requests at a node with only one working link may need an extra hop, so the time

@@ -28,8 +28,8 @@ const FULL_WITHIN: Duration = Duration::from_secs(20);
 /// The deadline for writes to succeed again.
 const SERVED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Returns whether an acceptor has reached the limit for votes far ahead of its chosen slots. That
-/// limit is three of the four windows that it can hold.
+/// Returns whether an acceptor is at its limit. Its queue of open votes holds four proposal
+/// windows, but votes far ahead of its chosen slots may fill only three of them.
 fn is_full(world: &World, machine: NodeId) -> bool {
     let driver = world.nodes[&machine].driver.as_ref();
     let depths = driver.map_or_else(Vec::new, |driver| driver.depths());

@@ -58,6 +58,7 @@ impl Links {
     fn first_election_ticks(self) -> u64 {
         match self {
             Links::Flapping => 0,
+            // A round trip of 400 ms is 40 ticks.
             Links::HighLatency => 3 * 40,
         }
     }
@@ -213,6 +214,7 @@ impl Simulation {
         action(replica, effects);
         replica.flush(effects);
         replica.persisted(effects.end(), effects);
+        // No node restarts, so the log is not needed.
         drop(effects.take_records());
         let (statements, pledges) = (effects.take_statements(), effects.take_pledges());
         let chosen = effects.take_chosen().last().map_or(0, |(slot, _)| slot.0);

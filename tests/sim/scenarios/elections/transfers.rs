@@ -10,6 +10,7 @@ use std::time::Duration;
 
 /// A link that the transfer needs is down for the first 50 ms. The transfer must still succeed.
 pub fn a_transfer_succeeds_when_a_link_comes_up_after_the_request() {
+    // Leadership is to move from `leader` to `next`.
     let [leader, next, other] = [1, 2, 3].map(NodeId);
     // Each case is the node that receives the request, and the link that is cut (from, to).
     let cases = [(other, (other, leader)), (other, (leader, next)), (leader, (next, leader))];

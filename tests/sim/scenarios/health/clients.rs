@@ -55,6 +55,7 @@ impl NodeClients {
         if !world.is_up(node) {
             return;
         }
+        // Once a request has finished, replace it with a new one, and record any success.
         if self.pending_read.as_ref().is_none_or(Pending::is_finished) {
             let (pending, reply) = Pending::new();
             let deadline = world.deadline_in(node, TIMEOUT);

@@ -3,6 +3,9 @@
 //! the exact rules.
 //!
 //! The seed determines the cluster, the fault, the faulty node and the load.
+//!
+//! A *partial failure* leaves the node running but degraded, for example with a slow disk or a
+//! throttled link. A node is *ready* if it tells load balancers that it can serve requests.
 
 use super::clients::{NodeClients, TTL};
 use super::faults::{Fault, end_faults};
@@ -92,6 +95,7 @@ struct Trial {
     next_large_write: Duration,
     large_bytes_sent: u64,
     large_writes: Vec<Pending<Outcome>>,
+    /// When a large write last succeeded.
     last_large_write: Duration,
     /// The leader that was crashed in addition to the fault.
     crashed: Option<NodeId>,
@@ -181,6 +185,7 @@ impl Trial {
     fn run_fault(&mut self, may_crash: bool) {
         let (began, sent_before) = (self.world.now(), self.large_bytes_sent);
         self.fault.begin(&mut self.world, self.faulty_node, FAULT_DURATION);
+        // Whether the faulty node has been a follower, and the leader, since the fault began.
         let (mut has_followed, mut has_led) = (false, false);
         while self.world.now() < began + FAULT_DURATION {
             self.send_requests();
@@ -244,6 +249,7 @@ fn run_trial(
     let random = &mut Random::new(seed ^ 0xFA17);
     let count = world.nodes.len() as u64;
     let follower = NodeId((leader.0 + random.below(count - 1)) % count + 1);
+    // Node 5, if it exists, is the witness.
     let learners = (1..=count.min(4)).map(NodeId);
     let clients = learners.map(|at| NodeClients::start(&mut world, at)).collect();
     let mut trial = Trial {

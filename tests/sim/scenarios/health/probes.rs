@@ -20,6 +20,7 @@ const EXTRA_NODE: NodeId = NodeId(4);
 fn start_cluster(seed: u64, roles: NodeRoles, version: u16, trace: &Trace) -> (World, NodeId) {
     let mut params = Params { version, ..Params::fault_free(3) };
     params.roles.push(roles);
+    // With a fourth acceptor, the phase-1 quorum must grow so that the quorums still intersect.
     params.phase1 += u16::from(roles.accepts);
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
@@ -32,6 +33,9 @@ fn status_text(world: &World, node: NodeId) -> String {
     world.status_at(node).expect("the node is running").why
 }
 
+/// A node must report slow writes first in its status, and must become healthy again without
+/// changing the store. Cluster version 3 is included because it has no write probes, so the node
+/// must measure its clients' writes instead.
 pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
     let all_roles = [NodeRoles::ALL, NodeRoles::ACCEPTOR, NodeRoles::LEARNER, NodeRoles::CLIENT];
     runner.for_each_seed(3, |seed, trace| {
@@ -50,7 +54,7 @@ pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
                 (format!("{roles:?} at version {version}"), status_text(&world, EXTRA_NODE));
             assert!(text.split(';').next().unwrap().contains("writes take"), "{case}: {text}");
             world.params.slow_disks.clear();
-            // A learner can apply a write before the leader does.
+            // Take the higher revision, because a learner can apply a write before the leader.
             let revision_at = |node| world.status_at(node).expect("the node is running").revision;
             let revision = revision_at(leader).max(revision_at(EXTRA_NODE));
             world.run_for(25 * SECOND);
@@ -73,7 +77,8 @@ pub fn probes_write_nothing_in_an_idle_cluster(runner: &Runner) {
         let (mut world, leader) = start_cluster(seed, NodeRoles::ACCEPTOR, NEWEST_VERSION, trace);
         let before = world.applied(leader).expect("the node is running");
         world.run_for(40 * SECOND);
-        // While a session is open, the leader writes a timestamp every four seconds.
+        // Allow ten slots, because the leader writes a timestamp every four seconds while a session
+        // is open.
         assert!(world.applied(leader).expect("the node is running").0 - before.0 <= 10);
     });
 }
@@ -91,6 +96,7 @@ pub fn a_learner_probes_only_after_its_health_was_requested(runner: &Runner) {
         // `Resume` only lets time pass. The learner has not probed, so it notices no delay.
         assert_eq!(health_after(Event::Resume, 10), Health::Healthy);
         assert_eq!(health_after(Event::HealthRequested, 10), Health::Degraded);
+        // The probes count as slow only if the threshold is below their 2 s.
         assert_eq!(health_after(Event::ProbeSlowAfter(3 * SECOND), 10), Health::Healthy);
         assert_eq!(health_after(Event::ProbeSlowAfter(SECOND), 10), Health::Degraded);
         // Without further health requests, the learner stops probing.

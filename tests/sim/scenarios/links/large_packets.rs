@@ -61,8 +61,8 @@ pub fn a_lane_that_delivers_nothing_is_reported(runner: &Runner) {
     });
 }
 
-/// Polls a watch on a key that never changes. Returns whether the node rejects a poll with `Behind`
-/// within `REPORTED_WITHIN`.
+/// Polls a watch on a key that never changes. Returns whether, within `REPORTED_WITHIN`, the node
+/// rejects a poll because it has fallen behind the other nodes.
 fn refuses_polls(world: &mut World, at: NodeId) -> bool {
     let (deadline, keys) = (world.now() + REPORTED_WITHIN, KeyRange::key("idle"));
     let status = world.status_at(at).expect("the node is running");

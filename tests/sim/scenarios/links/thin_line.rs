@@ -31,7 +31,8 @@ pub fn schedule(seed: u64, trace: &Trace) {
     }
     let refusal = world.read_at(follower).expect_err("the follower is far behind").to_string();
     assert!(refusal.contains("s behind the others); use another node"), "{refusal}");
-    // Compute the deadline from the most bytes that the follower may receive per value.
+    // Each second, one new value may use `bytes_per_value` of the link. The deadline is the time
+    // that the burst needs with the remaining bandwidth.
     let bytes_per_value = VALUE_BYTES * SENT_PERCENT_MAX / 100;
     let seconds_max = burst * bytes_per_value / (BYTES_PER_SECOND - bytes_per_value) + 1;
     let mut written = burst;

@@ -41,6 +41,7 @@ impl World {
 pub fn schedule(seed: u64, trace: &Trace) {
     let mut world = World::new(seed, Params { clients: 1, ..membership_params(&[]) }, trace);
     world.run_until_version_raised();
+    // In half of the seeds one node is down, so both remaining addresses must stay correct.
     if world.random.per_mille(500) {
         let victim = world.random_machine();
         world.kill(victim);

@@ -25,7 +25,8 @@ const SEEDS: u64 = 50;
 /// How long the node keeps running after the backup is taken.
 const BACKUP_AGE: Duration = Duration::from_millis(300);
 
-/// Replaces `BACKUP_AGE` for the leader, which reports its own votes only once a second.
+/// Replaces `BACKUP_AGE` for the leader. Its peers learn of its own votes only once a second, so
+/// they could not detect the loss of more recent votes.
 const LEADER_BACKUP_AGE: Duration = Duration::from_millis(1200);
 
 /// Enough time for the messages in flight to be delivered or lost after a process is killed.
@@ -150,6 +151,7 @@ fn restore_and_vote(seed: u64, trace: &Trace) {
     assert!(!fixture.is_fenced(), "the node is fenced although no reachable peer saw its votes");
     fixture.world.run_for(2 * DRAIN_TIME);
     let link = (old_leader, fixture.machine);
+    // The old leader reconnects, and reports the votes that it has seen.
     fixture.world.schedule(0, Action::LinkUp(link));
     fixture.run_until_fenced();
 }

@@ -1,5 +1,6 @@
 //! Tests membership changes that race with another change, an election or a read. A change takes
-//! only a few round trips, so random faults rarely hit it.
+//! only a few round trips, so random faults rarely hit it. Configurations are numbered from 1, and
+//! each change adds one. `MOMENT` is enough time for a round trip, but not for a retransmission.
 
 use crate::runner::Runner;
 use crate::scenarios::FOREVER_MICROS;
@@ -61,6 +62,7 @@ fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
 fn an_overtaken_change_has_no_effect(seed: u64, version: u16, trace: &Trace) {
     let mut world = World::new(seed, Params { version, ..membership_params(&[]) }, trace);
     let first = world.run_until_version_raised();
+    // A first write opens the leader's session, so that later writes are proposed at once.
     start_write(&mut world, first, 0);
     world.run_for(MOMENT);
     world.isolate(first, FOREVER_MICROS);
@@ -72,6 +74,7 @@ fn an_overtaken_change_has_no_effect(seed: u64, version: u16, trace: &Trace) {
 
     let second = wait_for_new_leader(&mut world, first);
     world.run_for(MOMENT);
+    // The second leader's proposals get out, but no votes return to it.
     others(&world, second).into_iter().for_each(|other| world.network.cut((other, second)));
     world.request_change(second, remove_proposer_role(first));
     world.run_for(MOMENT);
@@ -137,6 +140,7 @@ fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
     let mut world = World::new(seed, params, trace);
     let leader = world.run_until_version_raised();
     world.run_for(MOMENT);
+    // The leader's disk hangs, so the change is chosen by the votes of other acceptors.
     world.disk_hangs_until.insert(leader, (world.now() + SETTLE_TIME).as_micros() as u64);
     begin_change(&mut world, leader, MemberChange::Quorums { phase1: 2, phase2: 2 });
     world.isolate(leader, FOREVER_MICROS);
@@ -162,8 +166,8 @@ fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
 
 /// Runs every case for one seed, and panics on failure.
 pub fn schedule(seed: u64, trace: &Trace) {
-    // Also test version 3. Later versions ignore an old leader's late entry anyway, so they do not
-    // exercise the check of the configuration number.
+    // Also test cluster version 3. There, only the configuration's number shows that a change was
+    // overtaken. Later versions ignore every late entry of an old leader, which would hide a bug.
     for version in [3, NEWEST_VERSION] {
         an_overtaken_change_has_no_effect(seed, version, trace);
     }

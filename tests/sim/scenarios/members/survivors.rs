@@ -154,9 +154,11 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
         .map(|survivor| (survivor.name(), Remains::of(&survivor.recovered)))
         .collect();
     let lost = world.nodes.keys().filter(|id| !ids.contains(id)).map(|id| name(*id));
+    // `remains` summarizes each survivor's log. The best of these logs becomes the base.
     let base_name = ranking(&state, &remains).swap_remove(0);
     let decision = decide(&state, &remains, &base_name, &lost.collect::<Vec<_>>());
     let mut decision = decision.unwrap_or_else(|error| violated("survivors", &error));
+    // Append an entry that raises the revision above any that a client may have seen.
     let jump = Entry { payload: Payload::Command(revision_jump(REVISION)), ..Entry::noop() };
     decision.recovery.last = decision.recovery.last.next();
     decision.recovery.votes.push(known_chosen(decision.recovery.last, Arc::new(jump)));
@@ -216,6 +218,7 @@ fn start_cluster(seed: u64, count: u64, trace: &Trace) -> (World, Vec<NodeId>) {
 /// chosen.
 fn lose_while_catching_up(seed: u64, trace: &Trace) -> usize {
     let (mut world, ids) = start_cluster(seed, 5, trace);
+    // These two nodes survive. `laggard` goes down first, so `ahead` has the longer log.
     let [laggard, ahead] = [ids[3], ids[4]];
     for id in &ids[..3] {
         world.add_client_at(id.0, *id);
@@ -239,6 +242,7 @@ fn lose_while_catching_up(seed: u64, trace: &Trace) -> usize {
         if Survivor::open(&world, laggard).highest_chosen() > chosen {
             break;
         }
+        // Run a single simulation event.
         world.run(deadline, |_| true);
     }
     let (extra_entries, loses_nothing) = recover(&world, &[laggard, ahead]);

@@ -101,6 +101,7 @@ fn larger_quorums_count_at_once(seed: u64, trace: &Trace) {
 /// the configuration with that identity takes effect.
 fn a_new_identity_votes_only_once_configured(seed: u64, trace: &Trace) {
     let (mut world, [leader, _, wiped]) = with_slow_disk(seed, trace);
+    // `true` gives the node its new voter identity.
     world.wipe(wiped, DOWN_MICROS, true);
     world.add_client_at(1, leader);
     world.run_for(LOAD_DURATION);
@@ -138,6 +139,7 @@ fn a_promise_outlives_its_segment(seed: u64, trace: &Trace) {
     let mut world = World::new(seed, params, trace);
     let leader = world.run_until_version_raised();
     let (voter, member) = (NodeId(4), NodeId(1));
+    // This is the first message of a promotion. The rest is never sent.
     world.deliver_event(voter, Event::Members(member, MemberMessage::BecomeVoter));
     world.add_client_at(1, leader);
     // The promise is in an existing segment or in the next segment.

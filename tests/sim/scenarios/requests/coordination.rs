@@ -75,7 +75,8 @@ fn with_lease(seed: u64, trace: &Trace) -> (World, Duration) {
     (world, granted_at)
 }
 
-/// Returns whether any up-to-date store has dropped the lease.
+/// Returns whether any store has dropped the lease. A restarted store that is still at an older
+/// cluster version has not replayed the grant yet, and does not count.
 fn has_lease_expired(world: &mut World) -> bool {
     let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
     stores.any(|store| store.lease(LEASE).is_none() && store.cluster_version() == NEWEST_VERSION)

@@ -1,4 +1,5 @@
-//! Tests session expiry: clients stay idle for longer than the session TTL, and then resume.
+//! Tests session expiry: clients stay idle for longer than the session TTL, and then resume. A node
+//! opens a *session* in the store, which deduplicates the writes that the node proposes.
 //!
 //! Their next requests use sessions that have expired, or that expire as soon as the next entry is
 //! applied. The expiry must be invisible to clients, and each request must still take effect only
@@ -47,6 +48,7 @@ fn idle_and_resume(seed: u64, trace: &Trace) -> u64 {
         world.run(warm_up_end + OPENED_WITHIN, has_opened);
     }
     let opened = world.checks.validity.sessions() - before;
+    // Inject faults again while the new sessions are in use, and then run the final checks.
     world.faults_enabled = true;
     world.schedule(0, Action::Fault);
     world.run_faults();

@@ -97,6 +97,7 @@ fn read_while_leader_fails(seed: u64, kind: ReadKind, trace: &Trace) {
     world.run_for(Duration::from_millis(300));
     world.clients.stop_all();
     world.run_for(Duration::from_millis(300));
+    // The leader's proposals are lost, because its outgoing links are briefly cut.
     let others = || (1..=4).map(NodeId).filter(move |id| *id != leader);
     others().for_each(|other| world.network.cut((leader, other)));
     (1..=LOST_WRITES).for_each(|number| start_write(&mut world, leader, number));
@@ -156,6 +157,8 @@ fn write_during_long_partition(seed: u64, can_receive: bool, trace: &Trace) {
     let without_id = write(&mut world, "plain", None);
     world.run_for(TOO_OLD);
     let early = with_id.take();
+    // A follower that still hears the leader has forwarded the write, so it cannot know whether the
+    // write was applied. An isolated follower never sent it, and can reject it.
     if can_receive {
         assert_eq!(early, None, "the write failed, although it may have been applied");
     } else {

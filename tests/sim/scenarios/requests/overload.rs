@@ -146,6 +146,7 @@ pub fn during_a_change(seed: u64, trace: &Trace) {
     // Allow twice the expected time for the writes in flight, four batches of no-ops, phase 1 and
     // the new ballot's first no-op.
     writers.run(&mut world, 20 * sync);
+    // Reads wait during a membership change, so the change must be in effect by now.
     let replica = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
     if replica.is_none_or(|replica| replica.governing().member(NodeId(9)).is_none()) {
         violated("liveness", &format!("reads still wait for a change: {:?}", world.statuses()));
@@ -185,6 +186,7 @@ pub fn with_a_slow_follower(seed: u64, trace: &Trace) {
 /// A node must be reported as lagging if it has all entries in its log but takes seconds to apply
 /// them.
 fn with_slow_stores(seed: u64, trace: &Trace) {
+    // Apply every slot on a background thread, whose speed `background_nanos` sets.
     let speed = CpuSpeed { turn_work_max: Some(1), large_slot_every: Some(1), ..CpuSpeed::REAL };
     let (mut world, leader, others) =
         start_cluster(seed, Params { speed, ..Params::fault_free(3) }, trace);

@@ -150,6 +150,7 @@ pub fn recovered_timestamp(seed: u64, trace: &Trace) {
     world.run_for(BRIEF_LOAD);
     world.params.slow_disks.extend((1..=3).map(|id| (id, SYNC_TIME.as_micros() as u64)));
     world.make_leader(restarted);
+    // `leads_in` is set once the leader's first no-op is chosen. Its next proposal is the tick.
     let has_proposed_tick = world.run(world.now() + ELECTED_WITHIN, |world| {
         let replica = world.nodes[&restarted].driver.as_ref().and_then(|driver| driver.replica());
         replica

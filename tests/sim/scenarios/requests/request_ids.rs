@@ -4,8 +4,9 @@
 //! Within seconds, other clients then use more than `REQUEST_IDS_MAX` ids. When the first client
 //! retries, it must get the original outcome, and the write must not be executed again.
 //!
-//! With odd seeds, the cluster version is raised only after the first write, so that its id is
-//! stored under the rules of version 1.
+//! Cluster version 1 keeps only the newest `REQUEST_IDS_MAX` ids, and version 2 keeps every id for
+//! a minimum time. With odd seeds, the version is raised only after the first write, to check that
+//! an id from version 1 is then kept too.
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;

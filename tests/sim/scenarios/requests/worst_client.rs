@@ -4,6 +4,10 @@
 //!
 //! Background threads are made artificially slow, so that a few thousand keys cost as much time as
 //! a million real keys.
+//!
+//! A *unit of work* is about one row visited or changed. `BUDGETS` is cluster version 5, from which
+//! the store itself enforces cost limits and lease permissions. Some seeds use the version before
+//! it.
 
 use crate::checks::versions::BUDGETS;
 use crate::checks::{Machine, violated};
@@ -230,10 +234,11 @@ fn two_long_slots(seed: u64, trace: &Trace) {
     call_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));
     let id = grant(&mut world, "small");
     world.run_for(Duration::from_millis(1_500));
-    // Use a deletion. Below version 5 it needs no prior check, so it does not wait for the first
-    // slot.
+    // The second slow request is a deletion. Below version 5, other expensive writes are first
+    // checked against the store, and so would wait for the first slot before they are queued.
     let slow = Request::DeleteRange(KeyRange::prefix("worst/compared/"));
     send(&mut world, NodeId(1), WORST_USER, compare_up_to_budget(0, Op::put("worst/done", "")));
+    // Queue other renewals at the same node, for a lease that does not exist.
     for _ in 0..8 {
         world.run_for(Duration::from_millis(20));
         send(&mut world, at, WORST_USER, Request::RenewLease(LeaseId(i64::MAX)));

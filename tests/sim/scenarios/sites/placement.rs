@@ -2,7 +2,8 @@
 //! it stays.
 //!
 //! In each test, `nodes[0]` is the first leader. Round-trip times are in milliseconds, and are
-//! given as a function of two indexes into `nodes`, `low < high`.
+//! given as a function of two indexes into `nodes`, `low < high`. The last argument of
+//! `leader_after_load` is in seconds.
 
 use super::{MEASURED_AFTER, set_round_trips, start_with_latency};
 use crate::checks::Machine;
@@ -81,6 +82,7 @@ pub fn the_leader_leaves_the_worst_site_after_a_minute(runner: &Runner) {
             let busy = &nodes[nodes.len() - busy..];
             assert_eq!(leader_after_load(&mut world, busy, 59), nodes[0]);
             assert_ne!(leader_after_load(&mut world, busy, 60), nodes[0]);
+            // The explanation compares the latency with that under the old leader.
             assert_placement_text(&world, &format!("ms under node{}", nodes[0].0));
         }
     });
@@ -140,10 +142,12 @@ pub fn settings_keep_the_leader_or_bring_it_to_a_zone(runner: &Runner) {
     runner.for_each_seed(1, |seed, trace| {
         let (mut world, nodes) =
             start_with_latency(seed, Params::fault_free(3), trace, far_node(0));
+        // The leader stays at its distant site if moves are off, or if its zone is preferred.
         configure(&mut world, &nodes, MOVES_OFF, Some(nodes[1]));
         assert_eq!(leader_after_load(&mut world, &nodes, 120), nodes[0]);
         configure(&mut world, &nodes, MOVES_ON, Some(nodes[0]));
         assert_eq!(leader_after_load(&mut world, &nodes, 120), nodes[0]);
+        // It moves to the preferred zone even if that gains no latency.
         set_round_trips(&mut world, &nodes, |_, _| 0);
         configure(&mut world, &nodes, MOVES_ON, Some(nodes[2]));
         assert_eq!(leader_after_load(&mut world, &nodes, 120), nodes[2]);
@@ -230,6 +234,7 @@ fn two_sites(low: usize, high: usize) -> u64 {
 pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
         let (mut world, nodes) = start_with_latency(seed, Params::fault_free(5), trace, two_sites);
+        // The burst lasts from 4 to 45 s, depending on the seed.
         let (before, seconds) = (world.common_leader(), 45 - seed * 17 % 42);
         for second in 0..100 {
             let is_burst = (10..10 + seconds).contains(&second);
@@ -248,6 +253,7 @@ pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
 /// leader must stay in both.
 pub fn slow_tails_can_prevent_a_move_but_cannot_cause_one(runner: &Runner) {
     runner.for_each_seed(1, |seed, trace| {
+        // Each case: the round trip to the leader, and the pairs of nodes whose link is delayed.
         for (to_leader, delayed) in [(150, vec![(1, 2)]), (20, vec![(0, 1), (0, 2)])] {
             let round_trip = |low, _| if low == 0 { to_leader } else { 20 };
             let (mut world, nodes) =

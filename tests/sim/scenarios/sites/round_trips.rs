@@ -34,6 +34,10 @@ fn slowest_write(world: &mut World, nodes: &[Machine], interval: Duration) -> f6
     slowest.as_millis() as f64 / ROUND_TRIP_MILLIS as f64
 }
 
+/// Among three nodes, a follower's own vote and the leader's vote are a quorum, so the follower
+/// need not wait for the leader's confirmation. A second round trip is needed with five nodes. It
+/// is also needed below cluster version 6, because nodes do not yet measure the latency of their
+/// links.
 pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
         // Each case: the cluster size, the cluster version, the milliseconds between writes, and
@@ -64,6 +68,7 @@ pub fn a_relay_costs_one_hop_each_way(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
         // Each case: the cluster size, and the round trips of a write without a relay.
         for (count, direct) in [(3, 1.0), (5, 2.0)] {
+            // `directions` selects the link from the leader, the link to the leader, or both.
             for directions in [0..1, 1..2, 0..2] {
                 // The simulator reports delivery receipts only for links that have a bandwidth.
                 let params =
@@ -101,6 +106,7 @@ pub fn read_after_an_early_response(seed: u64, trace: &Trace) {
         let (leader, writer, reader) = (nodes[0], nodes[1], nodes[reader]);
         world.write_at(writer, put("k", "old")).expect("[liveness] no fault is active");
         world.run_for(MEASURED_AFTER);
+        // No vote reaches the leader in time: one follower syncs slowly, and the other is cut off.
         world.params.slow_disks.insert(nodes[2].0, 400_000);
         let write = world.send_write(writer, put("k", "new"), None, TIMEOUT);
         world.run_for(Duration::from_millis(ROUND_TRIP_MILLIS / 2));
@@ -143,6 +149,7 @@ pub struct Coverage {
 /// membership or replace voters.
 pub fn history(seed: u64, trace: &Trace) -> Coverage {
     let random = &mut Random::new(seed);
+    // A follower can learn first only if its own vote and the leader's vote are a quorum.
     let is_suitable = |params: &Params| {
         params.phase2 == 2
             && params.version == NEWEST_VERSION

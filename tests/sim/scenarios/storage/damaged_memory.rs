@@ -38,7 +38,8 @@ pub const NO_MAJORITY: &str = "there is no majority to decide which is correct";
 /// Tracks the memory corruption in one simulation.
 #[derive(Default)]
 pub struct MemoryCorruption {
-    /// The machines that ever had the damaged value.
+    /// The machines whose stores may be discarded: those that ever had the corrupted value, and
+    /// those that `stranded_stores` has returned.
     pub corrupted: BTreeSet<Machine>,
     /// The machines whose learner role the operator removes temporarily, to discard their stores.
     demoted: BTreeSet<Machine>,
@@ -155,6 +156,8 @@ impl World {
         }
         let Some(status) = self.status_at(machine) else { return true };
         let is_blocked = status.why.contains(NO_MAJORITY);
+        // Normally the corrupted stores are discarded. If the correct stores cannot catch up, those
+        // are discarded instead.
         let stranded =
             if is_blocked && !self.faults_enabled { self.stranded_stores() } else { Vec::new() };
         self.memory.corrupted.extend(&stranded);

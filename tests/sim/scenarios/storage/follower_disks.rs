@@ -25,6 +25,7 @@ pub fn the_leader_reports_a_follower_whose_disk_hangs(runner: &Runner) {
         let status = world.status_at(leader).expect("the node is running");
         let cause = format!("the disk of node{} is stalled on a write", follower.0);
         assert!(status.why.contains(&cause), "{status:?}");
+        // Two acceptors can vote, and the leader itself has no problem (`is_ailing`).
         assert_eq!(
             (status.health, status.reachable, status.is_ailing),
             (Health::Degraded, 2, false)

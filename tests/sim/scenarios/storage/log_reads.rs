@@ -39,6 +39,7 @@ fn is_responsive(world: &mut World, machine: NodeId) -> bool {
     let has_responded = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&has_responded);
     let reply = Box::new(move |_| flag.store(true, Ordering::Relaxed));
+    // `Recall` asks for the recent events that the node keeps in memory.
     world.deliver_event(machine, Event::Recall(Recall { since: u64::MAX, reply }));
     has_responded.load(Ordering::Relaxed)
 }

@@ -57,7 +57,8 @@ struct LaggardFixture {
 }
 
 impl LaggardFixture {
-    /// Starts three nodes with all roles, plus one node for each element of `others`.
+    /// Starts three nodes with all roles, plus one node for each element of `others`. With an odd
+    /// seed, stores count as large, so a node frees its own before it loads a snapshot.
     fn start(seed: u64, others: &[NodeRoles], trace: &Trace) -> LaggardFixture {
         let mut params = Params::fault_free(3 + others.len() as u64);
         params.roles.truncate(3);
@@ -170,6 +171,7 @@ fn a_snapshot_that_is_late_changes_nothing(seed: u64, trace: &Trace) {
     let links = [(laggard, witness), (witness, laggard)];
     links.into_iter().for_each(|link| fixture.world.network.cut(link));
     assert!(fixture.world.start(laggard), "the node starts");
+    // The hung disk keeps the snapshot from being installed until it is outdated.
     let hangs_until = fixture.world.now() + HANG_DURATION;
     fixture.world.disk_hangs_until.insert(laggard, hangs_until.as_micros() as u64);
     fixture.run_until("the transfer begins", |world| is_receiving(world, laggard));
@@ -197,6 +199,8 @@ fn a_snapshot_includes_the_next_configuration(seed: u64, trace: &Trace) {
     };
     let (truncated, newest) = log_state(&fixture.world, leader);
     let (first_governed, _) = fixture.world.checks.members.newest();
+    // The log is truncated beyond what the lagging node has, but not up to the slot at which the
+    // change takes effect.
     let is_between = truncated > last_applied.next() && truncated < first_governed;
     assert!(is_between, "no snapshot was taken between the change and its effect");
     assert!(fixture.world.start(laggard), "the node starts");
@@ -245,6 +249,7 @@ fn a_damaged_snapshot_is_replaced(seed: u64, trace: &Trace) {
     assert!(fixture.world.start(laggard), "the node starts");
     fixture.run_until_caught_up();
     let installed = fixture.applied(laggard);
+    // Half of the seeds also restart the node from the installed snapshot.
     if seed % 4 < 2 {
         assert!(fixture.world.crash_for(laggard, FOREVER_MICROS), "the node was running");
         assert!(fixture.world.start(laggard), "the node starts from the snapshot");

@@ -1,5 +1,6 @@
 //! Checks that request ids cannot fill the store. A client writes one key repeatedly, each time
-//! with a new request id.
+//! with a new request id. The store keeps each id for a while, to recognize retries, and ids may
+//! use only a part of its space, their *budget*.
 //!
 //! The store may exceed its size limit by at most an eighth, and must keep accepting data. It must
 //! accept new ids again once the old ids are two minutes old.

@@ -186,6 +186,7 @@ fn a_full_witness_truncates_despite_a_single_copy(seed: u64, trace: &Trace) {
     world.nodes[&C].disk.set_free_bytes(Some((segment + segment / 4) as usize));
     world.checks.copies.was_disk_full = true;
     world.write_until("alarm", |world| world.problems_of(A).contains("too few learners"));
+    // This gauge is the alarm that too few stores have the truncated entries.
     assert_eq!(world.nodes[&A].metrics.snapshots.single_store.get(), 1);
     // Write more than fits on the witness's disk.
     let end = Slot(world.applied(A).expect("the node is running").0 * 3 / 2);
@@ -240,6 +241,7 @@ fn with_a_store_behind_its_log(seed: u64, version: u16, trace: &Trace) -> World 
     world.run_until_version_raised();
     world.make_leader(A);
     let driver = world.nodes.get_mut(&LAGGARD).and_then(|node| node.driver.as_mut());
+    // The learner applies every slot on a background thread, and that thread gets no CPU time.
     driver.expect("the node is running").set_pacing(u64::MAX, Some(1));
     world.starved_until.insert(LAGGARD, (world.now() + REPORTED_WITHIN).as_micros() as u64);
     world.write_balance(A);
@@ -293,6 +295,7 @@ pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, trace: &Trace) {
     world.crash(B);
     world.restart(A);
     world.restart(C);
+    // C must keep its old, correct store, and A must remember the dispute after each restart.
     for _ in 0..2 {
         world.run_for(4 * REPORTED_WITHIN);
         assert!(world.has_balance(C, CORRECT_VALUE), "[digests] the damage was copied");
@@ -366,6 +369,7 @@ pub fn a_laggard_knows_none_of_the_stores(seed: u64, trace: &Trace) {
         SNAPSHOT_AFTER,
     );
     let mut world = World::new(seed, Params { joining_nodes: 1, ..params }, trace);
+    // Keep the simulated operator from adding the joining node, because this test does that.
     world.faults_enabled = false;
     world.run_for(LOGGED_WITHIN);
     world.crash(C);

@@ -1,9 +1,13 @@
-//! Compares what the clients experienced with what the nodes reported, and with what the oracle
-//! knows. `docs/internals/testing.md` lists the rules. All times are in milliseconds.
+//! Checks the `History` of one run against its `Plan`, which describes the cluster and the faults.
+//! It compares what the clients experienced with what the nodes reported, and with the *oracle*,
+//! which computes from the plan which quorums work. `docs/internals/testing.md` lists the rules.
 //!
 //! This file checks the nodes, with one `check_` method per rule that returns the first violation.
 //! `claim_checks` checks exit codes, readiness endpoints and metrics, and `client_checks` checks
 //! the service that real clients get.
+//!
+//! All times are in milliseconds. A *sample* is the status of all nodes, and is taken every `STEP`.
+//! The faults stop at `END`. A node is *ready* if its `/readyz` endpoint succeeds.
 
 use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
@@ -37,7 +41,7 @@ const INFORMED_WITHIN: u64 = 5_000;
 /// A node lags if it lacks a slot that another node had this long ago.
 const LAG: u64 = 4_000;
 
-/// Locks must survive a fault if the service must resume within this time.
+/// Locks must survive a fault if the longest allowed interruption of service is at most this long.
 const LOCKS_SURVIVE: u64 = 6_500;
 
 /// A harmless fault may cause this many elections, for example while timeouts adapt to a delay.
@@ -271,6 +275,7 @@ impl Checker<'_> {
         let mut terms =
             Vec::from_iter(self.history.samples.iter().filter(|sample| sample.leader.is_some()));
         terms.dedup_by_key(|sample| sample.ballot);
+        // The first term is that of the initial leader, and each further term is an election.
         let at = terms.get(1 + HARMLESS_ELECTIONS_MAX).filter(|_| is_harmless)?.at;
         Some((at, format!("{} elections are held without a harmful fault", terms.len() - 1)))
     }
@@ -294,6 +299,7 @@ impl Checker<'_> {
     /// recover from any earlier interruption.
     fn steady_periods(&self, node: NodeId) -> Vec<Range<u64>> {
         let is_same = |one: &Sample, other: &Sample| {
+            // A period also ends with the last sample before a fault begins.
             let has_begun = |fault: &Fault| (one.at..other.at).contains(&(fault.begins - STEP));
             one.ballot == other.ballot && !self.plan.faults.iter().any(has_begun)
         };
@@ -321,6 +327,7 @@ impl Checker<'_> {
             let failed =
                 Vec::from_iter(required().filter(|request| request.outcome != Outcome::Succeeded));
             let (count, name) = (required().count(), operation.name());
+            // Find the first failure beyond the allowed number, if there is one.
             let Request { ended, outcome, .. } = failed.get(count.div_ceil(FAILING_ONE_IN))?;
             Some((
                 *ended,
@@ -396,6 +403,7 @@ impl Checker<'_> {
                 return false;
             }
         }
+        // A node that only another leader could serve is excused while a quorum is served well.
         weakest == Service::Required || !self.serves_quorum(window)
     }
 

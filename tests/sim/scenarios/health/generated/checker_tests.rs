@@ -1,5 +1,7 @@
-//! Tests the checker with synthetic histories whose violations are known.
-//! Times are in milliseconds, and `samples[n]` is the sample at `n * STEP`.
+//! Tests the checker with synthetic histories whose violations are known. A *history* records the
+//! requests of a run and the nodes' status reports, and the checker finds where they contradict
+//! each other or the planned faults. Times are in milliseconds, and `samples[n]` is the sample at
+//! `n * STEP`.
 
 use super::checker::{HEALTHY_WITHIN, Violation, check};
 use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
@@ -75,6 +77,9 @@ pub fn each_kind_of_violation_is_detected() {
     leader_changed.samples[200].leader = Some(N2);
     lock_lost.samples[200].reports[1].as_mut().unwrap().has_lost_lock = true;
     unready.samples.last_mut().unwrap().reports[1].as_mut().unwrap().is_ready = false;
+    // The cases, in order: healthy although requests fail or are slow (three cases), ready although
+    // reads fail, healthy although a log is lost, degraded without a fault, a leader change without
+    // a fault, unready long after the fault, no failover, and a lock lost without a fault.
     for (fault, history, expected) in [
         (Some(all_throttled), build_history(Healthy, UNREADY, None), Violation::Status),
         (Some(all_throttled), build_history(Healthy, READY, Some(3_000)), Violation::Status),
@@ -230,6 +235,7 @@ pub fn a_harmless_fault_must_not_cause_a_storm_of_elections() {
         ([(Kind::Delay { millis: 20 }, Target::Node(N2))], healthy_history());
     assert_eq!(violations(&harmless, &storm), []);
     for sample in storm.samples.iter_mut().filter(|sample| sample.at > FAULT_BEGINS) {
+        // A new ballot every 500 ms.
         sample.ballot = sample.at.min(END) / 500;
     }
     assert_eq!(violations(&harmless, &storm), [Violation::FalseAlarm]);
@@ -243,6 +249,7 @@ pub fn a_node_whose_writes_all_fail_at_once_must_not_be_healthy() {
     }
 }
 
+/// Builds a *claim*: a statement by an exit code, endpoint or metric on whether requests succeed.
 pub fn claim(source: Source, began: u64, serves: bool) -> Claim {
     let name = "an interface".to_owned();
     Claim { name, source, began, ended: began + STEP, serves, is_healthy: false }

@@ -1,5 +1,7 @@
 //! Checks *claims*: what exit codes, readiness endpoints and metrics report must agree with the
-//! service that the nodes give. All times are in milliseconds.
+//! service that the nodes give. All times are in milliseconds. A node's claim is about that node. A
+//! claim by the controller (`paxos-ctl`) or by the sidecar (the clients' local proxy) is about all
+//! nodes.
 
 use super::checker::{CLEARLY_FAST, OUTAGE, RECOVERY_LEAD, REPORTED_WITHIN, UNREADY_WITHIN};
 use super::checker::{Checker, Finding};
@@ -27,6 +29,7 @@ impl Checker<'_> {
         if claim.serves && nodes.iter().all(|node| self.is_out_of_service(*node, claim)) {
             return Some("service, although reads have long been failing");
         }
+        // A sidecar may report no service because of its own link, or because it restarts.
         let is_excused = claim.source == Source::Sidecar
             && (self.plan.clients.fault.is_some() || self.sidecar_restarts_near(claim.began));
         if !claim.serves && !is_excused && nodes.iter().all(|node| self.is_in_service(*node, claim))
@@ -69,7 +72,8 @@ impl Checker<'_> {
             sample.report(node).is_some_and(|report| !report.is_ready)
                 && !self.is_replicating(sample)
         };
-        // A claim by the paused node itself means that it has just resumed, and cannot know yet.
+        // A node without reports was paused or down, which other processes must notice. If the
+        // claim is its own, the node has only just resumed, and cannot know yet.
         let is_gone = claim.source != Source::Node(node)
             && samples.iter().all(|sample| sample.report(node).is_none());
         self.gaps(node, Operation::Read).iter().any(covers)

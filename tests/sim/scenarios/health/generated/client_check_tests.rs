@@ -1,5 +1,9 @@
 //! Tests `client_checks` with synthetic histories of three nodes and one client. Times are in
 //! milliseconds.
+//!
+//! The checks decide whether a client's failure is excused by the state of the nodes. That depends
+//! on its `Route`: `FirstNode` uses only node 1, `AnyNode` and `Sidecar` can fail over, and `Relay`
+//! makes one attempt at a node that reports a quorum.
 
 use super::checker::{Checker, Violation};
 use super::checker_tests::{healthy_history, set_outcomes};
@@ -45,6 +49,7 @@ fn with_failed_write(route: Route) -> History {
 }
 
 pub fn a_client_must_succeed_if_a_failover_is_enough() {
+    // `is_violation` is whether the client should have succeeded despite the failing nodes.
     for (route, failing_nodes, is_violation) in [
         (Route::AnyNode, &[][..], true),
         (Route::AnyNode, &[N1], true),

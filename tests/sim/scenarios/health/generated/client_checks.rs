@@ -1,6 +1,9 @@
 //! Checks that the real clients that `scripts/nemesis --generated` runs get the service that the
 //! nodes can give. The baseline is the small requests sent to each node's local socket, which
 //! involve no client library and no failover. All times are in milliseconds.
+//!
+//! What a client can expect depends on its `Route`: `FirstNode` uses only one node, `AnyNode` and
+//! `Sidecar` can fail over, and `Relay` makes one attempt at a node that reports a quorum.
 
 use super::checker::{CLEARLY_FAST, Checker, Finding, Violation};
 use super::history::{ClientHistory, Operation, Outcome, Request, Route};
@@ -14,11 +17,12 @@ use std::ops::RangeInclusive;
 /// The timeout of the clients' requests.
 const TIMEOUT: u64 = 5_000;
 
-/// A client may still be leaving a node that failed this long before a request.
+/// A node must have worked for this long before a request. After a more recent failure, the client
+/// may still be failing over.
 const LOOK_BACK: u64 = 2_000;
 
-/// A client must get a response that takes this long. The rest of the timeout is slack for logging
-/// in, and for the differences between two requests.
+/// If a node responds within this time, the client's request must succeed. The rest of the timeout
+/// is slack for logging in, and for the differences between two requests.
 const IN_TIME: u64 = 4_000;
 
 /// A watch may be this stale before it must move to another node or warn. Two seconds are added as
@@ -86,6 +90,7 @@ impl Checker<'_> {
         }
         let nodes = || self.plan.cluster.nodes();
         let fast = nodes().filter(|node| serves(*node, CLEARLY_FAST)).count() as u64;
+        // One failover is enough if at most one node is not fast.
         (fast > 0 && fast + 1 >= self.plan.cluster.size())
             || nodes().all(|node| serves(node, IN_TIME))
     }

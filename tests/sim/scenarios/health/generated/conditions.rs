@@ -10,6 +10,7 @@ use serde::Serialize;
 /// The state of one node's disk and process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct NodeConditions {
+    // The time that each sync takes, or 0 for a normal disk. All times are in milliseconds.
     pub sync_millis: u64,
     /// The time until which syncs do not finish.
     pub syncs_hang_until: Option<u64>,
@@ -21,6 +22,7 @@ pub struct NodeConditions {
 
 impl Plan {
     pub fn node_conditions(&self, node: NodeId, now: u64) -> NodeConditions {
+        // Returns when the node's active faults of this kind end, or `None` if none is active.
         let until = |kind| {
             let faults =
                 self.faults.iter().filter(|fault| fault.kind == kind && fault.affects_node(node));

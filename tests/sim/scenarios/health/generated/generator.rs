@@ -1,6 +1,6 @@
-//! Generates a random plan from a seed. Times are in milliseconds, and a pair of constants is an
-//! inclusive range. Adding, removing or reordering a random draw changes the plans of existing
-//! seeds.
+//! Generates a random *plan* from a seed: the cluster, the faults and the load of one run. Times
+//! are in milliseconds, and a pair of constants is an inclusive range. Adding, removing or
+//! reordering a random draw changes the plans of existing seeds.
 
 use super::oracle::requires_service;
 use super::plan::{CLIENT_HOST, END, LEADER, ROUND_TRIP_MAX, STEP};
@@ -56,6 +56,7 @@ fn log_uniform((min, max): (u64, u64), random: &mut Random) -> u64 {
     loop {
         let octave = min << random.below(u64::from((max / min).ilog2()) + 1);
         let number = octave + random.below(octave);
+        // Accept it with a probability inversely proportional to its size within the octave.
         if number <= max && random.below(number) < octave {
             return number;
         }
@@ -125,6 +126,7 @@ impl Plan {
                 fault.vary(random);
             }
             plan.faults.push(fault);
+            // Draw again if the fault destroys too many logs, or needs a link that does not exist.
             if !plan.keeps_enough_logs()
                 || (fault.kind.is_network_fault() && plan.cluster.size() == 1)
             {
@@ -162,13 +164,15 @@ impl Topology {
         }
         let site_count =
             if random.per_mille(500) { 1 } else { random.between(2, acceptors.max(2)) };
+        // The round trip between two sites is the sum of their shares.
         let share_max = log_uniform((2, ROUND_TRIP_MAX / 2), random);
         let shares: Vec<u64> =
             (0..site_count).map(|_| random.between(share_max / 2, share_max)).collect();
         let size = acceptors + separate_proposers + separate_learners;
         let sites = (0..).zip(shares).map(|(id, round_trip_share)| Site { id, round_trip_share });
         let sites = sites.cycle().take(size as usize).collect();
-        // A new version must not change the plans of the seeds that draw an old one.
+        // The older cluster versions are fixed numbers, so that adding a version does not change
+        // the plans that use them.
         let older = random.between(1, 5) as u16;
         let version = match random.below(1_000) {
             ..300 => older,

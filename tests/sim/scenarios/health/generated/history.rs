@@ -233,6 +233,7 @@ impl History {
     }
 
     /// Returns whether a node got small requests throughout a period, and served each in `millis`.
+    /// One request may be missing.
     pub fn all_succeed(
         &self,
         node: NodeId,

@@ -44,8 +44,17 @@ pub fn generated_faults(runner: &Runner) {
     }
 }
 
-/// Replays plans in which an outage is hard for the nodes to detect.
+/// Replays plans in which an outage is hard for the nodes to detect. A node judges its health
+/// mainly by *probes*, its own test reads and writes, and in these plans the probes can suggest
+/// that it serves while its clients' requests fail. In each, the node must still report the outage.
 pub fn borderline_outages_are_reported() {
+    // Each seed is listed with what makes its outage hard to detect. Three need some background.
+    // - 30_302: large values are still crossing slow links when a probe finally completes. That
+    //   probe must not count as a recovery.
+    // - 30_515: write probes are no-op writes, which old cluster versions lack. A node must then
+    //   remember the timeouts of its clients' writes, even across leader changes.
+    // - 50_510: a node may stay ready if the leader reports that load explains a delay. If that
+    //   report arrives late, it must not make an unready node ready again.
     let plans = [
         (30_195, "the clients' reads take just over the timeout"),
         (30_302, "a probe completes late, while values are still moving"),
@@ -60,7 +69,8 @@ pub fn borderline_outages_are_reported() {
     }
 }
 
-/// Replays plans in which a node misses an entry just before it begins to use a relay.
+/// Replays plans in which a node misses a log entry just before it begins to reach the leader
+/// through another node (a relay). The node must fetch that entry.
 pub fn a_relayed_node_fetches_what_it_missed() {
     for seed in [30_810, 30_881] {
         assert!(run_seed(seed, false).violations.is_empty());
@@ -83,6 +93,7 @@ fn run_seed(seed: u64, is_replay: bool) -> Findings {
         }
         Err(panic) => {
             let text = panic_text(&*panic).lines().next().unwrap_or_default().to_owned();
+            // A violation has a time and a message. The time of a panic is unknown, so use 0.
             let violations = vec![(Violation::Panic, (0, text))];
             (History::default(), Findings { violations, ..Findings::default() })
         }
@@ -151,6 +162,7 @@ fn print_totals(runs: &[(u64, Findings)]) {
             println!("{count:>6}  {faults}");
         }
     }
+    // For each outage: the time until it was reported and the seed, or `None` if it never was.
     let outages = runs.iter().flat_map(|(seed, findings)| {
         findings.report_delays.iter().map(move |delay| delay.map(|delay| (delay, *seed)))
     });

@@ -1,5 +1,7 @@
 //! The interface for `scripts/nemesis --generated`, which executes plans with real processes. The
-//! script reads a plan as JSON, and writes the history as JSON for the checker.
+//! script reads a plan as JSON, and writes the history as JSON for the checker. A *plan* is the
+//! cluster, the faults and the load that a seed generates, and a *history* is what clients and
+//! nodes observed during the run.
 
 use super::checker::{HEALTHY_WITHIN, check};
 use super::history::{History, Operation};
@@ -44,6 +46,7 @@ fn to_json(seed: u64, plan: &Plan) -> Value {
         let links = links.filter_map(|link| link_to_json(plan, link, now));
         json!({"at": now, "nodes": nodes, "links": Vec::from_iter(links)})
     }));
+    // Keep only the times at which something changes.
     schedule.dedup_by(|a, b| (&a["nodes"], &a["links"]) == (&b["nodes"], &b["links"]));
     json!({
         "seed": seed,

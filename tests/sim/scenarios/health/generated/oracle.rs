@@ -1,4 +1,5 @@
-//! Computes from the plan alone which quorums work, and how many more nodes the cluster can lose.
+//! The *oracle* computes which quorums work, and how many more nodes the cluster can lose. It uses
+//! only the plan, which describes the cluster, the faults and the load. Times are in milliseconds.
 //!
 //! The oracle cannot know whether a slow, lossy or intermittently failing part is good enough. It
 //! therefore never requires service through such a part, and never counts it as a lost vote.
@@ -103,11 +104,13 @@ impl Oracle<'_> {
         let Plan { cluster, load, .. } = self.plan;
         let limit =
             |link| self.plan.path(link, |fault| self.certainly_applies(fault)).packet_bytes_max;
+        // Full-size packets are lost, or no acknowledgement gets back.
         if limit((from, to)) < SEGMENT_BYTES || limit((to, from)) == 0 {
             return State::Broken;
         }
         let worst = self.plan.path((from, to), |fault| self.may_apply(fault));
         let round_trip = self.plan.round_trip((from, to), |fault| self.may_apply(fault));
+        // Assume that all peers share the bandwidth, and that one SSH window fits in a round trip.
         let share = worst.bytes_per_second / (cluster.size() - 1).max(1);
         let capacity = share.min(u64::from(WINDOW_BYTES) * 1_000 / round_trip.max(1));
         let needed = load.bytes_per_second().max(load.value_bytes) + BACKGROUND_RATE;
@@ -136,6 +139,7 @@ impl Oracle<'_> {
     /// Returns whether the leader's batches may reach a quorum, but only over uncertain links.
     pub fn may_replicate_slowly(&self, leader: NodeId) -> bool {
         let has_quorum = |state_min| {
+            // A process whose log was deleted may still be running and voting.
             let votes = |voter: &NodeId| {
                 (self.node_state(*voter) != State::Broken || self.plan.deletes_log_of(*voter))
                     && (*voter == leader || self.link_state((leader, *voter)) >= state_min)
@@ -148,6 +152,7 @@ impl Oracle<'_> {
     /// Returns whether a node certainly reaches the leader. It must use a relay only if its own
     /// link delivers nothing.
     fn reaches(&self, node: NodeId, leader: NodeId) -> bool {
+        // A leader without a store depends on the learners.
         if !self.plan.cluster.roles(leader).learns && !self.both_reach_learners(node, leader) {
             return false;
         }
@@ -175,7 +180,8 @@ impl Oracle<'_> {
     /// Returns whether `node` must serve requests while `leader` leads.
     pub fn service(&self, node: NodeId, leader: Option<NodeId>) -> Service {
         let cluster = &self.plan.cluster;
-        // A node without a store may keep using any store that still responds.
+        // A node without a store reads from a learner. It may stay with a slow learner that still
+        // responds, so service is not required then.
         let is_uncertain = |store| self.pair_state(node, store) == State::Uncertain;
         if !cluster.roles(node).learns && cluster.learners().any(is_uncertain) {
             return Service::NotRequired;
@@ -189,6 +195,7 @@ impl Oracle<'_> {
                 Service::NotRequired
             };
         }
+        // The leader has no working quorum. Require service if every possible successor gives it.
         let is_electable =
             |candidate: &NodeId| self.has_working_quorum(*candidate, cluster.election_quorum());
         let mut successors = cluster.proposers().filter(is_electable).peekable();
@@ -217,6 +224,7 @@ impl Oracle<'_> {
                     votes as u64 >= cluster.election_quorum()
                 })
         };
+        // The margin is one less than the size of the smallest fatal set.
         (0..1 << cluster.size()).filter(is_fatal).map(u32::count_ones).min()?.checked_sub(1)
     }
 

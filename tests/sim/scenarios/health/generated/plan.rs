@@ -66,6 +66,7 @@ pub struct Topology {
     pub phase2: u64,
     /// The site of each node.
     pub sites: Vec<Site>,
+    /// The cluster version.
     pub version: u16,
 }
 
@@ -181,6 +182,7 @@ impl Plan {
                     path = Path { bottleneck, bytes_per_second, queue_micros, ..path };
                 }
                 Kind::RandomLoss { per_mille } => {
+                    // This fault drops its share of the packets that other faults let through.
                     path.loss_per_mille += per_mille * (1_000 - path.loss_per_mille) / 1_000;
                 }
                 Kind::LossBySize { bytes_max } => {
@@ -286,6 +288,7 @@ impl Fault {
     pub fn active_until(&self, now: u64) -> Option<u64> {
         let age = now.checked_sub(self.begins)?;
         let until = match self.phases {
+            // A deleted log never comes back.
             _ if self.kind == Kind::DeletedLog => u64::MAX,
             Some((active, inactive)) => END.min(now - age % (active + inactive) + active),
             None => END,

@@ -1,5 +1,6 @@
 //! Tests the plan generator and the oracle, and provides the fixed plan that the tests of the
-//! checker use.
+//! checker use. A *plan* is the cluster, the faults and the load of one run. The *oracle* computes
+//! from a plan which nodes must serve requests.
 
 use super::generator::LOAD_BYTES_MAX;
 use super::oracle::{Oracle, Service, requires_service};
@@ -122,6 +123,7 @@ pub fn the_margin_follows_from_quorums_roles_and_links() {
     ] {
         assert_eq!(margin(&fixed_plan(3, &[fault])), expected, "{fault:?}");
     }
+    // An intermittent fault does not lower the margin, but a larger quorum or a single store does.
     let mut five = fixed_plan(5, &[(Kind::Pause, Target::All)]);
     five.faults[0].phases = Some((1_000, 1_000));
     assert_eq!(margin(&five), Some(2));
@@ -148,6 +150,7 @@ pub fn service_is_required_only_where_a_quorum_certainly_works() {
     ] {
         assert_eq!(service(&fixed_plan(3, &[fault])), expected, "{fault:?}");
     }
+    // If an election needs all three nodes, no node can replace the paused leader.
     let mut unanimous = fixed_plan(3, &[(Kind::Pause, Target::Node(N1))]);
     unanimous.cluster.phase1 = 3;
     assert_eq!(service(&unanimous), [NotRequired; 3]);

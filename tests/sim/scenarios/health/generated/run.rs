@@ -1,4 +1,5 @@
-//! Executes a plan in the simulator, and records its history.
+//! Executes a plan (a cluster, its faults and its load) in the simulator, and records a history of
+//! all requests and status reports. Times are in milliseconds since the clients started.
 
 use super::checker::HEALTHY_WITHIN;
 use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
@@ -66,7 +67,9 @@ impl Client {
             false
         });
         if now >= self.due && world.is_awake(node) {
+            // Advance to the first multiple of the interval after now, skipping any missed ones.
             self.due += (now + 1 - self.due).next_multiple_of(self.interval);
+            // A writer of the load has one write in flight at most, and stops when the faults end.
             if operation != Operation::Load || (self.pending.is_empty() && now < END) {
                 self.pending.push((now, self.send(world)));
             }
@@ -129,6 +132,7 @@ fn start_cluster(seed: u64, plan: &Plan) -> World {
         ..Params::fault_free(cluster.size())
     };
     let mut world = World::new(seed, params, &Trace::off());
+    // Disable the simulator's own random faults. Only the plan's faults apply.
     world.faults_enabled = false;
     apply_faults(&mut world, plan, 0);
     loop {

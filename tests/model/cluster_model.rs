@@ -12,6 +12,9 @@
 //! The model has no clock ticks: a campaign can start at any time, and duplication covers
 //! retransmission. Heartbeats are always dropped, as are messages about slots or ballots beyond the
 //! bounds. The `reads` module checks reads.
+//!
+//! A *move* is one transition of a node: any inputs that change only its own state, followed by one
+//! input with a visible effect. Node states and messages are referred to by their IDs in `Tables`.
 
 use super::moves::{Move, MoveContext, MoveSearch};
 use super::node::{Envelope, Node, Violation};
@@ -222,6 +225,7 @@ impl ClusterModel {
         // proposing the same value again.
         let command =
             proposer.map(|index| index as u64 + 1 + PROPOSERS * u64::from(counts.campaigns[index]));
+        // These two are `Some` if the node is a proposer that may still campaign or propose.
         let campaign =
             proposer.filter(|index| counts.campaigns[*index] < self.bounds.campaigns[*index]);
         let propose = proposer.filter(|index| proposes_later && counts.proposals[*index] == 0);
@@ -258,6 +262,7 @@ impl ClusterModel {
             inputs.push(CompactInput::Sync);
         }
         if context.may_crash {
+            // One crash for each number of unsynced records that may survive it.
             inputs.extend((0..=node.unsynced()).map(CompactInput::Crash));
         }
         inputs.extend(context.campaign.map(CompactInput::Campaign));
@@ -292,6 +297,7 @@ impl ClusterModel {
             state.sent.sort_unstable();
             state.sent.dedup();
             self.tables.for_each_envelope(&state.sent, |number, envelope| {
+                // The next message for node 1 or node 2 that it has not received yet.
                 let to = (0..2).map(|node| (node, CompactInput::Receive(number))).find(|input| {
                     self.is_delivered_to(envelope, NodeId(input.0 as u64 + 1))
                         && !applied.contains(input)

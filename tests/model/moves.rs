@@ -165,6 +165,7 @@ where
                 .unwrap_or_default()
         };
         states[index].predecessors.iter().any(|(previous, quiet)| {
+            // Consider only predecessors on a shortest path, whose move is the shorter one.
             if states[*previous].depth >= states[index].depth {
                 return false;
             }

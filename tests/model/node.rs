@@ -170,6 +170,7 @@ impl Node {
         if let Input::Crash { kept } = input {
             return node.restart(*kept, genesis);
         }
+        // The 1 counts the genesis record.
         let end = LogPosition((1 + node.durable.len() + node.unsynced.len()) as u64);
         let effects = Effects::new(end);
         let mut outputs = Outputs { effects, sent: Vec::new(), learned: Vec::new() };
@@ -181,6 +182,7 @@ impl Node {
             }
             Input::Campaign(command) => {
                 replica.campaign(effects);
+                // Skip the command if one from an earlier campaign is still queued.
                 let command = command.filter(|_| replica.status().queued == 0);
                 command.into_iter().for_each(|value| replica.propose(Token(value), value, effects));
             }
@@ -213,6 +215,7 @@ impl Node {
                 self.durable.append(&mut self.unsynced);
             }
             let durable = LogPosition(1 + self.durable.len() as u64);
+            // This deliberate bug sends pledges before they are durable.
             if is_bug_enabled("said-before-durable") {
                 outputs.sent.extend(self.release_pledges());
             }
@@ -225,6 +228,7 @@ impl Node {
                 return;
             }
             outputs.sent.extend(self.release_pledges());
+            // Everything is durable. Repeat until reporting that changes nothing more.
             let before = self.replica.clone();
             self.replica.persisted(durable, &mut outputs.effects);
             if self.replica == before {

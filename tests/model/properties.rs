@@ -128,6 +128,7 @@ fn check_votes(
             Payload::Noop => true,
             Payload::Configuration(configuration) => next_configuration == Some(configuration),
             Payload::Command(command) if (1..=last_command).contains(command) => {
+                // The proposers use alternate numbers, so a command identifies its proposer.
                 milestones.chosen[((command - 1) % PROPOSERS) as usize] = true;
                 true
             }
@@ -211,6 +212,7 @@ impl ClusterModel {
     ) -> Option<Violation> {
         let mut learned =
             learned.iter().filter(|(slot, _)| self.is_slot_in_bounds(*slot)).peekable();
+        // Skip counting the votes if nothing was learned.
         learned.peek()?;
         let votes = self.votes(sent);
         let is_chosen = |slot: Slot, value: &Value| {

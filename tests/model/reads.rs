@@ -78,6 +78,7 @@ impl ReadModel {
     fn transmit(&self, mut envelope: Envelope) -> Option<Envelope> {
         let Message::Statement(statement) = &mut envelope.message else { return Some(envelope) };
         let is_deliverable = match statement {
+            // Only the first heartbeat is delivered, and no real acknowledgement of it.
             Statement::Heartbeat { round, .. } => *round == 1,
             Statement::HeartbeatAck { round, promised, .. } => {
                 *promised = if self.hides_promise { Ballot::ZERO } else { *promised };
@@ -131,6 +132,7 @@ impl Model for ReadModel {
             matches!(message, Message::Statement(Statement::Heartbeat { .. }))
         };
         state.sent.retain(|_, envelope| is_heartbeat(&envelope.message));
+        // Marking the campaign as used disables it in the mode for high-latency links.
         vec![State { has_campaigned: self.high_latency, ..state }]
     }
 
@@ -206,7 +208,8 @@ fn reads_that_skip_the_heartbeat_round_are_never_stale() {
         let checker = ReadModel::new(quorums, reader).checker().spawn_bfs().join();
         println!("{quorums:?}, n{reader} reads: {} states", checker.unique_state_count());
         checker.assert_no_discovery(IS_CURRENT);
-        // With a phase-1 quorum of one, a read needs all three acceptors.
+        // With a phase-1 quorum of one, all three acceptors must confirm a read. That takes a
+        // heartbeat round, so the read is never confirmed in this model.
         assert_eq!(checker.discovery(IS_CONFIRMED).is_some(), quorums.0 > 1);
     }
 }

@@ -21,7 +21,8 @@ struct Quorum {
 
 impl Quorum {
     fn of(configuration: &Configuration) -> Quorum {
-        // An acceptor that is configured with another generation than its log has cannot vote.
+        // A generation identifies an acceptor's log. An acceptor cannot vote if the configuration
+        // lists a different generation than that of its log.
         let able_to_vote =
             configuration.voters().filter(|(id, configured)| *configured == generation(*id));
         let acceptors = able_to_vote.map(|(id, _)| 1 << id.0).sum();
@@ -105,6 +106,7 @@ impl Votes {
 
     /// Returns the first slot that uses the new configuration, if that configuration is chosen.
     pub fn first_slot_after_change(&self, quorums: &Quorums) -> Option<Slot> {
+        // A run without a membership change has no such slot.
         quorums.next?;
         let is_change = |row: &&Row| {
             let value = row.value.as_ref();

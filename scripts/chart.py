@@ -14,7 +14,7 @@ from typing import List, Tuple
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 # Only the rows that end with this text are drawn.
 SUFFIX = ", per second"
-COLOURS = ["#1a7f64", "#8c959f", "#c4cad1"]
+COLOURS = ["#1a7f64", "#8c959f", "#c4cad1"]  # one for each system
 # In pixels: the margins, the longest bar, the thickness of a bar, and the gap between workloads.
 LEFT, TOP, BAR_MAX, BAR, GAP = 270, 44, 340, 14, 14
 
@@ -27,6 +27,7 @@ def read_table() -> Tuple[List[str], List[Row]]:
     page = (DOCS / "internals" / "benchmarks.md").read_text("utf-8")
     section = page.split("## Beside etcd and ZooKeeper")[1]
     lines = section[section.index("\n|") + 1 :].split("\n\n")[0].splitlines()
+    # Keep the first four columns: the workload and the three systems. `_` is the separator row.
     head, _, *body = [[cell.strip() for cell in line.split("|")[1:5]] for line in lines]
     rows = [
         (workload[: -len(SUFFIX)],

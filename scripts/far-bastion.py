@@ -41,6 +41,7 @@ from fixtures.programs import ROOT, add_programs_option, find_programs  # noqa: 
 
 KINDS = ["paxos", "python", "python-host", "sidecar", "paxos-ctl", "impatient"]
 NODE_COUNT = 3
+# The user's keys, in the order in which a client offers them.
 KEYS = ["other1", "other2", "other3", "accepted"]
 CHUNKS_IN_FLIGHT_MAX = 1024
 EXIT_NO_QUORUM = 69
@@ -122,6 +123,7 @@ class Relay:
 
 
 def sshd_command(cluster: LocalCluster, sshd: str) -> list[object]:
+    """Returns the sshd's command line. `paxos` in its sessions uses the ssh_config `direct`."""
     variables = (f"HOME={Path.cwd()} PATH={cluster.programs.paxos.parent}:{os.defpath} "
                  f"PAXOS_SSH_CONFIG={Path.cwd()}/direct")
     options = ["ListenAddress=127.0.0.1", "LogLevel=VERBOSE", "PidFile=none", "StrictModes=no",
@@ -136,10 +138,13 @@ def write_config(cluster: LocalCluster, kind: str, relay_port: int, sshd_port: i
                f"UserKnownHostsFile {Path.cwd()}/known_hosts", "KexAlgorithms curve25519-sha256",
                *(f"IdentityFile {Path.cwd()}/{key}" for key in KEYS)]
     if kind == "python-host":
+        # Each node's name leads to the sshd, which plays the node's host.
         head = ["Host " + " ".join(cluster.nodes)]
     elif kind == "paxos-ctl":
+        # The sshd is both the bastion and, at its real port, every host behind the bastion.
         head = ["Host * !gate", "ProxyJump gate", f"Port {sshd_port}", "Host *"]
     else:
+        # `direct` is the cluster's own ssh_config. Reach its nodes through the bastion.
         head = [Path("direct").read_text(), "Host * !gate", "ProxyJump gate", "Host gate"]
     path = Path(f"{kind}.config").resolve()
     path.write_text("\n".join([*head, *options, ""]))
@@ -148,6 +153,7 @@ def write_config(cluster: LocalCluster, kind: str, relay_port: int, sshd_port: i
 
 def run_client(cluster: LocalCluster, kind: str, config: Path,
                number: int) -> subprocess.CompletedProcess[str]:
+    """Runs one client of the given kind. `number` counts the clients of that kind from 0."""
     def python(arguments: str, calls: str) -> subprocess.CompletedProcess[str]:
         return run(sys.executable, "-Bc", PYTHON_CLIENT.format(arguments, calls))
 
@@ -158,7 +164,7 @@ def run_client(cluster: LocalCluster, kind: str, config: Path,
     if kind == "paxos-ctl":
         return run(paxos_ctl, "status", "inventory/remote.yaml")
     if kind == "impatient":
-        # Successive clients time out at different stages of the login.
+        # Spread the timeouts from 0.5 s to 2.5 s, so that they expire at all stages of the login.
         milliseconds = 500 + number * 370 % 2000
         if number % 2:
             return run(paxos, "-F", config, "list", kind, "--timeout", f"{milliseconds}ms")
@@ -174,7 +180,7 @@ def run_client(cluster: LocalCluster, kind: str, config: Path,
 
 def check_kind(cluster: LocalCluster, kind: str, options: argparse.Namespace,
                stopping: threading.Event) -> bool:
-    """Runs all clients of one kind, and checks the log of their sshd."""
+    """Runs all clients of one kind, and returns whether all logged in without a penalty."""
     port, log = options.ports[NODE_COUNT + KINDS.index(kind)], Path(f"{kind}.log").resolve()
     relay = Relay(port, delay=options.round_trip_ms / 1000 / 2)
     config, passed = write_config(cluster, kind, relay.port, port), 0
@@ -185,6 +191,7 @@ def check_kind(cluster: LocalCluster, kind: str, options: argparse.Namespace,
             if stopping.is_set():
                 return False
             client = run_client(cluster, kind, config, number)
+            # An impatient client may time out, which it reports as "no quorum".
             if client.returncode in (0, EXIT_NO_QUORUM if kind == "impatient" else 0):
                 passed += 1
             else:

@@ -58,7 +58,7 @@ def start_paxos(stack: contextlib.ExitStack, cluster: LocalCluster) -> Client:
     leader = json.loads(cluster.paxos("leader", "--json"))["leader"]
     sys.path.insert(0, str(ROOT / "python"))
     client = stack.enter_context(importlib.import_module("paxos").Client(cluster.config, 30))
-    # The client uses the first node of its list.
+    # The client uses the first node of its list, so move the leader to the front.
     client.nodes.rotate(-client.nodes.index(leader))
     return Client(client.get, lambda key: client.put(key, VALUE), client.watch("watched"))
 
@@ -66,7 +66,7 @@ def start_paxos(stack: contextlib.ExitStack, cluster: LocalCluster) -> Client:
 def start_etcd(stack: contextlib.ExitStack, folder: Path) -> Client:
     etcd3 = importlib.import_module("etcd3")
     programs = subprocess.check_output([ROOT / "scripts/fetch-etcd"], text=True).strip()
-    ports = free_ports(6)
+    ports = free_ports(6)  # three for clients, and then three for peers
     urls = [f"http://127.0.0.1:{port}" for port in ports]
     members = ",".join(f"e{at}={urls[3 + at]}" for at in range(3))
     for at in range(3):
@@ -87,7 +87,7 @@ def start_etcd(stack: contextlib.ExitStack, folder: Path) -> Client:
 
     leader = poll_until(30, find_leader) or sys.exit("etcd elected no leader")
     # This client is never closed, because its watch thread would print a traceback.
-    client = connect(ports[int(leader.name[1:])])
+    client = connect(ports[int(leader.name[1:])])  # the members are named e0 to e2
     events, cancel = client.watch("watched")
     stack.callback(cancel)
     return Client(client.get, lambda key: client.put(key, VALUE), events)
@@ -117,7 +117,7 @@ def event_milliseconds(client: Client, seconds: float) -> float:
     with ThreadPoolExecutor(1) as pool:
         while not delays or time.perf_counter() < end:
             received = pool.submit(receive)
-            time.sleep(0.002)
+            time.sleep(0.002)  # lets the other thread start to wait
             start = time.perf_counter()
             client.put("watched")
             delays.append(received.result() - start)
@@ -125,10 +125,12 @@ def event_milliseconds(client: Client, seconds: float) -> float:
 
 
 def compare(clients: list[Client], seconds: float, rounds: int) -> None:
+    """Prints the table. `clients` has ours first, and each measurement takes `seconds`."""
     def row(name: str, form: str, measure: Callable[[Client], float],
             is_time: bool = False) -> None:
         figures = [[measure(client) for client in clients] for _ in range(rounds)]
         medians = " | ".join(form.format(statistics.median(column)) for column in zip(*figures))
+        # A lower time is better, so invert its ratio: above 1 always means that ours is faster.
         ratios = [theirs / ours if is_time else ours / theirs for ours, theirs in figures]
         ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
         print(f"| {name} | {medians} | {ratio} |", flush=True)

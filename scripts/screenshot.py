@@ -20,8 +20,9 @@ BOLD, DIM, REVERSED = 1, 2, 7
 RESETS = {0: range(1, 50), 22: (BOLD, DIM), 27: (REVERSED,), 39: tuple(COLOURS)}
 # Box-drawing characters, as lines from the middle of a cell to the left, right, up or down.
 ARMS = {"─": "lr", "│": "ud", "┌": "rd", "┐": "ld", "└": "ru", "┘": "lu"}
+# The SVG path command that draws each of those lines.
 STEPS = {"l": f"h-{WIDTH / 2}", "r": f"h{WIDTH / 2}", "u": f"v-{HEIGHT / 2}", "d": f"v{HEIGHT / 2}"}
-BARS = "▁▂▃▄▅▆▇█"
+BARS = "▁▂▃▄▅▆▇█"  # the bars of a graph, from one to eight eighths of a cell
 
 
 def parse_screen(screen: str) -> Iterator[Tuple[int, int, str, Set[int]]]:
@@ -29,12 +30,14 @@ def parse_screen(screen: str) -> Iterator[Tuple[int, int, str, Set[int]]]:
     codes: Set[int] = set()
     for row, line in enumerate(screen.splitlines()):
         column = 0
+        # Each match is an escape sequence, a word of printable ASCII, or any other character.
         for sequence, text in re.findall(r"\x1b\[([\d;]*)m|([!-~]+|.)", line):
             if text:
                 yield column, row, text, codes
                 column += len(text)
                 continue
             for code in map(int, (sequence or "0").split(";")):
+                # A reset turns its codes off, and a colour replaces the previous colour.
                 ended = RESETS.get(code, tuple(COLOURS) if code in COLOURS else ())
                 codes = codes - set(ended) | {code}
 
@@ -51,6 +54,7 @@ def shapes(x: int, y: int, text: str, codes: Set[int]) -> Iterator[str]:
         arms = "".join(f"M{x + WIDTH / 2} {y + HEIGHT / 2}{STEPS[arm]}" for arm in ARMS[text])
         yield f'<path d="{arms}" stroke="{colour}"{faint}/>'
     elif text in BARS or text == "░":
+        # "░" is drawn as a pale block that fills its cell.
         height = HEIGHT * (BARS.index(text) + 1) / 8 if text in BARS else HEIGHT
         faint = faint if text in BARS else ' opacity=".15"'
         yield f'<path d="M{x} {y + HEIGHT}h{WIDTH}v-{height}h-{WIDTH}z" fill="{colour}"{faint}/>'

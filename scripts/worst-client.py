@@ -45,7 +45,7 @@ MEMORY_BOUND = 2 * STORE_BYTES_MAX + 192 * MIB
 SETTINGS = {"store_bytes_max": f"{STORE_BYTES_MAX // MIB}MiB"}
 LOCKS = 8
 WATCHES = 1000
-# The levels of a nested transaction share a limit of 128 operations, so each of three gets a third.
+# The most operations in one level of a nested transaction. Three levels share a limit of 128.
 WIDTH = 42
 RATE_LIMIT = {"writes_per_second": 200, "bytes_per_second": "1MiB"}
 # The cluster knows `app` under two names: by its own certificate, and as a user of the sidecar.
@@ -87,6 +87,7 @@ def compare_all(compares: list[Json]) -> Json:
 
 
 def exists(prefix: str) -> Json:
+    """Returns the condition that the keys under a prefix exist. It has to scan all of them."""
     return {"prefix": prefix, "version": 0, "is": ">"}
 
 
@@ -143,6 +144,7 @@ class Cluster(LocalCluster):
                 for node in self.nodes]
 
     def ballots(self) -> list[Json]:
+        """Returns each node's ballot (Raft's term), which changes with every election."""
         return [status["ballot"] for status in self.statuses()]
 
     def peak_memory(self) -> int:
@@ -247,7 +249,9 @@ class Bystander:
 
 def expensive_batches(keys: int, draw: random.Random) -> dict[str, list[bytes]]:
     """Returns the input lines for `paxos batch` of each workload."""
+    # Repeat the scan of all keys until about a million keys are compared.
     all_keys = [exists("app/k/")] * max(1, (1 << 20) // keys)
+    # A key without its last digit is the prefix of ten keys.
     ten_key_ranges = [exists(key(draw.randrange(keys))[:-1]) for _ in range(40_000)]
     counts = [{"op": "get", "prefix": "app/k/", "keys_only": True, "limit": 1}] * 30_000
     scratch = [put_all(f"app/t/{at}/{number}" for number in range(5000)) for at in range(4)]
@@ -264,6 +268,7 @@ def expensive_batches(keys: int, draw: random.Random) -> dict[str, list[bytes]]:
 
 def expensive_etcd_calls() -> dict[str, tuple[str, Json]]:
     """Returns the path and body of the request to etcd's API of each workload."""
+    # With ignore_value, a tiny request makes the cluster write a large value again.
     kept = [{"key": to_base64(f"app/big{at}"), "ignore_value": True} for at in range(8)]
     everything = {"key": to_base64("app/"), "range_end": to_base64("app0")}
     by_value = {**everything, "sort_target": "VALUE", "sort_order": "DESCEND", "limit": 1}
@@ -293,6 +298,7 @@ def flood(cluster: Cluster, options: argparse.Namespace) -> None:
 
     def count(name: str, client: subprocess.Popen[bytes]) -> None:
         for response in client.stdout or ():
+            # A request that is refused as too large also counts as served.
             served[name] += b'"ok":true' in response[:40] or b'"too_large"' in response[:200]
 
     def send(name: str, node: str) -> None:
@@ -369,6 +375,7 @@ def delete(cluster: Cluster, options: argparse.Namespace) -> None:
 def replay(cluster: Cluster, options: argparse.Namespace) -> None:
     cluster.set_up(30_000, options.old)
     before = cluster.run_as("app", "export", "app/")
+    # Each of these conditions makes an old node scan all 30,000 keys.
     txn = json.dumps(compare_all([exists("app/")] * 72_324), separators=(",", ":")).encode()
     sent = subprocess.run(cluster.command_as("app", "txn"), input=txn, capture_output=True)
     print("with the old nodes, the transaction exits with status", sent.returncode)

@@ -15,6 +15,7 @@ def use_etcd3() -> None:
     lease = client.lease(60)
     client.put("py/a", "1", lease=lease)
     assert client.get("py/a")[0] == b"1"
+    # `replace(key, old, new)` is a compare-and-swap.
     assert client.replace("py/a", "1", "2") and not client.replace("py/a", "1", "3")
     assert [next(events).value for _ in range(2)] == [b"1", b"2"]
     cancel()
@@ -24,7 +25,7 @@ def use_etcd3() -> None:
     lease.revoke()
     with client.lock("job") as lock:
         assert lock.is_acquired()
-    # A sidecar presents itself as a cluster with one member of this name.
+    # A sidecar presents itself as an etcd cluster with one member, which is named "paxos".
     assert client.status().leader.name == "paxos"
     assert client.delete_prefix("py/").deleted == 1
 

@@ -1,4 +1,8 @@
-"""Reads exceptions.txt, and compares the result of each test with what that file expects."""
+"""Compares the result of each of etcd's and Kubernetes' Go tests with exceptions.txt.
+
+That file lists the tests that are not expected to pass. Each paragraph has a reason, followed by
+indented lines of the form `fails|skips|omit FILE:TEST [MESSAGE]`.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +64,7 @@ class Expectation:
 
 
 def parse(text: str) -> list[Expectation]:
-    """Parses the text of exceptions.txt. The comment at the top of that file gives the format."""
+    """Parses the text of exceptions.txt, and returns one entry for each indented line."""
     entries = []
     for paragraph in text.split("\n\n"):
         lines = [line for line in paragraph.splitlines() if not line.startswith("#")]

@@ -1,4 +1,9 @@
-"""Selects, builds and runs the tests, and reports the results; see scripts/etcd-tests --help."""
+"""The main program of scripts/etcd-tests, which runs etcd's and Kubernetes' tests against us.
+
+The Go tests come from Debian sid's source packages, and are compiled with our *helper*, which
+starts our servers in place of etcd. exceptions.txt lists the tests that are not expected to pass.
+scripts/etcd-tests --help describes the options.
+"""
 
 from __future__ import annotations
 
@@ -131,6 +136,7 @@ def main() -> int:
     tests = {test: entry for test, entry in selected.items() if entry.outcome != Outcome.LEFT_OUT}
     if not tests:
         exit_with(USAGE, "all these tests are left out; --list shows why")
+    # Try a harmless command in new namespaces, to see whether the tests can run here.
     if not options.build and subprocess.call(isolated("nft", "list", "ruleset")) != 0:
         exit_with(CANNOT_RUN, "the tests need root, network namespaces, ip and nft")
     suites.build(list(tests), entries)

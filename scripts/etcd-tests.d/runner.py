@@ -1,4 +1,8 @@
-"""Runs each test in its own process and namespaces, so that no test can affect another."""
+"""Runs each Go test of scripts/etcd-tests in its own process and namespaces.
+
+The tests are compiled with our Go *helper* (helper/), which starts our servers in place of etcd.
+The ETCD_TESTS_* variables tell it where the binary, the cluster templates and the logs are.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +29,7 @@ KILL_SECONDS = TEST_SECONDS + 30
 
 def isolated(*command: str) -> list[str]:
     """Wraps a command so that it has a private network, and no child process outlives it."""
+    # The final `exit` keeps the shell alive as process 1, where it reaps orphans.
     return ["timeout", "--foreground", "--signal=KILL", str(KILL_SECONDS),
             "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc",
             "sh", "-ec", 'ip link set lo up; "$@"; exit', "-", *command]

@@ -1,4 +1,8 @@
-"""Tests the comparison of results with exceptions.txt. Needs neither Go nor a cluster."""
+"""Tests how scripts/etcd-tests compares results with exceptions.txt, without Go or a cluster.
+
+That file lists the tests that are not expected to pass. Each paragraph has a reason, followed by
+indented lines of the form `fails|skips|omit FILE:TEST [MESSAGE]`.
+"""
 
 import unittest
 from itertools import product
@@ -28,6 +32,7 @@ def expectation_from(exceptions: str) -> Expectation:
 
 class ExpectationsTest(unittest.TestCase):
     def test_each_entry_accepts_exactly_one_result(self) -> None:
+        # For three of the RESULTS, the content of exceptions.txt that must accept only that result.
         exceptions = {"pass": "", "skip": f"A reason.\n    skips {TEST}",
                       "listed failure": f"A reason.\n    fails {TEST}\n        too large"}
         for expected, actual in product(exceptions, RESULTS):

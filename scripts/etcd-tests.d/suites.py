@@ -1,4 +1,8 @@
-"""Finds the tests in Debian's source packages, and compiles them with our helpers."""
+"""Finds etcd's and Kubernetes' Go tests in Debian's source packages, and compiles them.
+
+Our *helpers* are Go files that make the tests start our servers in place of etcd. exceptions.txt
+lists the tests that are not expected to pass, and each `Expectation` is one of its entries.
+"""
 
 from __future__ import annotations
 

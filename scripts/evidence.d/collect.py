@@ -30,7 +30,8 @@ KILLED = {status for number in (*STOP_SIGNALS, signal.SIGKILL)
           for status in (-number, 128 + number)}
 # A git pathspec for everything except the documentation.
 CODE_PATHS = [".", ":!docs", ":!*.md"]
-# Each commit of src/ gets its own block of seeds. The first blocks are left to the ordinary tests.
+# Each commit of src/ selects its own block of random seeds by its hash, so that new code is tested
+# with new seeds. The lowest blocks are reserved for the regular test suite.
 SEEDS_PER_COMMIT, RESERVED_BLOCKS = 1_000_000, 1_000
 
 
@@ -70,6 +71,7 @@ def parse() -> argparse.Namespace:
     add("--retry", action="store_true", help="repeat failed runs; the table counts them")
     add("--table", action="store_true", help="only write the table of the results so far")
     add("--self-test", action="store_true", help="only test this script, with stand-in programs")
+    # Build the parts with default options, only to get their names.
     names = [part.name for part in all_parts(parser.parse_args([]), 0)]
     add("parts", nargs="*", metavar="PART", help=f"{', '.join(names)} (default: all)")
     options = parser.parse_intermixed_args()
@@ -112,6 +114,7 @@ class Evidence:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
         self.commit, self.src_commit = last_commit(CODE_PATHS), last_commit(["src"])
+        # The script itself rewrites the table in PAGE, so compare the page without it.
         if with_table(PAGE.read_text("utf-8"), "") != with_table(git("show", f"HEAD:{PAGE}"), ""):
             raise Refused(f"{PAGE} is changed outside its table; commit that first")
         self.require_unchanged([".", f":!{PAGE}"])
@@ -144,6 +147,7 @@ class Evidence:
         self.write_table()
 
     def write_table(self) -> str:
+        # Several instances of the script may run different parts at the same time.
         with (self.folder / "table.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             results = {part: self.load(part) for part in self.parts}
@@ -162,6 +166,7 @@ class Evidence:
         run.seconds = time.monotonic() - began
         run.profile, run.hardware = part.profile(), hardware()
         self.require_unchanged(CODE_PATHS)
+        # A command that could not run here, or was killed, has no result, so save nothing.
         if (status == CANNOT_RUN and part.may_skip) or status in KILLED:
             raise subprocess.CalledProcessError(status, command[0])
         try:
@@ -178,7 +183,7 @@ class Evidence:
         if done and not retries and not part.next_run(done):
             return
         part.prepare()
-        done = done or part.initial()
+        done = done or part.initial()  # placeholders, for a part that has not started
         for index in retries:
             old = done[index]
             again = Run(old.offset, old.size, old.bug, earlier_failures=old.earlier_failures + 1)

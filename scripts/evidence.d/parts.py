@@ -60,7 +60,7 @@ def programs() -> str:
 
 
 def with_built_programs(*command: str) -> list[str]:
-    """Selects the programs through variables, because the older scripts lack --programs."""
+    """Prefixes a command with PAXOS and PAXOS_CTL, because not all scripts have --programs."""
     folder = os.path.abspath(programs())
     return ["env", f"PAXOS={folder}/paxos", f"PAXOS_CTL={folder}/paxos-ctl", *command]
 
@@ -78,6 +78,7 @@ class Part:
     patterns: dict[str, str] = {}
     # The format string for the column "result". Its fields are the names in `patterns`.
     summary = "passed"
+    # A regular expression that finds the failed seeds in the output.
     failed_seed = r"^seed \d+(?= failed)"
     # Whether the column "extent" gives a range of seeds, rather than minutes.
     counts_seeds = False
@@ -106,7 +107,11 @@ class Part:
         raise NotImplementedError
 
     def short_seed(self, run: Run) -> str:
-        """Returns a small seed. Runs alternate between odd (three nodes) and even (five nodes)."""
+        """Returns a seed of at most nine digits, which differs for each run.
+
+        Scripts use three nodes for an odd seed and five for an even one. Adding the run's number
+        makes the two alternate when `run_size` is even.
+        """
         run_number = run.offset // self.run_size
         return str(self.first_seed % SHORT_SEED_MODULUS + run.offset + run_number)
 
@@ -187,14 +192,14 @@ class GeneratedSimulator(Simulator):
 
 
 class Hunt(Simulator):
-    """Searches for a failing seed for each planted (deliberate) bug.
+    """Checks that the simulator finds each planted (deliberate) bug, by searching for a seed.
 
     `goal` is the number of seeds to try for one bug. A run has figures only if it found its bug.
     """
 
     name, title = "hunt", "[planted bugs](#planted-bugs), with special schedules"
     first_run_size, run_size = 25, 500
-    method = "Special schedules"
+    method = "Special schedules"  # fault schedules that were written to reveal a particular bug
 
     def prepare(self) -> None:
         build = [*self.script(), "--hunt", "all", "--build"]
@@ -266,7 +271,7 @@ class OrdinaryHunt(Hunt):
         return [*super().command(run), "--ordinary"]
 
     def has_passed(self, done: list[Run]) -> bool:
-        """A missed bug is allowed, because only their own schedules can reveal some bugs."""
+        """A missed bug is allowed, because some bugs show only under their special schedule."""
         return Part.has_passed(self, done)
 
 
@@ -281,7 +286,7 @@ class Model(Part):
         subprocess.run([*CARGO_TEST, "model", "--no-run"], check=True)
 
     def command(self, run: Run) -> list[str]:
-        tests = ["deep"] if run.offset else ["--skip", "deep"]
+        tests = ["deep"] if run.offset else ["--skip", "deep"]  # the offset is 0 or 1
         return [*CARGO_TEST, "model", "--", "--include-ignored", "--nocapture", *tests]
 
     def extent(self, done: list[Run]) -> str:
@@ -304,7 +309,7 @@ class CommandList(Part):
 
 
 class WholeSteps(CommandList):
-    """Runs in full the steps of CI that a plain `.ci/run` only samples."""
+    """Runs the long steps of CI in full. A plain `.ci/run` runs only a sample of them."""
 
     name, title = "steps", "[the long steps of CI](#testing)"
     command_lines = [".ci/run slow", ".ci/run seeds", "scripts/instructions"]
@@ -527,6 +532,7 @@ class PlainCheck(CommandList):
 
 
 def all_parts(options: Namespace, first_seed: int) -> list[Part]:
+    # The units of work of each part: seeds, minutes or requests, or else the number of runs.
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, GeneratedSimulator: options.generated_seeds,
         Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,

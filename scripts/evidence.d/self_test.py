@@ -3,6 +3,9 @@
 In that repository, every program that the script calls is replaced by stand-in.sh, which prints
 fixed figures. The numbers that the tests expect are sums of those figures. The stand-in simulator
 has two planted bugs: `easy`, and `hard`, which only its special fault schedule finds.
+
+A *part* is one check, such as `sim`, and is executed in several *runs*. Seeds start at a multiple
+of 1,000,000, so a pattern such as `when="04000.."` selects the run that starts 4,000 seeds later.
 """
 
 from __future__ import annotations
@@ -142,6 +145,7 @@ class EvidenceTest(unittest.TestCase):
             self.assertIn("exit status 69", page)
 
     def test_a_failure_shows_its_release(self) -> None:
+        # $1 is the old release's program, which is the single line "x" only for the first release.
         fail_first_release = '[ "$(cat "$1")" != x ] || exit 1'
         page = self.page_after("upgrade", FAILED, when="upgrade", then=fail_first_release)
         self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1. The other", page)
@@ -149,6 +153,7 @@ class EvidenceTest(unittest.TestCase):
         self.assertIn("no count of", page)
 
     def test_etcds_tests_are_counted_and_unexpected_results_are_listed(self) -> None:
+        # Let the build pass, which is the only call with one argument (--build).
         fail_after_build = "[ $# = 1 ] || { echo UNEXPECTED a.go:TestB passed; exit 1; }"
         page = self.page_after("etcd-tests", FAILED, when="etcd", then=fail_after_build)
         self.assertIn("FAILED**: `a.go:TestB` |", page)
@@ -173,6 +178,7 @@ class EvidenceTest(unittest.TestCase):
         page = self.page_after("sim", CANNOT_RUN, when="06000..", then=kill_stand_in)
         self.assertIn("| 6,000 clean", page)
         self.assertIn("| 20,000 clean", self.page_after("sim"))
+        # Only the 14,000 missing seeds were run, in runs of 2,000.
         self.assertEqual(self.calls.count("--seeds"), 7)
         page = self.page_after("hunt", -signal.SIGKILL, when="hard", then=kill_evidence)
         self.assertIn("1 found; 1 not hunted", page)

@@ -1,7 +1,7 @@
 """Formats the results of scripts/evidence as a Markdown table, and inserts it into testing.md.
 
 The table has one row for each check (`Part`). It shows all the saved runs of the current commit,
-whichever checks and sizes the command line selected.
+including those of checks that this invocation of the script did not select.
 """
 
 from __future__ import annotations
@@ -30,7 +30,11 @@ def hardware() -> str:
 
 
 def row(part: Part, done: list[Run]) -> str:
-    """Returns the row of one check, given its finished runs. A run of size 0 is a placeholder."""
+    """Returns the row of one check, given its finished runs.
+
+    A run's size is the amount of work, such as seeds, that it covered. A run of size 0 only marks
+    work that has not started.
+    """
     if not any(run.size for run in done):
         return f"| {part.title} | | not run | | |"
     failures = [f"{part.subject(run)} {run.failure}".strip() for run in done if run.failure]
@@ -41,7 +45,7 @@ def row(part: Part, done: list[Run]) -> str:
         result = f"**{counted(len(failures), 'run')} FAILED**: {'; '.join(failures)}{others}"
     if repeated := sum(run.earlier_failures for run in done):
         result += f"; {counted(repeated, 'failed run')} repeated"
-    profiles = ", ".join(sorted({run.profile for run in done if run.size}))
+    profiles = ", ".join(sorted({run.profile for run in done if run.size}))  # cargo's profiles
     minutes = sum(run.seconds for run in done) / 60
     return f"| {part.title} | {part.extent(done)} | {result} | {profiles} | {minutes:.1f} |"
 

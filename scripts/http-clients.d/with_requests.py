@@ -22,6 +22,7 @@ def main(base_url: str) -> None:
     session = requests.Session()
     session.headers["Authorization"] = f"Bearer {os.environ['TOKEN']}"
     url, value = f"{base_url}/v1/kv/python/é a", os.urandom(100_000)
+    # The first request lacks the token. The second requires the key to exist, which it does not.
     expect(HTTPStatus.UNAUTHORIZED, requests.get(url))
     expect(HTTPStatus.PRECONDITION_FAILED, session.put(url, data=value, headers={"If-Match": "*"}))
 
@@ -40,6 +41,7 @@ def main(base_url: str) -> None:
     assert item["key"] == "python/é a" and "value_base64" not in item
 
     with session.get(f"{base_url}/v1/watch", params={"prefix": "python/"}, stream=True) as watch:
+        # If-Match may list several ETags, of which one must match.
         expect(HTTPStatus.OK, session.delete(url, headers={"If-Match": f'"999999", {etag}'}))
         assert json.loads(next(expect(HTTPStatus.OK, watch).iter_lines()))["type"] == "delete"
     print(f"requests {requests.__version__}: passed")

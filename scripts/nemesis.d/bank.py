@@ -13,10 +13,10 @@ from typing import Any, Callable, List, Optional
 
 from records import Json, Transfer
 
-ACCOUNTS, TOTAL = 5, 500
+ACCOUNTS, TOTAL = 5, 500  # the number of accounts, and the sum of their balances
 ATTEMPTS, RETRY_SECONDS = 8, 0.3
-# After this time, the Python client and the sidecar have also sent a write to a second node
-# (hedging). Transfers that take longer are counted, to show that a run has tested this.
+# If a write takes this long, the Python client and the sidecar have also sent it to a second node
+# (hedging). Such transfers are marked as late, so that a run can show that it has tested hedging.
 LATE_SECONDS = 2
 
 # Executes a transaction, given its conditions, its operations and a request id.
@@ -34,7 +34,8 @@ def transfer(txn: Txn, errors: tuple[type[Exception], ...], rng: random.Random,
     """Reads all accounts, and moves an amount between two of them unless they have changed since.
 
     `errors` are the exceptions that `txn` may raise. A failed read raises its error. A failed write
-    is retried with the same request id, so the cluster must apply it at most once.
+    is retried with the same request id, so the cluster must apply it at most once. `client` is the
+    prefix of the transfer's name, which is also its request id.
     """
     accounts = txn([], [{"op": "get", "prefix": "w/bank/"}], None)["results"][0]["items"]
     total = sum(int(account["value"]) for account in accounts)

@@ -41,7 +41,10 @@ def totals(history: Sequence[Event]) -> Iterator[str]:
 
 
 def transfers(results: Iterable[Transfer], history: Sequence[Event]) -> Iterator[str]:
-    """Checks that each transfer was applied at most once, and as its client was told."""
+    """Checks that each transfer was applied at most once, and as reported to its client.
+
+    An outcome is "yes" (applied), "no" (not applied) or "unknown" (no response).
+    """
     applied: dict[str | None, int] = {}  # the revision of each transfer, by its name
     for event in history:
         if event.key == "w/last":
@@ -68,8 +71,8 @@ def fencing(history: Sequence[Event]) -> Iterator[str]:
 def exclusion(ledger: Sequence[LedgerLine]) -> Iterator[str]:
     """Checks that no lock holder was still working after the next one had started.
 
-    Each holder keeps appending the same line to the ledger, so a different line needs a higher
-    token.
+    The ledger is a shared file to which each holder keeps appending its fencing token and name.
+    Where the line changes, a new holder has started, so the token must have increased.
     """
     for before, after in zip(ledger, ledger[1:]):
         if after != before and after.token <= before.token:

@@ -1,6 +1,7 @@
 """Starts and stops the clients of a default scripts/nemesis run, and records what they observe.
 
-The clients run on three hosts, and on the hub, which no fault affects (see network.py):
+The clients run on three hosts (network namespaces), and in the script's own namespace, the *hub*,
+which no fault affects:
 
 - c1, c2 and c3 compete for one lock with `paxos lock`.
 - c1 and the hub run `paxos watch`. Their watchers are named "local" and "hub".
@@ -31,8 +32,8 @@ from records import Arrival, Event, Json, LedgerLine, Observations, RenewedLease
 from sidecar import CALL_ERRORS, Sidecar
 
 LOCK_TTL = "4s"
-# A holder keeps the lock for one of these numbers of steps, of 0.1 s each. --slice waits until
-# every client has held the lock, so it uses short times.
+# A holder keeps the lock for one of these numbers of steps, of 0.1 s each. --slice, the short run
+# for CI, uses short times because it waits until every client has held the lock.
 HOLD_STEPS, SLICE_HOLD_STEPS = [3, 10, 30, 70], [3, 5]
 HTTP_LEASE_CLIENTS = 3
 TRANSFER_PAUSE_SECONDS, RETRY_SECONDS, STOP_SECONDS = 0.15, 0.3, 60
@@ -66,6 +67,7 @@ class Clients:
         observed.transfers = {"http": [], "python": []}
         observed.renewed = {"http": [], "python": []}
 
+        # This deliberate mistake ties a watcher to n1, so that it stalls when n1 is removed.
         pin = ["--to", "n1"] if self._plant == "pinned-client" else []
         for name, host, flags in (("local", "c1", pin), ("hub", HUB, [])):
             command = ["bin/paxos", "-F", "ssh_config", *flags, *WATCH]
@@ -88,7 +90,7 @@ class Clients:
     def stop(self) -> None:
         """Stops all clients except the watchers, which still have to receive the last events."""
         self._stop.set()
-        Path("stop").touch()
+        Path("stop").touch()  # tells the Python clients to exit
         deadline = now() + STOP_SECONDS
         for worker in self._workers:
             while worker.is_alive() and now() < deadline:
@@ -125,6 +127,7 @@ class Clients:
         exited = [sidecar.name for sidecar in sidecars if sidecar.process.has_exited()]
         for name, process in self._processes.items():
             status = process.poll()
+            # Only a watcher must keep running after `stop`.
             was_stopped = status == 0 and self._stop.is_set() and "watch" not in name
             if status is not None and not was_stopped:
                 exited.append(f"{name} (exit {status})")
@@ -161,10 +164,11 @@ class Clients:
             time.sleep(RETRY_SECONDS)
 
     def read_http_watch(self) -> None:
-        """Records watch events over HTTP until the stream ends, which only a killed sidecar may
-        cause.
+        """Records watch events over HTTP until the stream ends.
 
-        The watch resumes at the last recorded revision, and skips that revision's recorded events.
+        It is a violation if the stream ends while the sidecar is still running. The watch resumes
+        at the last recorded revision, and skips the events of that revision that are already
+        recorded.
         """
         arrivals = self._observed.events["http"]
         first = arrivals[-1].event.revision if arrivals else 1
@@ -180,6 +184,7 @@ class Clients:
             self._observed.wrong.append("the sidecar ended a watch")
 
     def _record_stream(self, lines: Iterable[bytes], repeated: int) -> None:
+        """Records each complete line, except for the first `repeated` ones."""
         for number, line in enumerate(lines):
             if number >= repeated and line.endswith(b"\n"):
                 self._record_event("http", json.loads(line))

@@ -28,7 +28,7 @@ DISCOVERY_SECONDS = 60
 
 
 def run_paxos(*args: str) -> list[Json]:
-    """Runs `paxos` on the hub, and returns its JSON lines. No output counts as one error."""
+    """Runs `paxos` on the hub, and returns its JSON lines, or [{"error": {}}] if there are none."""
     result = subprocess.run(["bin/paxos", "-F", "ssh_config", *args, "-o", "json"],
                             capture_output=True, text=True, timeout=70)
     return [json.loads(line) for line in result.stdout.splitlines()] or [{"error": {}}]
@@ -124,7 +124,8 @@ class Cluster:
 
     def remove(self, node: str) -> None:
         self.members.remove(node)
-        # Wait until the running clients know at least one of the remaining members.
+        # Running clients must know at least one of the remaining members. If even the oldest of
+        # those was added during the run, give the clients time to discover it.
         oldest = self.members[0]
         if oldest in self.added:
             time.sleep(max(0, self.added[oldest] + DISCOVERY_SECONDS - now()))
@@ -141,7 +142,7 @@ class Cluster:
         log_event(f"  demote {node}: {response.get('error', 'done')}")
 
     def promote(self, node: str) -> None:
-        """Gives a demoted node all its roles back. It must become a learner first."""
+        """Gives a demoted node all its roles back. A node without data first becomes a learner."""
         def promote_one_level() -> bool:
             role = "all" if "learner" in roles().get(node, ALL_ROLES) else "learner"
             response = run_paxos("members", "promote", node, "--to", role)[0]
@@ -161,6 +162,7 @@ class Cluster:
                  f"    paxos_binary: {os.path.abspath('bin/run_paxos')}", "  hosts:"]
         for node in self.members:
             number = number_of(node)
+            # A proposer id must be below 100, and a long run reaches higher node numbers.
             lines += [f"    {node}:", f"      paxos_id: {number}",
                       f"      paxos_proposer_id: {number % 100}",
                       f"      paxos_address: {address(node)}",

@@ -1,7 +1,9 @@
 """The faults of a default scripts/nemesis run; `scripts/nemesis --help` describes each one.
 
 Each function injects a fault, and returns the list of functions (`Undo`) that repair it. The
-*holder* is the client that holds the lock for which all clients compete.
+*holder* is the client that holds the lock for which all clients compete. It keeps appending its
+fencing token to a file, the *ledger*. `cut(A, B)` drops all packets between two groups of hosts,
+and `drop(HOST, SENDERS)` drops only those that HOST receives from SENDERS.
 """
 
 from __future__ import annotations
@@ -58,7 +60,8 @@ def minority_with_holder(targets: Targets) -> list[Undo]:
 def takeover(targets: Targets) -> list[Undo]:
     """Cuts the holder off as `minority_with_holder` does, and waits until it has lost the lock.
 
-    The file `stay` makes the holder continue working, and the holder confirms that with `staying`.
+    The holder must not release the lock by itself first. The file `stay` therefore tells it to keep
+    working, and it creates the file `staying` once it has seen that.
     """
     stay, staying = Path("stay"), Path("staying")
     staying.unlink(missing_ok=True)
@@ -85,7 +88,7 @@ def loss(targets: Targets) -> list[Undo]:
 
 
 def limit_bandwidth(node: str, bytes_per_second: int) -> list[Undo]:
-    """Limits both directions, each with a queue of 400 ms."""
+    """Limits a node's link in both directions, each with a queue of 400 ms."""
     def tc(host: str, arguments: str) -> None:
         run(on_host(host, "tc", "qdisc", *arguments.split()), check=True)
 
@@ -142,6 +145,7 @@ def kill_sidecar(targets: Targets) -> list[Undo]:
 
 
 def kill_holder(targets: Targets) -> list[Undo]:
+    """Kills the holder's `paxos lock`. No repair is needed, because clients.py starts a new one."""
     targets.locker.kill()
     return []
 
@@ -174,6 +178,7 @@ FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
     "leader-deaf": lambda targets: [drop(targets.leader, targets.followers)],
     "leader-mute": lambda targets: [drop(node, [targets.leader]) for node in targets.followers],
     "leader-takes-no-calls": block_leader_port,
+    # The leader loses half of its followers, and the other half still reaches both sides.
     "bridge": lambda targets: cut([targets.leader], targets.followers[:len(targets.members) // 2]),
     "all-alone": lambda targets: [drop(node, targets.all_but([node])) for node in targets.members],
     "holder-cut": lambda targets: cut([targets.holder], targets.members),

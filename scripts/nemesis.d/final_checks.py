@@ -2,6 +2,9 @@
 
 The clients have recorded their observations; see records.py. The *history* is the longest list of
 events that any watcher received. All other watchers and all nodes must agree with it.
+
+All workloads write under w/: each bank transfer writes w/last, and each lock holder writes its
+fencing token to w/fence and to a file, the *ledger*.
 """
 
 from __future__ import annotations
@@ -33,7 +36,10 @@ def deletions(observed: Observations) -> dict[str, float]:
 
 
 def final_revision(observed: Observations) -> int:
-    """Waits for the leases to expire, writes a last key, and waits for the watchers to see it."""
+    """Writes a last key once the leases have expired, and returns its revision.
+
+    This also waits for the watchers to see the key. If a wait times out, the checks report why.
+    """
     keys = {lease.key for lease in chain.from_iterable(observed.renewed.values())}
     poll_until(30, lambda: keys <= deletions(observed).keys())
     revision: int = run_paxos("put", "w/end", "x", "--timeout", "30s")[0].get("revision", 0)
@@ -66,7 +72,8 @@ class FinalChecker:
                  excuses_stalls: bool) -> None:
         """Considers the events up to `revision`.
 
-        With `excuses_stalls`, a lease may also expire late by the time in which no write succeeded.
+        A lease may expire late by the duration of the injected faults. With `excuses_stalls`, any
+        other period without a successful write counts as a fault too, to allow for a busy machine.
         """
         self.observed, self.ledger, self.deletions = observed, ledger, deletions(observed)
         self.events = {watcher: [event for event, _time in arrivals if event.revision <= revision]
@@ -129,8 +136,10 @@ class FinalChecker:
         observed = self.observed
         expiries = [(lease, self.deletions[lease.key]) for lease in self.renewed
                     if lease.key in self.deletions]
+        # For each lease: how long after its earliest allowed time it expired, and how late.
         margins = [time - lease.safe_until for lease, time in expiries]
         late = [lease_checks.lateness(lease, time, self.excused) for lease, time in expiries]
+        # For each unrenewed lease: how much more time than its TTL it got.
         surpluses = [lease_checks.surplus(lease, self.uptime) for lease in observed.unrenewed]
         transfers = list(chain.from_iterable(observed.transfers.values()))
         exits = sorted(Counter(observed.lock_exits).items())

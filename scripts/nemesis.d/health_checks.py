@@ -22,7 +22,7 @@ class NodeRecord:
     reads: list[float] = field(default_factory=list)
     writes: list[float] = field(default_factory=list)
     ready: list[float] = field(default_factory=list)
-    has_kept_lock: bool = True
+    has_kept_lock: bool = True  # whether the node's client held its lock throughout
 
 
 @dataclass
@@ -73,7 +73,10 @@ class Trial:
 
 
 def violations(trial: Trial, cause: str | None) -> list[str]:
-    """`cause` is a pattern that the status must match, or None if the fault must be harmless."""
+    """Returns a message for each rule that the trial breaks.
+
+    `cause` is a pattern that the status must match, or None if the fault must be harmless.
+    """
     found = [f"{name} was ready after {UNREADY_WITHIN} s without a read"
              for name in trial.wrongly_ready()]
     outage, description = trial.longest_gap()
@@ -82,6 +85,7 @@ def violations(trial: Trial, cause: str | None) -> list[str]:
     found += [f"the lock at {name} was lost" for name, record in trial.other_nodes().items()
               if not record.has_kept_lock]
     for source, reports in [("the leader", trial.leader_reports), ("paxos-ctl", trial.ctl_reports)]:
+        # The problems in the last report, which are "" if it was healthy.
         last = reports[-1][1] if reports else "nothing"
         if cause is None:
             if last:

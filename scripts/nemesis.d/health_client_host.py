@@ -2,7 +2,8 @@
 
 All clients (see health_clients.py) and their sidecar share one host, a network namespace. Each
 client reads and writes regularly, watches a key, and holds a lock. The simulator later checks the
-records. Times and intervals are in milliseconds, unless a name says otherwise.
+records. Times and intervals are in milliseconds, unless a name says otherwise. The run's
+*plan* (health_plan.py) describes its cluster, faults and load.
 """
 
 from __future__ import annotations
@@ -63,7 +64,10 @@ class ClientRecorder:
         self.is_started = Event()
 
     def run(self, revision: int | None) -> None:
-        """Waits until a write succeeds. With a revision, it also watches and holds a lock."""
+        """Waits until a write succeeds, and then watches from `revision` and holds a lock.
+
+        `revision` is None if the cluster version is too old for watches and locks.
+        """
         if not poll_until(START_SECONDS, lambda: not self._attempt(self._client.write)):
             raise Failure(f"{self.history['name']}: {self._attempt(self._client.write)}")
         if revision is None:
@@ -73,6 +77,7 @@ class ClientRecorder:
         start_thread(partial(self._watch, revision))
         reason = "the client reports the loss"
         try:
+            # `lock` yields once when the lock is acquired, and the loop ends when it is lost.
             for _held in self._client.lock(f"lock-{self._key}"):
                 self.is_started.set()
         except CLIENT_ERRORS as error:
@@ -102,6 +107,7 @@ class ClientRecorder:
         while True:
             reason = "the watch has ended"
             try:
+                # An item is the text of a warning, or the revision of an event.
                 for item in self._client.watch(revision):
                     if isinstance(item, str):
                         self.history["warnings"].append((self._timeline.now(), item))
@@ -184,7 +190,8 @@ class ClientHost:
             began = self._timeline.now()
             with contextlib.suppress(*CLIENT_ERRORS):
                 serves = check()
-                # The etcd port may be more pessimistic than the other interfaces.
+                # The etcd port may report a failure while the cluster works, so only its positive
+                # reports are recorded for the checker.
                 if serves or name != "etcd port":
                     recorder.claim(f"the sidecar's {name}", "sidecar", began, serves=serves)
 

@@ -40,14 +40,14 @@ class Client(Protocol):
     def write(self, key: str) -> object: ...
 
     def watch(self, revision: int) -> Iterator[int | str]:
-        """Yields the revision of each change from `revision` on, and the text of each warning."""
+        """Watches WATCHED_KEY from `revision`. Yields each event's revision, or a warning."""
 
     def lock(self, name: str) -> Iterator[None]:
         """Yields once when the lock is held, and ends or fails when it is lost."""
 
 
 class Command:
-    """Runs `paxos -F` or stock ssh, in a new process for each call."""
+    """Runs `prefix`, which is `paxos -F ...` or `ssh ... paxos`, in a new process for each call."""
 
     def __init__(self, *prefix: str) -> None:
         self._prefix = prefix
@@ -168,6 +168,7 @@ class Http(LeaseHolder):
         self._sidecar = sidecar
 
     def read(self, key: str) -> object:
+        # Read by prefix, which succeeds even if the key does not exist.
         return self._sidecar.call("GET", f"/v1/kv/?prefix={key}")
 
     def write(self, key: str) -> object:
@@ -219,6 +220,7 @@ class Etcd(LeaseHolder):
                 yield int(event["kv"]["mod_revision"])
 
     def renew(self, lease: str) -> None:
+        # etcd's JSON omits a TTL of 0, which is its response for an expired lease.
         if "TTL" not in self._call("lease/keepalive", ID=lease)["result"]:
             raise RequestFailed("the lease has expired")
 

@@ -43,10 +43,11 @@ def drop_large_packets(system: System, node: str) -> list[Undo]:
 def block_bulk_lane(system: System, node: str) -> list[Undo]:
     """Blocks the node's connections for large messages, but not those for heartbeats.
 
-    A node has separate connections (*lanes*) to each peer for small and for large messages. This
-    keeps only the connection with the smallest average packet, and blocks all others.
+    A node has separate connections (*lanes*) to each peer for small and for large messages. The
+    connection with the smallest average packet is taken to carry the heartbeats, and stays open.
     """
-    # A node behind a firewall also opens the peer's two lanes, which must stay open too.
+    # The node `dials_out` is behind a firewall, so it also opens the two lanes on which its peer
+    # sends. Those must stay open too, which makes three.
     kept_count = 3 if isinstance(system, Paxos) and node == system.dials_out else 1
     undo = []
     for peer in peers(system, node):
@@ -69,7 +70,7 @@ def delay_syncs(system: System, node: str, millis: int) -> list[Undo]:
 
 
 def full_disk(system: System, node: str) -> list[Undo]:
-    """Fills the node's disk, and then the files that the node has already allocated."""
+    """Fills the node's disk, and then uses up its preallocated log file with large writes."""
     def fill_log() -> None:
         writer = next(peer for peer in system.data_nodes() if peer != node)
         enter_host(writer)
@@ -134,8 +135,8 @@ def expired_certificate(system: System, node: str) -> list[Undo]:
 
 @dataclass(frozen=True)
 class Fault:
-    begin: Callable[[System, str], list[Undo]]
-    # A regular expression that the status must match, or None if the fault must be harmless.
+    begin: Callable[[System, str], list[Undo]]  # injects the fault on the given node
+    # A pattern for the problem that `paxos status` must report, or None if it must stay healthy.
     cause: str | None
     applies_to_etcd: bool = True
 
@@ -148,6 +149,7 @@ FAULTS = {
     "hung-disk": Fault(partial(delay_syncs, millis=600_000), "(not finished|stalled on) a write"),
     "full-disk": Fault(full_disk, "is full"),
     "tenth-of-processor": Fault(throttle_cpu, "short of CPU time"),
+    # With only the first DNS server blocked, lookups are slow. With both, they fail.
     "slow-names": Fault(partial(restart_without_dns, NAME_SERVERS[:1]), None,
                         applies_to_etcd=False),
     "dead-names": Fault(partial(restart_without_dns, NAME_SERVERS), None, applies_to_etcd=False),

@@ -20,13 +20,14 @@ from health_systems import Paxos
 from processes import crashes, log_event, now
 from records import Json
 
-SETTLED_WITHIN = 90
+SETTLED_WITHIN = 90  # seconds
 # From this CPU utilization on, a node may rightly report that it is short of CPU.
 BUSY_SHARE = 0.8
 
 
 class PlannedCluster(Paxos):
     def __init__(self, plan: Plan, injector: Injector) -> None:
+        # The plan replaces the base class's members and roles.
         super().__init__(has_witness=False)
         self.plan, self.injector = plan, injector
         self.members = plan.nodes
@@ -39,7 +40,7 @@ class PlannedCluster(Paxos):
         return network.address(node)
 
     def _raise_version(self) -> None:
-        """Uses a node's socket, which is much cheaper than `paxos-ctl upgrade --raise`."""
+        """Raises the cluster version to the plan's. A node's socket is cheaper than paxos-ctl."""
         def raise_by_one() -> bool:
             version = call(node, "status").get("cluster_version")
             if version and version < self.plan.version:
@@ -53,6 +54,7 @@ class PlannedCluster(Paxos):
             raise Failure(f"the cluster version could not be raised: {errors[-1]}")
 
     def start(self, node: str) -> None:
+        """Starts a node under the fault injector. The first call also starts the router."""
         is_first_node = not self.processes
         if is_first_node:
             self.injector.start_router()
@@ -72,7 +74,7 @@ class PlannedCluster(Paxos):
             written = call(leader, "put small x")
             return None if "revision" in written else f"put: {written}"
 
-        # The check must pass twice in a row.
+        # Require two passes in a row, so that a momentary success does not count.
         if not poll_until(SETTLED_WITHIN, lambda: not obstacle() and not obstacle()):
             raise Failure(f"the cluster did not become healthy before any fault: {obstacle()}")
 
@@ -109,6 +111,7 @@ def record(plan: Plan) -> Json:
     idle, total = (after - before for after, before in zip(cpu_ticks(), ticks_before))
     busy_share = 1 - idle / total
     log_event(f"the machine was {busy_share:.0%} busy")
+    # A node whose log the plan has deleted may exit. All other nodes must still be running.
     crashes.extend(f"{node} exited" for node in plan.intact_nodes()
                    if cluster.processes[node].has_exited())
     if client_host.sidecar.process.has_exited():

@@ -44,7 +44,7 @@ SYSTEM_CALLS = {"x86_64": (317, 74, 75), "aarch64": (277, 82, 83)}
 SET_MODE_FILTER, FLAG_NEW_LISTENER = 1, 8
 RET_ALLOW, RET_USER_NOTIF = 0x7FFF0000, 0x7FC00000
 NOTIF_RECV, NOTIF_SEND, NOTIF_BYTES = 0xC0502100, 0xC0182101, 80
-NOTIF_ID_BYTES, SUCCESS_REPLY = 8, bytes(16)
+NOTIF_ID_BYTES, SUCCESS_REPLY = 8, bytes(16)  # the reply's result, errno and flags are all zero
 BPF_LOAD, BPF_JUMP_IF_EQUAL, BPF_RETURN = 0x20, 0x15, 0x06
 
 
@@ -69,6 +69,7 @@ class Links:
         arrival = sent
         if conditions := self._schedule.at(plan_time).links.get(link):
             bandwidth, bottleneck = conditions.bytes_per_second, conditions.bottleneck
+            # Links with the same bottleneck share a queue, which drops packets when it is full.
             wait = max(self._busy_until.get(bottleneck, 0) - sent, 0)
             wait_max = conditions.queue_micros / 1e6 + QUEUE_BYTES / bandwidth
             # At least one byte, so that a limit of 0 also drops packets without a payload.
@@ -117,7 +118,7 @@ class Injector:
         return self._plan.schedule.at(self.time()).nodes[node]
 
     def start_router(self) -> None:
-        """This forks, so call it before any thread is started."""
+        """Forks the process that delays and drops packets. Call it before starting a thread."""
         def arrival_time(link: Link, size: int) -> float | None:
             return links.arrival(link, size, now(), self.time())
 
@@ -125,6 +126,7 @@ class Injector:
         senders = {sender for sender, _receiver in links.affected()}
         devices = {host: add_tunnel(host) for host in senders}
         for host in devices:
+            # `far` is the name of the tun device that `add_tunnel` has created.
             ip(f"-n {host} link set far txqueuelen {TUNNEL_PACKETS_MAX}")
         for link in links.affected():
             route_through_tunnel(*link)
@@ -146,6 +148,7 @@ class Injector:
             start()
 
     def _receive_syncs(self, node: str, listener: int) -> None:
+        """Receives each intercepted sync of a node, and answers it in a thread of its own."""
         readable = select.poll()
         readable.register(listener, select.POLLIN)
         # POLLHUP means that the node has exited.
@@ -176,6 +179,8 @@ class Injector:
     def _control(self, cluster: Cluster, node: str) -> None:
         """Pauses, kills and restarts one node, and deletes its log, as the plan says."""
         previous, is_stopping = NodeConditions(), False
+        # Continue past the plan's end until the node is running again. `is_stopping` means that the
+        # node has been told to exit, and has yet to be restarted.
         while self.time() < self._plan.end or not previous.is_running or is_stopping:
             if self.time() > self._plan.end + self._plan.healthy_within:
                 raise Failure(f"{node} does not exit after SIGTERM")
@@ -191,6 +196,7 @@ class Injector:
                 process.send_signal(signal.SIGSTOP if conditions.is_paused else signal.SIGCONT)
             if is_stopping and conditions.is_running and process.has_exited():
                 is_stopping = False
+                # A node that has lost its log stays down.
                 if not conditions.is_log_deleted:
                     cluster.start(node)
             previous = conditions

@@ -25,11 +25,11 @@ class NodeConditions:
     """The faults of a node at one moment. `sync_millis` is the duration of each disk sync."""
 
     sync_millis: int = 0
-    syncs_hang_until: int | None = None
+    syncs_hang_until: int | None = None  # if set, no sync completes before this time
     is_log_deleted: bool = False
     is_paused: bool = False
     is_killed: bool = False
-    is_restarting: bool = False
+    is_restarting: bool = False  # stopped with SIGTERM, to be started again
 
     @property
     def is_running(self) -> bool:
@@ -92,10 +92,10 @@ class Plan:
         self.phase2: int = fields["phase2"]
         self.version: int = fields["version"]  # the cluster version
         self.writers = [host(number) for number in fields["writers"]]  # each writer's node
-        self.value_bytes: int = fields["value_bytes"]
+        self.value_bytes: int = fields["value_bytes"]  # the size of each writer's values
         self.first_node = host(fields["first_node"])  # the node that clients try first
         self.sidecar_restart: int | None = fields["sidecar_restart"]  # its time, if any
-        self.idle_watches: int = fields["idle_watches"]
+        self.idle_watches: int = fields["idle_watches"]  # how many watches on an unchanging key
         self.intervals: dict[str, int] = fields["intervals"]  # between requests, for each kind
         self.end: int = fields["end"]  # when the faults and the load end
         self.healthy_within: int = fields["healthy_within"]  # the time allowed for recovery

@@ -6,7 +6,8 @@ The history has the format of tests/sim/scenarios/health/generated/history.rs. I
 - *samples*: the leader, and each node's latest status and readiness, at regular intervals;
 - *claims*: whether a tool such as `paxos health` reported that the cluster serves requests.
 
-Times and intervals are in milliseconds, unless a name says otherwise.
+Times and intervals are in milliseconds, unless a name says otherwise. The run's
+*plan* (health_plan.py) describes its cluster, faults and load.
 """
 
 from __future__ import annotations
@@ -76,12 +77,13 @@ def call_socket(path: str, command: str, stdin: bytes = b"") -> Json:
 
 
 def error_code(response: Json) -> str:
-    """Returns an empty string for a successful response."""
+    """Returns a response's error code: "" on success, and NO_RESPONSE for an empty response."""
     return str(response.get("error", {}).get("code", "")) if response else NO_RESPONSE
 
 
 def outcome(code: str) -> object:
     """Converts an error code into the history's form of a request's result."""
+    # These errors cannot be caused by a fault. "busy" means that the node refused the request.
     if code in ("usage", "too_large", "not_found"):
         raise Failure(f"the script has sent an invalid request: {code}")
     if not code:
@@ -101,7 +103,7 @@ class Timeline:
         return round(max(self._clock(), 0))
 
     def wait_until(self, time: float) -> bool:
-        """Returns False if the recording has been stopped."""
+        """Sleeps until `time`. Returns False, at once, if the recording is stopped."""
         return not self.stopped.wait(max(time - self.now(), 0) / 1000)
 
     def spawn(self, work: Callable[[], object]) -> None:
@@ -109,7 +111,10 @@ class Timeline:
 
     def repeat(self, work: Callable[[], object], interval: int, first: float = 0,
                may_overlap: bool = False) -> None:
-        """With `may_overlap`, a call starts on time even if earlier calls are still running."""
+        """Calls `work` every `interval` in the background, starting at the time `first`.
+
+        With `may_overlap`, a call starts on time even if earlier calls are still running.
+        """
         def loop() -> None:
             due = first
             while self.wait_until(due):
@@ -186,7 +191,8 @@ class Recorder:
 
     def _request(self, node: str, operation: str, command: str, stdin: bytes = b"") -> None:
         sent, response = self.timeline.now(), call(node, command, stdin)
-        is_watched = operation == "write"  # The clients watch the key of the small writes.
+        # The checker compares the revisions of small writes with the events that watchers got.
+        is_watched = operation == "write"
         self.requests.append({"node": number_of(node), "operation": operation, "sent": sent,
                               "ended": self.timeline.now(),
                               "outcome": outcome(error_code(response)),
@@ -204,6 +210,7 @@ class Recorder:
                 latest.renewed = sent
 
     def claim(self, name: str, source: object, began: int, **reported: bool) -> None:
+        """Records what the tool `name` has reported. `source` is the process that it asked."""
         self.claims.append({"name": name, "source": source, "began": began,
                             "ended": self.timeline.now(), **reported})
 
@@ -244,6 +251,7 @@ class Recorder:
     def _report(self, node: str, at: int) -> Json | None:
         """Returns a node's entry in a sample, or None if the node is down or not responding."""
         latest = self._latest[node]
+        # A lease that was not renewed within its TTL is lost. The history calls that a lost lock.
         latest.has_lost_lease |= bool(latest.lease) and at > latest.renewed + TTL * 1000
         is_running = self.plan.schedule.at(at).nodes[node].is_running
         if not is_running or at > latest.received + STATUS_AGE_MAX:

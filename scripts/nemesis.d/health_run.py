@@ -5,6 +5,9 @@ The run has two phases:
 - *Trials.* Each fault of health_faults.py is injected on the leader and then on a follower, while
   clients use every node. health_checks.py checks the recorded `Trial`.
 - *Loads.* Each workload in LOADS stresses all nodes, and must not cause a failover.
+
+A gray failure, such as a slow disk, leaves a node running but working badly. A `System` is our
+cluster (`Paxos`) or an etcd cluster. Injecting a fault returns `undo`, the functions that end it.
 """
 
 from __future__ import annotations
@@ -31,14 +34,18 @@ from processes import log_event, now, start_thread
 
 FAULT_SECONDS = 17
 STATUS_POLL_SECONDS, LOCK_SETUP_SECONDS = 0.7, 1.5
-# A leader that has stepped down is slower to do so again for this long (docs/decisions/0026).
+# For this long after it has stepped down, a node is slower to step down again if it leads
+# (docs/decisions/0026).
 COOLDOWN_SECONDS = 60
-# A client writes this twice a second, which is three times the bandwidth of the fault `thin-line`.
+# A client writes a value of this size twice a second, which is three times the bandwidth that the
+# fault `thin-line` leaves.
 LARGE_BYTES = 150_000
 LARGEST_BYTES = 3 << 19  # 1.5 MiB
-# The workload burst-on-thin-line: its size, and how much data the follower may receive per byte.
+# The workload burst-on-thin-line starts with a burst of writes to a follower on a slow link.
 BURST_WRITES, BURST_VALUE_BYTES, BURST_LINK_BYTES_PER_SECOND = 30, 400_000, 1_000_000
+# It then writes once a second until the follower has caught up, within these totals of writes.
 WRITES_MIN, WRITES_MAX = 45, 120
+# The most bytes that the follower may receive for each byte written.
 TRAFFIC_RATIO_MAX = 1.2
 # The trials of --slice, the short run for CI.
 SLICE = [("lane-cut", "leader"), ("slow-disk", "follower")]
@@ -79,6 +86,7 @@ def clients(system: System, trial: Trial) -> Iterator[None]:
         enter_host(node)
         while not stop.wait(pause):
             with contextlib.suppress(*CALL_ERRORS):
+                # A request fails by raising an error, and `is_ready` fails by returning False.
                 if call() is not False:
                     successes.append(now())
 
@@ -258,7 +266,7 @@ def restart_without_dns(system: Paxos, _: Options) -> list[str]:
     return []
 
 
-# Each function returns its violations. Only the last one may cause an election.
+# Each function returns its violations. Only restart_without_dns may cause an election.
 LOADS: dict[str, Callable[[Paxos, Options], list[str]]] = {
     "largest-values": largest_values, "slow-disks": slow_disks, "full-load": full_load,
     "burst-on-thin-line": burst_on_slow_link, "restart-without-names": restart_without_dns}

@@ -71,11 +71,11 @@ class System(Protocol):
 
 
 class Paxos(Cluster):
-    """Our cluster: three nodes, or four and a witness. They find each other through DNS."""
+    """Our cluster: three nodes, or four and a witness, which votes but stores no data."""
 
     def __init__(self, has_witness: bool, has_nat: bool = False) -> None:
         super().__init__(5 if has_witness else 3)
-        # The node that a firewall hides from its peers. It has to open all connections itself.
+        # With `has_nat`, a firewall hides this node, which must open all its connections itself.
         self.dials_out = self.data_nodes()[-1] if has_nat else None
         # Additional variables for the inventory.
         self.variables: dict[str, object] = {}
@@ -102,6 +102,7 @@ class Paxos(Cluster):
         return self.members[:4]  # n5 is the witness
 
     def with_role(self, role: str) -> list[str]:
+        """Returns the nodes with a Paxos role. The witness is only an acceptor."""
         return self.members if role == "acceptor" else self.data_nodes()
 
     def directory(self, node: str) -> Path:
@@ -133,6 +134,7 @@ class Paxos(Cluster):
         return ["bin/paxos", "--socket", socket_of(node), *args]
 
     def read(self, node: str, timeout: float) -> None:
+        # `count` is a linearizable read that succeeds even if the key does not exist.
         self._client(node, timeout).count("small")
 
     def write(self, node: str, key: str, size: int, timeout: float) -> None:
@@ -141,6 +143,7 @@ class Paxos(Cluster):
     def hold_lock(self, node: str, stop: Event) -> bool:
         held = Path(f"held.{node}")
         held.unlink(missing_ok=True)
+        # The command runs only once the lock is acquired, and `paxos lock` exits if it is lost.
         command = ["sh", "-c", f"touch {held}; exec sleep 86400"]
         holder = spawn("locks", node, *self._command(node, "lock", node, "--", *command))
         stop.wait()
@@ -236,6 +239,7 @@ class Etcd:
                 result = call_etcd(ETCD_URL, "lease/keepalive", 2, ID=lease).get("result")
             except OSError:
                 continue
+            # etcd's JSON omits a TTL of 0, which is its response for an expired lease.
             if result is not None and "TTL" not in result:
                 return False
         return True

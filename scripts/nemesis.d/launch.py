@@ -28,6 +28,7 @@ from options import CANNOT_RUN, FAILED, PASSED, Options, parse
 from records import Json
 
 MODULES = Path(__file__).resolve().parent
+# The tools that a run needs, and their Debian packages.
 PACKAGES = {**BASE_PACKAGES, "nft": "nftables"}
 HEALTH_PACKAGES = {"tc": "iproute2", "ss": "iproute2", "strace": "strace"}
 SELF_TESTS = ["self_test", "self_test_generated", "self_test_health", "self_test_run"]
@@ -159,6 +160,7 @@ def run_generated(options: Options) -> int:
     sim, failed = simulator(), 0
     with tempfile.TemporaryDirectory(prefix="nemesis.", dir="/tmp") as histories:
         for plan in plans(sim, options):
+            # Install the handlers again, because the previous run's cleanup has disabled them.
             handle_stop_signals()
             if not record_and_check(sim, options, plan, Path(histories)):
                 failed += 1

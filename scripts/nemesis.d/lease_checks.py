@@ -4,7 +4,8 @@ A lease must not expire early or late, and its remaining time must not grow with
 cluster measures that time by the timestamps that the leader puts on log entries, so a lease's clock
 almost stops during an outage. A *blackout* is a fault during which no quorum can exist.
 
-All times are in seconds.
+A *reading* is one query of a lease's remaining time, which is None once the lease has expired. A
+`Span` is a time interval, such as that of a request (`call`, `grant`). All times are in seconds.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from typing import Iterator, Mapping, Sequence
 
 from records import RenewedLease, Span, UnrenewedLease
 
-# The cluster counts as available between two successful writes only if both fit into this time.
-# Any longer gap counts as an outage, so that a busy machine causes no false alarm.
+# The cluster counts as available between two successful writes only if the second ended within this
+# time after the first began. A longer gap counts as an outage, which avoids false alarms.
 SERVED_GAP_MAX = 0.5
 # A failover may stop a lease's clock, but be too quick to count as an outage. This tolerance allows
 # for two such failovers per lease.
@@ -56,7 +57,7 @@ class Uptime:
 
 
 def never_grows(lease: UnrenewedLease) -> Iterator[str]:
-    """Needs no tolerance, because the readings are linearizable and do not overlap."""
+    """Checks that the remaining time never grows. Readings are linearizable, so this is exact."""
     before = lease.ttl
     for call, remaining in lease.readings:
         if remaining is not None and remaining > before:
@@ -67,7 +68,10 @@ def never_grows(lease: UnrenewedLease) -> Iterator[str]:
 
 
 def surplus(lease: UnrenewedLease, uptime: Uptime) -> float:
-    """Returns the most by which the uptime since the grant plus the time left exceeded the TTL."""
+    """Returns how much more time than its TTL a lease got, at the worst of its readings.
+
+    The time that a lease got is the cluster's uptime since the grant, plus the remaining time.
+    """
     return max((uptime.within(Span(lease.grant.end, call.start)) + remaining - lease.ttl
                 for call, remaining in lease.readings if remaining is not None), default=0)
 

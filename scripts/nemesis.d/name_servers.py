@@ -28,6 +28,7 @@ def response_to(query: bytes) -> bytes:
     # The question is a name that ends with a zero byte, and two bytes each for type and class.
     question = query[HEADER_BYTES:query.index(0, HEADER_BYTES) + 5]
     first_label, query_type = question[1:1 + question[0]].decode(), question[-4:-2]
+    # Answer only IPv4 queries for a node, whose first label is a letter and a number, as in "n3".
     has_answer = query_type == TYPE_A and first_label[1:].isdigit()
     # The header repeats the query's id, and counts one question and at most one answer.
     header = query[:2] + struct.pack(">5H", RESPONSE_FLAGS, 1, int(has_answer), 0, 0)
@@ -44,6 +45,7 @@ def serve(server: socket.socket) -> None:
 def start_name_servers() -> None:
     """Starts the servers, and makes them the only ones in the run's mount namespace."""
     for server_address in NAME_SERVERS:
+        # br0 is the bridge to which all simulated hosts are connected.
         ip(f"address add {server_address}/32 dev br0")
         server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         server.bind((server_address, 53))

@@ -2,7 +2,7 @@
 
 Two nodes are in an *office* behind a NAT router, and one is outside; see nat_sites.py. A client
 writes at each node throughout. After each of the STAGES, all nodes must serve again, and must have
-every acknowledged write.
+every acknowledged write. A *side* is the office or the outside. Durations are in seconds.
 """
 
 from __future__ import annotations
@@ -27,10 +27,12 @@ from options import Options
 from processes import log_event, now, start_thread
 from records import Json
 
-# Keepalives detect a dead link in 8 s, and a pending connection attempt may take 5 s more.
+# The time allowed for reconnecting. Keepalives detect a dead link in 8 s, and a pending connection
+# attempt may take 5 s more.
 LINKS_WITHIN = 20
 SETTLED_WITHIN = 60
-# A node takes a snapshot every 64 MiB, and truncates its log after a few snapshots.
+# The most data that is written to make the nodes truncate their logs. A node takes a snapshot every
+# 64 MiB, and truncates its log after a few snapshots.
 FILLER_MEGABYTES_MAX = 1000
 # A node has two connections to each peer: one for small messages, and one for large ones.
 LANES = ("Consensus", "Bulk")
@@ -48,6 +50,7 @@ def paxos_json(node: str, *args: str) -> Json:
 
 
 def metric(node: str, name: str) -> float:
+    """Returns the value of the metric paxos_NAME at a node, or 0 if it is absent."""
     found = re.search(rf"^paxos_{name}(?:{{.*}})? (\S+)", paxos_output(node, "metrics"), re.M)
     return float(found[1]) if found else 0
 
@@ -63,7 +66,7 @@ def ctl_json(verb: str) -> subprocess.CompletedProcess[str]:
 
 
 def failed_links() -> list[str]:
-    """Returns the failed link tests of `paxos-ctl check`. Its other tests concern this machine."""
+    """Returns the failed link tests of `paxos-ctl check`, and ignores its other tests."""
     links = [row for row in json.loads(ctl_json("check").stdout)["rows"] if row["check"] == "link"]
     if not links:
         return ["no link was tested"]
@@ -140,7 +143,7 @@ def lead_on_each_side(cluster: NatCluster) -> None:
 
 
 def break_links(fault: Callable[[Sites], None], cluster: NatCluster) -> None:
-    """Breaks all connections through the router, once with the leader on each side of it."""
+    """Breaks the router's connections with `fault`, once with the leader on each side."""
     def log_lines(node: str) -> list[str]:
         return (directory(node) / "paxos.log").read_text().splitlines()
 
@@ -201,6 +204,7 @@ def upgrade(cluster: NatCluster) -> None:
 
     first = paxos_json(cluster.one_node_per_side()[0], "status")["version"]
     second, program = re.sub(r"\d", "9", first), Path("bin/second")
+    # Both versions have the same length, so the patch moves nothing in the binary.
     old, new = (f"version={version} cluster-versions".encode() for version in (first, second))
     program.write_bytes(Path("bin/paxos-ctl").read_bytes().replace(old, new))
     program.chmod(0o755)
@@ -241,7 +245,7 @@ def unconnectable_pair(cluster: NatCluster) -> None:
 def replace(cluster: NatCluster) -> None:
     """Replaces each original member while it is the leader.
 
-    Then one more node joins, which accepts no connection from any peer.
+    Finally, a node that accepts no incoming connection from any peer joins, and is removed again.
     """
     for old in cluster.sites.members():
         cluster.make_leader(old)

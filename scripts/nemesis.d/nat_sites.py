@@ -21,7 +21,7 @@ from fixtures.cluster import Failure, poll_until
 from network import address, enter_host, ip, nft, number_of, on_host
 from processes import spawn
 
-ROUTER = network.CLIENT_HOSTS[0]
+ROUTER = network.CLIENT_HOSTS[0]  # this mode has no client hosts, so the router uses one
 # The address prefixes of the office, and of the router's changing public address.
 OFFICE, PUBLIC = "192.168.7", "10.81.9"
 # The router forwards the port FORWARDED_BASE + N to the sshd of node nN.
@@ -59,9 +59,10 @@ class Sites:
         network.add_host(ROUTER)
         ip(f"-n {ROUTER} link add office address 02:00:00:00:00:02 up type bridge")
         ip(f"-n {ROUTER} address add {OFFICE}.254/24 dev office")
+        # Route the office's addresses to the router, which silently drops new connections.
         ip(f"route add {OFFICE}.0/24 via {address(ROUTER)}")
         nft(ROUTER, ROUTER_RULES)
-        # Without tcp_loose=0, Linux would pick up a forgotten connection again, unnoticed.
+        # Without tcp_loose=0, Linux would resume tracking a connection after `forget_connections`.
         settings = ("cd /proc/sys/net && echo 1 >ipv4/ip_forward"
                     " && echo 0 >netfilter/nf_conntrack_tcp_loose")
         subprocess.run(on_host(ROUTER, "sh", "-c", settings), check=True)
@@ -121,6 +122,8 @@ class Sites:
     def _write_inventory(self) -> None:
         hosts = {node: {"paxos_id": number_of(node), "ansible_host": address(node),
                         "paxos_data_dir": str(directory(node))} for node in self.members()}
+        # paxos-ctl reaches an office node through the router's forwarded port. Outside peers cannot
+        # connect to it, so it must open the connections itself (paxos_dials_out).
         for node in self.office:
             hosts[node].update(ansible_host=address(ROUTER), paxos_address=private_address(node),
                                ansible_port=FORWARDED_BASE + number_of(node), paxos_dials_out=True)

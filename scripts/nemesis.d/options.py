@@ -111,7 +111,7 @@ class Options:
     is_slice: bool
     programs: Programs
     keep: bool
-    plant: str | None
+    plant: str | None  # the deliberate mistake to make, if any
     self_test: bool
     health: bool = False
     with_etcd: bool = False

@@ -14,8 +14,9 @@ from processes import log_event, now
 from records import Observations, Reading, RenewedLease, Span, UnrenewedLease
 from sidecar import CALL_ERRORS, RequestFailed, Sidecar
 
-# The remaining time is reported in whole seconds. With this odd interval, the leases pass a whole
-# second at different moments, so that even a small jump in time is visible in one of them.
+# The seconds between two grants. The remaining time is reported in whole seconds. With this uneven
+# interval, each lease's count drops at a different moment, so that even a small jump of the
+# cluster's clock shows in one of them.
 GRANT_EVERY = 0.73
 # The short leases show when a lease expires, and the long ones outlast a fault.
 UNRENEWED_TTLS = (4, 20, 20)
@@ -23,7 +24,11 @@ UNRENEWED_TTLS = (4, 20, 20)
 
 def renew_and_abandon(sidecar: Sidecar, rng: random.Random, stop: Event,
                       leases: list[RenewedLease]) -> None:
-    """Repeatedly creates a lease with a key, renews it a few times, and lets it expire."""
+    """Repeatedly creates a lease with a key, renews it a few times, and lets it expire.
+
+    Each lease is appended to `leases`, with the time before which it must not expire (`safe_until`)
+    and the time at which its last request returned (`last_call`).
+    """
     while not stop.wait(1):
         ttl, sent = rng.choice([3, 5, 8]), now()
         try:
@@ -51,7 +56,7 @@ class LeaseMonitor:
     """Reads the remaining time of leases that are never renewed, ten times a second.
 
     It writes a key before each reading, to record when the cluster was available. Its sidecar is
-    not affected by any fault.
+    not affected by any fault. `plant_renewal` adds a deliberate mistake; see `_renew_once`.
     """
 
     def __init__(self, sidecar: Sidecar, observed: Observations, plant_renewal: bool) -> None:

@@ -54,7 +54,7 @@ def spawn(name: str, host: str, *command: str, piped: bool = False) -> subproces
 
 
 class Daemon:
-    """A running node or sidecar. It uses a pidfd, because paxos-ctl starts some of the nodes."""
+    """A running node or sidecar. A pidfd lets us wait even for a node that is not our child."""
 
     def __init__(self, pid: int, child: subprocess.Popen[str] | None = None) -> None:
         self.pid, self._pidfd, self._child = pid, os.pidfd_open(pid), child
@@ -69,6 +69,7 @@ class Daemon:
             signal.pidfd_send_signal(self._pidfd, number)
 
     def has_exited(self, within: float = 0) -> bool:
+        """Returns whether the process has exited, after waiting up to `within` seconds for that."""
         exited = bool(select.select([self._pidfd], [], [], within)[0])
         if exited and self._child:
             self._child.wait()

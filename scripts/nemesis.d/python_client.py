@@ -38,7 +38,8 @@ def nodes_in(ssh_config: str) -> set[str]:
 class Connection:
     """A client that keeps an outdated list of nodes for as long as possible.
 
-    The Python client does not discover new members, so it must cope with removed nodes in its list.
+    The Python client does not discover new members. Keeping its list tests that it copes with
+    removed nodes. The script keeps the file `ssh_config` current, so the client gets a copy.
     """
 
     def __init__(self) -> None:
@@ -52,7 +53,7 @@ class Connection:
         self.client = paxos.Client(str(private_copy))
 
     def refresh(self) -> bool:
-        """Reconnects and returns True if at most one of the known nodes is still a member."""
+        """Reconnects if at most one known node is still a member. Returns whether it did."""
         if len(self._known_nodes & nodes_in(Path("ssh_config").read_text())) > 1:
             return False
         self.client.close()
@@ -87,7 +88,10 @@ def move_money(client: Any, rng: random.Random) -> None:
 
 
 def must_stay() -> bool:
-    """Returns whether the fault `takeover` asks the holder to keep the lock, and confirms it."""
+    """Returns whether the holder must keep the lock, so that the fault `takeover` can cut it off.
+
+    The fault asks for that with the file `stay`, and waits for the file `staying` as confirmation.
+    """
     if not os.path.exists("stay"):
         return False
     Path("staying").touch()
@@ -95,7 +99,7 @@ def must_stay() -> bool:
 
 
 def hold_lock(steps_max: int, client: Any, rng: random.Random) -> None:
-    """Holds the lock, and meanwhile appends its fencing token to the file `ledger`."""
+    """Holds the lock, and keeps appending its fencing token to `ledger`, to expose overlaps."""
     steps = min(rng.choice([5, 30]), steps_max)
     with client.lock("lock", ttl=LOCK_TTL, wait=20) as lock, open("ledger", "a", 1) as ledger:
         while (steps > 0 or must_stay()) and not lock.is_lost():

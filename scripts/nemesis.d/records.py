@@ -49,7 +49,7 @@ class Transfer(NamedTuple):
     outcome: str  # whether it was applied: "yes", "no" or "unknown"
     revision: int
     total_read: int  # the sum of all accounts, which the client read first
-    is_late: bool = False
+    is_late: bool = False  # whether it took so long that the client also tried a second node
 
 
 class LedgerLine(NamedTuple):
@@ -74,7 +74,7 @@ class RenewedLease:
 
 
 class Reading(NamedTuple):
-    """One query of a lease's remaining time, in whole seconds. It is None after the expiry."""
+    """One query of a lease's remaining time. `remaining` is whole seconds, or None if expired."""
 
     call: Span
     remaining: int | None
@@ -86,7 +86,7 @@ class UnrenewedLease:
 
     id: str
     ttl: int
-    grant: Span
+    grant: Span  # the request that created the lease
     readings: list[Reading] = field(default_factory=list)
 
     def has_expired(self) -> bool:
@@ -100,7 +100,7 @@ class Observations:
     renewed: dict[str, list[RenewedLease]] = field(default_factory=dict)  # by client
     unrenewed: list[UnrenewedLease] = field(default_factory=list)
     heartbeats: list[Span] = field(default_factory=list)  # regular writes that succeeded, in order
-    faults: list[Span] = field(default_factory=list)
+    faults: list[Span] = field(default_factory=list)  # when each injected fault was in effect
     blackouts: list[Span] = field(default_factory=list)  # faults during which no quorum exists
     lock_exits: list[int] = field(default_factory=list)  # the exit statuses of `paxos lock`
     wrong: list[str] = field(default_factory=list)  # a message for each violation found

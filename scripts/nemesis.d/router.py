@@ -47,7 +47,7 @@ def forward_packets(devices: dict[str, int], arrival_time: ArrivalTime) -> None:
     """Runs the router forever. `devices` has the result of `add_tunnel` for each host."""
     senders = {device: host for host, device in devices.items()}
     receivers = {socket.inet_aton(address(host)): host for host in devices}
-    # A heap of (arrival time, sequence number, receiver, packet).
+    # A heap of (arrival time, sequence number, receiver, packet). The number keeps ties in order.
     in_flight: list[tuple[float, int, str, bytes]] = []
     numbers = itertools.count()
     while True:

@@ -2,6 +2,9 @@
 
 A default run deploys a cluster, starts the clients, injects one fault after another, and then
 checks what the clients observed. --health, --nat and --generated have their own modules.
+
+Each lock holder appends its fencing token to a file, the *ledger*, so each distinct line is one
+acquisition. `observed.wrong` collects the violations. --slice is the short run for CI.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from options import FAILED, PASSED, Options
 from processes import STARTED, crashes, log_event, now
 from records import Observations, Span
 
+# How long the clients may take to succeed again after a fault.
 PROGRESS_SECONDS = 30
 # The last check of progress takes longer, because a client may wait behind all others for the lock.
 FINAL_PROGRESS_SECONDS = 60
@@ -86,12 +90,13 @@ class Run:
         log_event(f"{self.options.nodes} nodes and the clients are running")
 
     def _schedule(self) -> Iterator[tuple[str, float, int]]:
-        """Yields each fault's name, the seconds to pause before it, and its duration."""
+        """Yields each fault's name, the seconds to pause before it, and its duration in seconds."""
         if self.options.is_slice:
             yield from ((name, 1, duration) for name, duration in SLICE.items())
             return
         for name in self._fault_names():
             pause = self.rng.uniform(2, 6)
+            # Optional faults, which only --faults selects, have fixed durations.
             yield name, pause, OPTIONAL_FAULTS.get(name) or self.rng.choice(FAULT_SECONDS)
 
     def _fault_names(self) -> Iterator[str]:
@@ -115,6 +120,7 @@ class Run:
     def _inject(self, name: str, duration: int) -> None:
         self._require_no_exits()
         targets, began = self._targets(), now()
+        # A membership change has no duration, and nothing to undo.
         if name in MEMBER_CHANGES:
             log_event(f"{name} (leader {targets.leader})")
             FAULTS[name](targets)
@@ -127,6 +133,7 @@ class Run:
         undo = FAULTS[name](targets)
         injected = now()
         time.sleep(duration)
+        # The lease checks need the periods in which no quorum could exist.
         if name in BLACKOUTS:
             self.observed.blackouts.append(Span(injected, now()))
         for step in undo:

@@ -1,4 +1,9 @@
-"""Tests that checks.py and lease_checks.py accept valid observations and report invalid ones."""
+"""Tests that checks.py and lease_checks.py accept valid observations and report invalid ones.
+
+Times are in seconds, and a `Span` is a start and an end. A lease's clock should almost stop during
+an outage. `Transfer` holds a bank transfer's name, whether it was applied, its revision, and the
+total of the accounts that its client read, which must be 500.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,7 @@ def failed_checks(used: Callable[[float], float], outage: Span = Span(0, 0)) -> 
 
 
 def paused(at: float, seconds: float) -> Callable[[float], float]:
-    """Returns the `used` function of a lease whose clock stops for some seconds."""
+    """Returns a `used` function for `failed_checks`: the lease's clock stops `at` for `seconds`."""
     return lambda time: min(time, max(at, time - seconds))
 
 
@@ -77,6 +82,7 @@ class UnrenewedLeases(unittest.TestCase):
 class RenewedLeases(unittest.TestCase):
     def test_a_lease_must_expire_neither_early_nor_late(self) -> None:
         lease = RenewedLease("k", ttl=3, safe_until=13, last_call=10.1)
+        # The lease's key "k" is deleted: on time, late but during a fault, early, late, and never.
         for deletions, faults, is_violation in (
                 ({"k": 13.2}, [], False), ({"k": 22.0}, [Span(11, 17)], False),
                 ({"k": 12.9}, [], True), ({"k": 22.0}, [], True), ({}, [], True)):
@@ -116,11 +122,13 @@ class OtherChecks(unittest.TestCase):
                  Transfer("a", "unknown", 0, 500)]
         self.assertFalse(list(checks.transfers(valid, HISTORY)))
         self.assertTrue(list(checks.transfers([], [*HISTORY, put(5, "last", "a")])))
+        # Denied but applied; confirmed but not applied; a wrong revision; a wrong total.
         for invalid in (Transfer("a", "no", 3, 500), Transfer("b", "yes", 3, 500),
                         Transfer("a", "yes", 4, 500), Transfer("a", "yes", 3, 495)):
             self.assertTrue(list(checks.transfers([invalid], HISTORY)), invalid)
 
     def test_holders_that_overlap(self) -> None:
+        # Each lock holder keeps appending a line with its fencing token and its name to a ledger.
         first, second = LedgerLine(1, "c1"), LedgerLine(2, "c2")
         self.assertFalse(list(checks.exclusion([first, first, second])))
         self.assertTrue(list(checks.exclusion([first, second, first])))

@@ -1,4 +1,8 @@
-"""Tests how `scripts/nemesis --generated` drops and delays packets (health_injector.Links)."""
+"""Tests how `scripts/nemesis --generated` drops and delays packets (health_injector.Links).
+
+`Links.arrival` returns when a packet that was `sent` arrives, in seconds, or None if it is dropped.
+`plan_time`, in milliseconds, selects the faults that apply. Node 1 in a plan is the host "n1".
+"""
 
 from __future__ import annotations
 
@@ -31,6 +35,7 @@ class LinksTest(unittest.TestCase):
         self.assertEqual(lost, [1000, 1500])
         self.assertEqual(links.arrival(("n2", "n1"), fitting, sent=50, plan_time=1000), 50)
         self.assertEqual(links.arrival(("n1", "n2"), too_large, sent=50, plan_time=1000), 50)
+        # Both directions pass through the router, although only one has a fault.
         self.assertEqual(links.affected(), {("n1", "n2"), ("n2", "n1")})
 
     def test_a_cut_also_drops_packets_without_a_payload(self) -> None:
@@ -38,6 +43,7 @@ class LinksTest(unittest.TestCase):
         self.assertIsNone(links.arrival(("n1", "n2"), HEADER_BYTES, sent=0, plan_time=1000))
 
     def test_a_node_shares_its_bandwidth_between_its_peers(self) -> None:
+        # Both links have the same bottleneck, "uplink".
         links = faulty_from_1000_to_2000_ms(link(1, 2, bytes_per_second=100_000),
                                             link(1, 3, bytes_per_second=100_000))
         arrivals = [links.arrival(("n1", peer), size=1000, sent=0, plan_time=1000)

@@ -1,7 +1,8 @@
 """Tests health_checks.py, the checker of `scripts/nemesis --health`.
 
 Each test changes the record of a valid trial, in which the disk of n1 is full from second 100 to
-second 120, and looks for the expected violation.
+second 120, and looks for the expected violation. A `NodeRecord` has the times at which a node
+served reads and writes and was ready. A report is a time and a problem, which is "" if healthy.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ def valid_trial() -> Trial:
 
 
 def violations_after(change: Callable[[Trial], object], cause: str | None = "is full") -> str:
+    """Returns the violations of the changed trial. `cause` is the problem to report, or None."""
     trial = valid_trial()
     change(trial)
     return " / ".join(violations(trial, cause))
@@ -32,13 +34,15 @@ def violations_after(change: Callable[[Trial], object], cause: str | None = "is 
 class HealthChecks(unittest.TestCase):
     def test_the_faulty_node_may_fail_if_it_is_unready(self) -> None:
         def fail_n1(trial: Trial) -> None:
+            # n1 serves nothing, and stops reporting that it is ready within the allowed 10 s.
             trial.nodes["n1"] = NodeRecord(ready=EVERY_SECOND[:9], has_kept_lock=False)
 
         self.assertEqual(violations_after(fail_n1), "")
 
     def test_each_rule_reports_its_violation(self) -> None:
-        late_report = [(116.0, CORRECT_REPORT)]
+        late_report = [(116.0, CORRECT_REPORT)]  # the limit is 15 s after the injection
         wrong_node = [(101.0, "n1 is missing; the disk of n2 is full")]
+        # Each key is a part of the message that its change must cause.
         changes: dict[str, Callable[[Trial], object]] = {
             "n1 was ready": lambda trial: trial.nodes["n1"].reads.clear(),
             "served nothing for 20.0 s": lambda trial: trial.large_writes.clear(),

@@ -1,6 +1,8 @@
 """Tests that a run of scripts/nemesis applies each check, and fails if a check finds a violation.
 
-The tests use invented observations and mocks, and start no cluster.
+The tests use invented observations and mocks, and start no cluster. Times are in seconds. HISTORY
+is a valid list of watch events, at revisions 1 to 4: two accounts with a total of 500, the transfer
+"a" (written to w/last), and the fencing tokens 7 and 9 (written to w/fence).
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ class FinalChecks(unittest.TestCase):
         self.set_history([*HISTORY, LEASE_EXPIRY])
 
     def set_history(self, history: Sequence[Event], time: float = 13.5) -> None:
-        """Makes the watchers receive this history at `time`. The node has it too."""
+        """Makes both watchers receive this history at `time`, and gives the node the same one."""
         self.observed.events = {name: [Arrival(event, time) for event in history]
                                 for name in ("hub", "python")}
         self.node_events: list[Json] = [{**event._asdict(), "type": event.kind}
@@ -93,6 +95,7 @@ class FinalChecks(unittest.TestCase):
         self.assertIn("holders overlap", self.violations())
 
     def test_a_renewed_lease(self) -> None:
+        # The lease is due to expire at 13 s.
         for time, message in ((12, "expired 1.00 s early"), (19, "expired 6.0 s late")):
             self.set_history([*HISTORY, LEASE_EXPIRY], time)
             self.assertIn(message, self.violations())
@@ -100,13 +103,14 @@ class FinalChecks(unittest.TestCase):
 
     def test_only_the_slice_excuses_a_stalled_machine(self) -> None:
         self.set_history([*HISTORY, LEASE_EXPIRY], 19)
+        # No write succeeds from 12 s to 18 s. Only --slice, the short run, excuses such a stall.
         self.observed.heartbeats = [write for write in self.observed.heartbeats
                                     if not 12 < write.start < 18]
         self.assertIn("late", self.violations())
         self.assertEqual(self.violations(excuses_stalls=True), "")
 
     def test_an_unrenewed_lease(self) -> None:
-        self.observed.blackouts = [Span(1, 10)]
+        self.observed.blackouts = [Span(1, 10)]  # a period without a quorum
         for lease, message in ((unrenewed(4, (1.1, 2), (1.2, 3)), "was reset"),
                                (unrenewed(4, (0.5, 3), (3.5, 3)), "more than its TTL"),
                                (unrenewed(4, (3.5, None)), "had expired after"),
@@ -167,6 +171,8 @@ class DuringTheRun(unittest.TestCase):
             self.assertEqual(self.nemesis.observed.wrong, expected)
 
     def test_the_exit_status(self) -> None:
+        # The run: passes, raises Failure, raises another error, records a violation, loses a
+        # thread.
         for perform, status in ((lambda: None, PASSED), (Failure("stalled"), FAILED),
                                 (OSError("broken"), FAILED),
                                 (lambda: self.nemesis.observed.wrong.append("found"), FAILED),

@@ -25,9 +25,11 @@ CALL_ERRORS = (RequestFailed, OSError, http.client.HTTPException)
 
 
 class Sidecar:
+    """A running sidecar. `name` names its log and sockets, and `host` is its network namespace."""
+
     def __init__(self, name: str, host: str, *flags: str) -> None:
         self.name, self.host, self._flags = name, host, flags
-        self.socket = os.path.abspath(f"{name}.sock")
+        self.socket = os.path.abspath(f"{name}.sock")  # for `paxos` and the Python client
         self._api_socket = os.path.abspath(f"{name}-http.sock")
         self.start()
 
@@ -44,7 +46,7 @@ class Sidecar:
         headers = {"Connection": "close"}
         if request_id:
             headers["Idempotency-Key"] = request_id
-        connection = http.client.HTTPConnection("paxos")
+        connection = http.client.HTTPConnection("paxos")  # the host name is never resolved
         connection.sock = socket.socket(socket.AF_UNIX)
         try:
             connection.sock.settimeout(timeout)

@@ -2,7 +2,8 @@
 
 This module writes the inventories and the simulated users' SSH files, starts an sshd for the nodes'
 hosts, and simulates outages. All paths are relative to the sequence's folder. Ports are fixed,
-because each sequence has its own network namespace.
+because each sequence has its own network namespace. Nodes are named n1, n2, ..., and the hosts of
+sidecars s1, s2, .... The operators' *keys directory* holds the cluster's CAs.
 """
 
 from __future__ import annotations
@@ -93,6 +94,7 @@ class Bundle:
                       frozenset(re.findall(r"^revoked (.*)", text, re.M)))
 
     def keys(self) -> set[str]:
+        """Returns the fingerprints of the trusted CAs."""
         return {ca.fingerprint for ca in self.cas}
 
 
@@ -128,7 +130,11 @@ def start_sshd() -> None:
 
 
 class Cluster:
-    """The nodes and sidecars of a sequence. `layout` is LOCAL, SYSTEM or REMOTE (sequence.py)."""
+    """The nodes and sidecars of one sequence of commands.
+
+    `layout` says how paxos-ctl installs the nodes: all locally (LOCAL), the first one as root over
+    SSH (SYSTEM), or all three over SSH (REMOTE).
+    """
 
     def __init__(self, layout: str) -> None:
         self.layout = layout
@@ -153,7 +159,10 @@ class Cluster:
         return {node: Bundle.read(path) for node, path in paths.items() if path.exists()}
 
     def set_outage(self, unreachable: tuple[str, ...], down: tuple[str, ...]) -> None:
-        """Blocks logins to the `unreachable` hosts, and suspends the nodes that are `down`."""
+        """Blocks logins to the `unreachable` hosts, and suspends the nodes that are `down`.
+
+        This replaces the previous outage, so two empty tuples end it.
+        """
         for path in Path("unreachable").iterdir():
             path.unlink()
         for node in unreachable:
@@ -255,6 +264,7 @@ class Controller:
     defect = ""  # the bug to simulate, if any; see defects.py
 
     def __init__(self, args: list[str]) -> None:
+        # With O_DIRECT, each write takes a whole page of the pipe, which has only one page.
         self.pipe, writer = os.pipe2(os.O_DIRECT | os.O_CLOEXEC)
         fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PAGE_BYTES)
         self.keyboard, terminal = os.openpty()
@@ -265,7 +275,7 @@ class Controller:
         self.output = ""
 
     def read_until(self, condition: Callable[[], bool]) -> bool:
-        """Returns False if the output ends before the condition holds."""
+        """Collects output until `condition` holds. Returns False if the output ends first."""
         deadline = time.monotonic() + COMMAND_SECONDS_MAX
         while not condition():
             if not select.select([self.pipe], [], [], max(0, deadline - time.monotonic()))[0]:

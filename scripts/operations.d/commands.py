@@ -7,6 +7,10 @@ of who may do what (model.py). The terms are those of docs/run/keys.md:
   of it, and the copies can diverge.
 - A *trust bundle* lists the trusted CAs and the revocations. Each copy and each node has one.
 - A *run* is one execution of a command. Its *journal* lets `paxos-ctl resume` finish it.
+- A command prints a *plan* of *steps*, which change *entries*: one user's permissions on one host.
+
+The model's facts have the values YES, NO and MAYBE. `fact &= MAYBE` makes a YES uncertain, and
+`fact &= NO` makes the fact false. In a prediction, `.must` has the actions that must succeed.
 """
 
 from __future__ import annotations
@@ -51,7 +55,7 @@ def signer(certificate: Certificate) -> str:
 
 
 def serial(certificate: Certificate) -> int:
-    """In an Ed25519 certificate, the serial number follows the type, the nonce and the key."""
+    """Returns an Ed25519 certificate's serial number, which follows its type, nonce and key."""
     data, offset = decode(certificate.text), 0
     for _ in range(3):
         offset += 4 + struct.unpack_from(">I", data, offset)[0]
@@ -137,14 +141,17 @@ class World:
         own, of_nodes = keys.bundle(), self.bundles()
         bundles = [own, *of_nodes]
         all_revocations = frozenset().union(*(bundle.revocations for bundle in bundles))
+        # If no single bundle has all revocations, only a merged one can replace them all.
         if all(bundle.revocations != all_revocations for bundle in bundles):
             return True
+        # Otherwise, different CAs need a merge too, unless this copy merely lags behind the nodes:
+        # they all agree, and know of more revocations than it does.
         cas_differ = len({bundle.cas for bundle in bundles}) > 1
         nodes_differ = len(set(of_nodes)) > 1
         return cas_differ and (nodes_differ or own.revocations == all_revocations)
 
     def lacks_private_keys(self, keys: KeysDirectory) -> bool:
-        """Returns whether a node lists an unrevoked CA whose private key is in another copy."""
+        """Returns whether the nodes trust a valid CA whose private key this copy lacks."""
         bundles = self.bundles()
         unneeded = revoked_keys([keys.bundle(), *bundles]) | self.dropped_cas
         return any(bundle.keys() - unneeded - keys.own_keys() for bundle in bundles)
@@ -219,11 +226,13 @@ class Operation:
         lacks_key = world.lacks_private_keys(keys) or (
             command.lacks_root_key and self.needs_root_key())
         is_refused = lacks_key or world.lacks_members(keys) or world.has_no_ca(keys)
+        # With a host unreachable or a node revoked, the cluster may also lack a quorum.
         if command.unreachable or world.revoked_nodes:
             return {BAD_SETTINGS, FAILED, NO_QUORUM}
         return {BAD_SETTINGS, FAILED} if is_refused else set()
 
     def needs_root_key(self) -> bool:
+        """Returns whether the command must sign a new trust bundle, which takes the root key."""
         return self.world.needs_merge(self.keys)
 
     def failed(self, output: str) -> None:
@@ -257,7 +266,7 @@ class Deploy(Operation):
         self.at_start.entries = dict(self.model.entries)
         self.hosts = {*inventory.section("member"), *inventory.section("sidecar")}
         self.serving_at_start = set(self.model.serving)
-        self.outdated: list[tuple[str, str]] = []
+        self.outdated: list[tuple[str, str]] = []  # planned entries that a colleague has changed
         self.installed = {host: self.installed_certificate(host) for host in SIDECARS}
         removed = sorted(set(self.world.cluster.members()) - self.hosts)
         return ["deploy", *(["--remove", ",".join(removed), "--purge"] if removed else [])]
@@ -301,8 +310,7 @@ class Deploy(Operation):
             self.copy_sidecar_credentials(host)
 
     def revoke_sidecar_certificates(self, plan: Plan, state: Bounds) -> None:
-        """Applies the revocations of a deployment. `state` is NO if they are certain, or else
-        MAYBE.
+        """Records a deployment's revocations. `state` is the validity that remains: NO or MAYBE.
 
         Removing a sidecar revokes all its certificates. Reducing its permissions revokes the
         installed certificate, and possibly older ones.
@@ -320,6 +328,7 @@ class Deploy(Operation):
         text = self.installed_certificate(host)
         permissions, *alternatives = self.model.possible((host, f"sidecar {host}"))
         is_new = all(known.text != text for known in self.model.certificates)
+        # Copy only if the model is sure of the sidecar's permissions, and that it is running.
         if text and is_new and not alternatives and host in self.model.serving:
             key = self.world.new_key()
             shutil.copy(sidecar_directory(host) / "key", Path("users", key))
@@ -358,7 +367,10 @@ class Issue(Operation):
 
 
 class Revoke(Operation):
-    """`keys revoke`. The arguments are "name", "serial", "key" or "sidecar", and the owner."""
+    """`keys revoke`. The arguments are what to revoke by, and the person or sidecar concerned.
+
+    The first argument is "name", "serial", "key" or "sidecar".
+    """
 
     def needs_root_key(self) -> bool:
         return True
@@ -376,6 +388,7 @@ class Revoke(Operation):
             self.by, self.name = "name", f"sidecar@{self.name}"
         # The certificates that the command revokes by name or by serial number.
         self.covered = self.world.certificates_of(self.name)
+        # A person who has no certificate yet has no serial number or key to revoke.
         if self.name in CERTIFIED_PEOPLE and not self.covered:
             self.by = "name"
         target = self.name if self.name in self.keys.people else f"person:{self.name}"
@@ -388,7 +401,7 @@ class Revoke(Operation):
         return ["keys", "revoke", target]
 
     def revoke(self, state: Bounds) -> None:
-        """Applies the revocation to the model. `state` is NO if it is certain, or else MAYBE."""
+        """Updates the model. `state` is whether the credentials are still valid: NO or MAYBE."""
         for certificate in self.covered:
             if self.by == "serial":
                 certificate.serial_unrevoked &= state
@@ -440,6 +453,7 @@ class RevokeNode(Operation):
         self.can_publish = not self.world.needs_merge(self.keys) and not (
             self.world.lacks_private_keys(self.keys) or self.world.revoked_nodes)
         if self.command.unreachable:
+            # Test that the log spreads the revocation even if the revoked node is the leader.
             self.world.cluster.try_to_make_leader(self.node)
         return ["keys", "revoke", self.node]
 
@@ -483,6 +497,7 @@ class Rotate(Operation):
 
     def start(self) -> list[str]:
         verb, arguments = self.command.verb, self.command.arguments
+        # `keys resume` and `keys rollback` have no arguments, and continue a CA's rotation.
         self.concerns_a_ca = not arguments or "--ca" in arguments
         self.old_cas = {ca for bundle in self.world.bundles() for ca in bundle.cas
                         if ca.stage == "current"}
@@ -491,6 +506,7 @@ class Rotate(Operation):
 
     def ran_partly(self, output: str) -> None:
         if self.concerns_a_ca:
+            # The rotation is certainly unfinished only between its first and its last step.
             self.keys.has_interrupted_rotation = 1 < steps_begun(output) < Plan.parse(output).steps
 
     def succeeded(self, output: str) -> None:
@@ -503,6 +519,7 @@ class Rotate(Operation):
             # A complete rotation, without --until, must drop the old CA.
             role = arguments[1]
             self.world.dropped_cas |= {ca.fingerprint for ca in self.old_cas if ca.role == role}
+        # `keys resume` also delivers the revocations that this copy has signed but not sent.
         if self.command.verb == "keys resume":
             for revocation in self.world.undelivered[:]:
                 if revocation.keys is self.keys:
@@ -514,6 +531,7 @@ class Renew(Operation):
     def expected_failures(self) -> set[int]:
         """paxos-ctl may refuse to renew a certificate that may be revoked, expired or untrusted."""
         def may_be_invalid(certificate: Certificate) -> bool:
+            # Use "read", so that only invalidity can make the prediction empty.
             reader = replace(certificate, permissions="read")
             return self.model.certified(reader, now).must == NOTHING
 

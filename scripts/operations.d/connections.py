@@ -1,9 +1,9 @@
-"""The kinds of connection through which the simulated users of scripts/operations reach the
-cluster.
+"""The connections through which the simulated users of scripts/operations reach the cluster.
 
 `probe` tests what a connection may do: it tries to read and to write under each key prefix. Before
 each round of probes, an administrator writes a new value, the *marker*, under each prefix. A read
-counts as successful only if it returns that marker, so that stale data does not count.
+counts as successful only if it returns that marker, so that stale data does not count. An
+*action* is a pair such as ("read", "a/"), and EVERYTHING is the set of all actions.
 """
 
 from __future__ import annotations
@@ -100,6 +100,7 @@ class Batch(Connection):
     def request(self, line: str) -> bytes:
         self.stream.sendall(f"{line}\n".encode())
         response = self.lines.readline()
+        # Every response to a request has an id. Anything else is an error of the whole connection.
         if b'"id"' not in response:
             raise EOFError("the batch has ended")
         return response
@@ -123,6 +124,7 @@ class Library(Connection):
         try:
             return getattr(self.client, method)(*arguments)
         except paxos.Error as error:
+            # "publickey" in the message means that SSH refused the login itself.
             if isinstance(error, paxos.Denied) and "publickey" not in str(error):
                 return None
             raise EOFError(str(error)) from error
@@ -156,6 +158,7 @@ class Http(Connection):
         with http.client.HTTPResponse(self.stream) as response:
             response.begin()
             data = response.read()
+        # A rejected login or a server error counts as a closed connection.
         if response.status == http.client.UNAUTHORIZED or response.status >= 500:
             raise EOFError(data.decode())
         return data if response.status == http.client.OK else b""
@@ -193,7 +196,7 @@ class Etcd(Http):
 
 
 class Watch(Connection):
-    """A watch of one marker, either with the `paxos` command or on an HTTP connection."""
+    """A watch of one marker. `source` is a `paxos` command line, or an HTTP connection."""
 
     # The end of a chunked response, or a refusal that leaves the connection open.
     ENDINGS = (b"\r\n0\r\n\r\n", b'"error"', b'"canceled":true')

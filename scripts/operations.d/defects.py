@@ -9,7 +9,8 @@ from __future__ import annotations
 from sequence import (CERTIFIED_PEOPLE, FIRST_NODE, LOCAL, OPERATORS, Command, Inventory, Sequence,
                       Step)
 
-# The name of each defect, and the kind of violation that it must cause.
+# The name of each defect, and the kind of violation that it must cause: operators cannot finish
+# their work, a user has the wrong permissions, or a node still trusts a replaced CA.
 DEFECTS = {"refuses": "progress", "revokes-nothing": "access", "keeps-host-ca": "trust"}
 
 
@@ -26,7 +27,10 @@ def command_line(args: list[str], defect: str) -> list[str]:
 
 
 def sequence_for_defects() -> Sequence:
-    """Returns the sequence. It needs no revocation, because run.py ends every sequence with one."""
+    """Returns the commands to run with each defect: deploy, issue a certificate, rotate a CA.
+
+    run.py adds a revocation to the end of every sequence, and that exposes "revokes-nothing".
+    """
     def step(verb: str, *arguments: str) -> Step:
         return Step(Command(OPERATORS[0], verb, arguments, inventory))
 

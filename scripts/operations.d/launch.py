@@ -41,7 +41,9 @@ PASSED, FAILED, CANNOT_RUN = 0, 1, 69
 SEQUENCE_SECONDS_MAX = 900
 POLL_SECONDS = 0.2
 MEMORY_BYTES_PER_JOB = 1 << 30
+# The tools that a run needs, and their Debian packages.
 PACKAGES = {**BASE_PACKAGES, "/usr/sbin/sshd": "openssh-server", "useradd": "passwd"}
+# A prefix that runs a command in new namespaces, with a working loopback interface.
 ISOLATED = isolated('ip link set lo up && "$@"')
 # A shell script that fails if overlayfs does not work.
 OVERLAY_TRIAL = ("cd /run && mkdir upper work && mount --no-mtab -t overlay overlay /etc"
@@ -107,7 +109,10 @@ def make_workspace(jobs: int) -> Path:
 
 
 def run_sequence(workspace: Path, seed: int | str, keep: bool, stop: threading.Event) -> Result:
-    """Runs run.py in new namespaces. `seed` may also be the name of a defect (defects.py)."""
+    """Runs one sequence with run.py, in new namespaces. Setting `stop` kills it.
+
+    `seed` may also be the name of a *defect*, a simulated bug in paxos-ctl; see defects.py.
+    """
     folder = workspace / str(seed)
     folder.mkdir()
     environment = {"PATH": f"{workspace}/bin:{os.environ['PATH']}", "HOME": str(folder),

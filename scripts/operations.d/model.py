@@ -30,7 +30,8 @@ NOTHING: Actions = frozenset()
 ABSENT = "none"
 # Marks the messages about access that should have been denied.
 EXCESS = "without permission"
-# The user and the value of the entry that a sidecar has if it defines no users of its own.
+# A sidecar that defines no users has one entry instead: whoever knows its bearer token may do all
+# that the sidecar may do. These are the user and the value of that entry, as a plan prints them.
 TOKEN_HOLDERS, SIDECAR_PERMISSIONS = "clients with the token", "the sidecar's rights"
 
 PLAN_BODY = re.compile(r"^to do for .*\n((?:  .*\n)*)", re.M)
@@ -63,7 +64,7 @@ def describe(these: Actions) -> str:
 
 @dataclass(frozen=True)
 class Bounds:
-    """A prediction: the actions that must succeed, and the larger set that may succeed."""
+    """A prediction: the actions that must succeed, and the superset that is allowed to."""
 
     must: Actions
     may: Actions
@@ -166,7 +167,7 @@ class Plan:
 
 class Model:
     def __init__(self) -> None:
-        self.entries: dict[Entry, frozenset[str]] = {}
+        self.entries: dict[Entry, frozenset[str]] = {}  # the possible values of each entry
         self.certificates: list[Certificate] = []
         self.unrevoked_keys: dict[str, Bounds] = {}
         # The hosts that must serve requests. An unfinished deployment may leave a host stopped.
@@ -176,7 +177,7 @@ class Model:
         return self.entries.get(entry, frozenset([ABSENT]))
 
     def granted(self, host: str, *names: str) -> Bounds:
-        """Returns the combined permissions of some entries on one host."""
+        """Returns the combined permissions of the entries for these users on one host."""
         bounds = NO
         for who in names:
             options = [actions(value) for value in self.possible((host, who))]
@@ -207,7 +208,7 @@ class Model:
         return [entry for entry, value in goal.items() if value not in values_after(entry)]
 
     def outdated(self, plan: Plan) -> list[Entry]:
-        """Returns the entries of a plan that another command has changed to a third value."""
+        """Returns the planned entries that have neither the plan's old value nor its new one."""
         return [entry for entry, value in plan.after.items()
                 if not {plan.before[entry], value} & self.possible(entry)]
 
@@ -215,6 +216,7 @@ class Model:
         """Records that any part of the plan may have been applied, and its hosts may be stopped."""
         for entry, value in plan.after.items():
             self.entries[entry] = self.possible(entry) | {value}
+        # The first node must serve regardless, because the checks write through it.
         self.serving -= plan.hosts - {FIRST_NODE}
 
     def apply(self, entries: Entries) -> None:

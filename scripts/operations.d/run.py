@@ -2,9 +2,18 @@
 
 Usage: run.py SEED|DEFECT
 
-Two operators run the sequence's paxos-ctl commands, each with a possibly separate *copy* of the
-keys directory. After each command, this module compares every user's access with the model. The
-transcript goes to standard output, and the result to result.json.
+SEED selects a random sequence. DEFECT names a simulated bug in paxos-ctl (see defects.py), and
+selects a fixed sequence that must detect it. The transcript goes to standard output, and the result
+to result.json.
+
+Two operators run paxos-ctl commands, and each is the other's *colleague*. Each may have a separate
+*copy* of the keys directory, which holds the cluster's CAs. After each command, this module
+compares every user's access with the prediction of a model (model.py).
+
+A `Step` is one command of the sequence. That command in turn prints a plan and executes it as *plan
+steps*, which `steps_begun` counts. A `Controller` is a running paxos-ctl process, and an
+`Operation` updates the model for its command. `World` holds the cluster and the model. Most
+commands write a *journal*, from which `paxos-ctl resume` can finish them after an interruption.
 """
 
 from __future__ import annotations
@@ -33,7 +42,7 @@ from sequence import (CERTIFIED_PEOPLE, COMPOUND_COMMANDS, FIRST_NODE, NODES_MAX
                       Command, Inventory, Step, draw)
 from users import Users
 
-# The assumed number of steps of a command that prints no plan.
+# The assumed number of plan steps of a command that prints no plan.
 STEPS_WITHOUT_PLAN = 2
 # A sidecar rereads its files every second, so the last command may have a delayed effect.
 FINAL_PAUSE_SECONDS = 1.5
@@ -59,7 +68,7 @@ class Run:
         self.world.violations.append((kind, text))
 
     def is_incomplete(self, keys: KeysDirectory) -> bool:
-        """Returns whether this copy lacks a private key or a membership change of the other."""
+        """Returns whether `keys` lacks a private key or membership change of the other copy."""
         return self.world.lacks_private_keys(keys) or self.world.lacks_members(keys)
 
     def copy_signing_keys(self, source: KeysDirectory, target: KeysDirectory) -> None:
@@ -72,10 +81,14 @@ class Run:
                     shutil.copy(file, target.path)
 
     def copy_keys(self, operator: str) -> None:
-        """Replaces the operator's keys with a copy of the colleague's, or the reverse if needed."""
+        """Gives the operator a fresh copy of the colleague's keys directory.
+
+        If the colleague's directory is incomplete, copying it would lose keys or members. The
+        colleague then gets a copy of the operator's directory instead.
+        """
         colleague, = set(OPERATORS) - {operator}
         if all(map(self.world.lacks_private_keys, self.keys.values())):
-            # Each copy has a private key that the other lacks, so neither may be discarded.
+            # Each copy has a private key that the other lacks, so exchange those keys first.
             self.copy_signing_keys(self.keys[colleague], self.keys[operator])
             self.copy_signing_keys(self.keys[operator], self.keys[colleague])
             if not self.is_incomplete(self.keys[operator]):
@@ -83,7 +96,8 @@ class Run:
         if self.is_incomplete(self.keys[colleague]):
             operator, colleague = colleague, operator
         if self.keys[operator] is not self.keys[colleague]:
-            # The undelivered revocations of the replaced copy are lost with it.
+            # Revocations that were signed but never sent to the nodes exist only in the directory
+            # that is being replaced, so stop expecting them.
             self.world.undelivered = [revocation for revocation in self.world.undelivered
                                       if revocation.keys is not self.keys[operator]]
         self.counts["disturbances: copy of the keys"] += 1
@@ -126,7 +140,8 @@ class Run:
         return True
 
     def record_progress(self, operation: Operation, output: str) -> None:
-        self.world.collect_renewals(operation.keys)
+        """Records that a command has begun its plan, so that any part of it may have happened."""
+        self.world.collect_renewals(operation.keys)  # adds re-signed certificates to the model
         operation.has_begun = True
         operation.ran_partly(output)
         if operation.has_journal:
@@ -155,16 +170,18 @@ class Run:
         """
         command, keys = step.command, self.keys[step.command.operator]
         if self.world.cluster.down and not command.down:
+            # The outage is over: make all hosts reachable, and resume the suspended nodes.
             self.world.cluster.set_outage((), ())
             self.wait_for_quorum()
         self.world.cluster.set_outage(command.unreachable, command.down)
+        # These verbs have no `Operation`. Each is implemented by a method of this class.
         if command.verb in COMPOUND_COMMANDS:
             methods = {"copy": self.copy, "status": self.status, "restore": self.restore,
                        "second cluster": self.second_cluster}
             methods[command.verb](command)
             return 0
         operation = OPERATIONS[command.verb](self.world, keys, command)
-        expected = operation.expected_failures()
+        expected = operation.expected_failures()  # the nonzero exit codes that are allowed
         # The root key stays in place if two commands overlap, because they may share it.
         hides_root_key = command.lacks_root_key and not step.meanwhile and not is_concurrent
         flags = [] if step.confirms_late else ["--yes"]
@@ -172,11 +189,13 @@ class Run:
             controller = self.start_ctl(command, *operation.start(), *flags)
             was_disturbed = self.disturb(step, operation, controller)
             status = self.finish(controller)
+        # Remember which journal file this command wrote, because `resume` refers to it by name.
         keys.record_journal(operation)
         self.counts[f"{'succeeded' if status == 0 else 'other exit code'}: {command.verb}"] += 1
         if steps_begun(controller.output):
             self.record_progress(operation, controller.output)
         if was_disturbed or is_concurrent:
+            # The colleague's command may have been in the way, or have changed what may fail.
             expected |= {BUSY, *operation.expected_failures()}
         if status == 0:
             operation.succeeded(controller.output)
@@ -186,6 +205,8 @@ class Run:
             operation.failed(controller.output)
         else:
             self.report("failed command", f"exit code {status}: {controller.output[-400:]!r}")
+        # Check access if the command succeeded, or failed by itself after it began to change
+        # things. After a signal, the next successful command triggers the check.
         if status == 0 or (steps_begun(controller.output) and not step.signal):
             self.check()
         keys_may_be_the_cause = status != 0 and not is_concurrent and not command.unreachable
@@ -197,6 +218,11 @@ class Run:
         return status
 
     def wait_for_quorum(self) -> None:
+        """Gives the cluster time to recover from an outage, by waiting for one write.
+
+        A failed write is left for the later checks to report. With a revoked node, there may be no
+        quorum to wait for.
+        """
         if not self.world.revoked_nodes:
             with contextlib.suppress(paxos.Error):
                 self.users.write_marker()
@@ -207,12 +233,13 @@ class Run:
             if bundle.keys() & self.world.dropped_cas:
                 self.report("trust", f"{node} trusts a CA that was dropped")
                 self.world.dropped_cas -= bundle.keys()
-        # Users are not probed while a node is down or revoked.
+        # Probing users needs every node to serve, so skip it while one is down or revoked.
         if not self.world.cluster.down and not self.world.revoked_nodes:
             self.world.update_trust()
             self.world.violations += [("access", text) for text in self.users.check()]
 
     def copy(self, command: Command) -> None:
+        """Implements the verb "copy", with which an operator takes the colleague's keys."""
         self.copy_keys(command.operator)
 
     def status(self, command: Command) -> None:
@@ -264,7 +291,11 @@ class Run:
         self.finish(Controller(["destroy", "--confirm", NAME, *flags]))
 
     def settle(self, last: Command) -> None:
-        """Repairs all unfinished work: each operator follows hints until `keys resume` succeeds."""
+        """Finishes all interrupted work, using the inventory of the command `last`.
+
+        Each operator replaces the keys of revoked nodes, and then follows the hints that paxos-ctl
+        prints until `keys resume` succeeds.
+        """
         def step(operator: str, verb: str, *arguments: str) -> Step:
             return Step(Command(operator, verb, arguments, last.inventory))
 
@@ -287,8 +318,9 @@ class Run:
                 self.copy_keys(operator)
 
     def check_progress(self, last: Command) -> None:
-        """Ends the sequence. With all hosts back, each copy must be able to revoke and deploy."""
-        # Leave out the sidecars that a deployment would rightly refuse to install.
+        """The final liveness check: with all hosts back, each copy can still revoke and deploy."""
+        # Leave out the sidecars that a deployment would rightly refuse to install. The keys of an
+        # inventory are (kind, scope, name), and a sidecar has no scope.
         refused = {("sidecar", "", host) for keys in self.keys.values()
                    for host in self.world.refused_sidecars(keys)}
         values = {key: value for key, value in last.inventory.values.items() if key not in refused}

@@ -2,6 +2,9 @@
 
 These are the generator of sequences, the model of permissions, the rule for `paxos-ctl resume`, and
 the comparison of a user's real access with the model.
+
+The model predicts `Bounds`: the actions that must succeed, and those that may. YES requires all
+actions, NO forbids all, and MAYBE allows any result. `draw(seed)` generates a sequence of commands.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ to do for cluster ops:
 try next:
   ssh n3 paxos status
 """
+# The model's key for the permissions of the person `app` on the node n1.
 APP = ("n1", "person app")
 MARKER = Marker("marker", 1)
 
@@ -61,6 +65,7 @@ class ModelTest(unittest.TestCase):
         self.assertEqual(actions(ABSENT), NOTHING)
 
     def test_narrowing_includes_the_keys_that_are_not_probed(self) -> None:
+        # "read" covers all keys, so this change removes access to those outside a/ and b/.
         self.assertTrue(narrows("read", "write:a/,read:b/"))
         self.assertFalse(narrows("read:a/", "write:a/,read:b/"))
 
@@ -115,9 +120,12 @@ class ResumeTest(unittest.TestCase):
         return older.succeeded.called, len(world.violations)
 
     def test_an_interrupted_run_may_wait_only_for_a_newer_run_and_with_a_warning(self) -> None:
+        # With a warning, the older run may stay unfinished.
         self.assertEqual(self.resume(self.NEWER, self.OLDER), (False, 0))
+        # Without a warning, or if the newer run had done nothing, it must have been finished.
         self.assertEqual(self.resume(self.NEWER, ""), (True, 0))
         self.assertEqual(self.resume(self.NEWER, self.OLDER, has_newer_begun=False), (True, 0))
+        # Resuming the older run before the newer one is a violation.
         self.assertEqual(self.resume(self.OLDER, self.NEWER), (True, 1))
 
 
@@ -136,10 +144,13 @@ class FakeConnection(Connection):
 
 
 class ComparisonTest(unittest.TestCase):
+    """`actual` is what a new connection may do, and `predicted` is what the model expects."""
+
     def setUp(self) -> None:
         self.actual, self.predicted = EVERYTHING, YES
         self.channel = Channel("batch", lambda: FakeConnection(self.actual), always_connects=True)
         self.user = User("n1", lambda: self.predicted, [self.channel])
+        # This first probe opens the connection that the tests see as the old one.
         self.assertEqual(self.user.mismatches(MARKER, must_serve=True), "")
 
     def test_an_old_connection_must_lose_its_access_or_be_closed(self) -> None:

@@ -14,12 +14,13 @@ import random
 from dataclasses import dataclass, field, replace
 from typing import Iterator
 
-# A sequence ends when the drawn commands have cost this much. A deployment takes more CPU time than
-# the other commands, which cost 1 each.
+# Commands are added to a sequence until their total cost reaches BUDGET. A command costs 1, except
+# for a deployment, which takes more CPU time.
 BUDGET, DEPLOYMENT_COST = 12, 3
 NODES_MAX = 3
-# In the layout LOCAL, the members change. In SYSTEM, the first node is installed as root over sshd,
-# and serves Unix accounts. In REMOTE, three nodes are on hosts that can fail.
+# The layouts of a cluster. LOCAL has local nodes, which are added and removed. In SYSTEM, the first
+# node is installed as root over SSH, and serves Unix accounts. REMOTE has three nodes on hosts that
+# can fail.
 LOCAL, SYSTEM, REMOTE = "local", "system", "remote"
 LAYOUT_WEIGHTS = {LOCAL: 3.0, SYSTEM: 1.0, REMOTE: 6.0}
 REMOTE_NODES = ("n1", "n2", "n3")
@@ -41,17 +42,20 @@ COMMAND_WEIGHTS = {"deploy": 12, "issue": 7, "revoke": 6, "rotate": 5, "renew": 
                    "keys resume": 1, "keys rollback": 1, "restart": 0.3}
 EPISODE_WEIGHTS = {"command": 10.0, "outage": 16.0, "revoked node": 1.5, "revoked sidecar": 0.5,
                    "restore": 1.5, "second cluster": 0.5, "new sidecar": 1.5}
+# The kinds of inventory entry that a deployment may change.
 EDIT_WEIGHTS = {"member": 1, "person": 2, "account": 6, "ca": 2, "sidecar": 3, "user": 4,
                 "setting": 1}
+# The arguments of `keys rotate`. `--until STAGE` leaves a rotation unfinished.
 ROTATIONS = ("--ca operator", "--ca operator", "--ca operator --until switched", "--ca host",
              "--ca host --until learned", "--ca peer --until learned", "--ca peer",
              "--ca root", f"--node {FIRST_NODE}",
              "--operators", "--operators", "--hosts", "--peers")
 # These commands print a plan, and may ask for confirmation.
 PROMPTING = ("deploy", "rotate")
-# run.py implements these itself. "copy" copies the colleague's keys directory.
+# run.py implements these verbs itself, because each is more than one plain paxos-ctl call. For
+# example, "copy" copies the colleague's keys directory, and "status" also probes the users.
 COMPOUND_COMMANDS = ("copy", "status", "restore", "second cluster")
-INTERRUPTIBLE = ("deploy", "rotate", "revoke", "renew", "keys resume")
+INTERRUPTIBLE = ("deploy", "rotate", "revoke", "renew", "keys resume")  # may get a signal
 
 
 @dataclass(frozen=True)
@@ -101,7 +105,7 @@ class Step:
     command: Command
     confirms_late: bool = False
     signal: str | None = None
-    # The share of the command's steps that begin before the signal is sent.
+    # When to send the signal: after this fraction of the steps in paxos-ctl's own plan has begun.
     progress: float = 0
     # The other operator runs this while `command` waits at its prompt, or just before the signal.
     meanwhile: Command | None = None
@@ -305,10 +309,12 @@ class Generator:
 
 
 def draw(seed: int) -> Sequence:
+    """Returns a seed's sequence. A deploys and issues a certificate, and then episodes follow."""
     generator = Generator(seed)
     first = generator.latest
     steps = [Step(Command(OPERATORS[0], "deploy", (), first, first.changes_since(Inventory())))]
     steps.append(Step(generator.command(OPERATORS[0], "issue")))
+    # B usually takes a copy of the keys directory. Otherwise the two operators share one.
     if generator.chance(0.85):
         steps.append(Step(generator.command(OPERATORS[1], "copy")))
     while generator.cost < BUDGET:

@@ -2,7 +2,8 @@
 
 Each user has several *channels*, such as ssh or HTTP, and holds a connection open on each. A check
 probes both these old connections and new ones. The model (model.py) predicts `Bounds`: the actions
-that must succeed, and those that may.
+that must succeed, and those that may. An action is a read or a write under one key prefix. A read
+succeeds only if it returns the *marker*, a fresh value that is written before each round of probes.
 """
 
 from __future__ import annotations
@@ -99,6 +100,7 @@ class User:
 
         Without `must_serve`, the host may be stopped, so only excess access is a mismatch.
         """
+        # `& MAYBE` keeps what is allowed, but requires nothing. `& YES` changes nothing.
         bounds = self.bounds() & (YES if must_serve else MAYBE)
         precision = "exact" if bounds.must == bounds.may else "range"
         found: dict[str, list[str]] = {}
@@ -126,6 +128,7 @@ def watches(kind: str, connect: Callable[[str], Watch], always: bool = False) ->
 
 
 def command_channels(route: str, command: list[str], as_account: bool = False) -> list[Channel]:
+    """Returns channels that run `command`. `route` labels them, and `as_account` drops root."""
     return [Channel(f"{route} batch", lambda: Batch(command, as_account), always_connects=True,
                     gains_permissions=not as_account),
             *watches(f"{route} watch", lambda prefix: Watch(prefix, command, as_account))]
@@ -158,7 +161,7 @@ class Users:
         self.users[name] = User(node, bounds, channels if has_all_kinds else channels[:1])
 
     def add_entry(self, host: str, who: str) -> None:
-        """Adds the user for an entry of the model, such as "person app" or "sidecar s1"."""
+        """Adds the user whom the model calls `who` on a host, such as "person app"."""
         model, kind, name = self.model, who.split()[0], who.split()[-1]
         if kind == "person":
             self.add_login(who, host, name, None,
@@ -171,6 +174,7 @@ class Users:
                            lambda: model.granted(host, *principals) & model.key_is_valid(name))
         elif who in ACCOUNTS:
             channels = command_channels("account", ["paxos"], as_account=True)
+            # There is one Unix account, which has the permissions of both its UID and its group.
             self.users.setdefault(ACCOUNTS[0],
                                   User(host, lambda: model.granted(host, *ACCOUNTS), channels))
         else:
@@ -192,7 +196,7 @@ class Users:
         return self.model.certified(certificate, time.monotonic())
 
     def discover(self) -> None:
-        """Adds the users that are new in the model. Users who lost their access stay."""
+        """Adds the model's new users. Users who lost access stay, to check that it is denied."""
         members = self.cluster.members()
         for host, who in self.model.entries:
             if host in members or host in SIDECARS:

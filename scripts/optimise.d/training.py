@@ -29,7 +29,7 @@ INITIAL_WINDOW_SETTING = b"\0\4"
 # The flow control window is so large that it never needs an update.
 WINDOW = (1 << 30).to_bytes(4, "big")
 
-# Request headers, encoded with HPACK.
+# Request headers in HPACK: ":method POST" and ":scheme http"; the name ":path"; "te: trailers".
 POST_OVER_HTTP, PATH_NAME, TE_TRAILERS = b"\x83\x86", b"\x04", b"\0\x02te\x08trailers"
 # The first request adds :authority and content-type to HPACK's table. Later ones refer to them.
 NEW_HEADERS, REPEATED_HEADERS = b"\x41\x09127.0.0.1\x5f\x10application/grpc", b"\xbf\xbe"
@@ -46,7 +46,7 @@ def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
 
 def field(number: int, value: bytes) -> bytes:
     """Encodes a length-delimited Protocol Buffers field of less than 16 KiB."""
-    tag = number << 3 | 2
+    tag = number << 3 | 2  # 2 is the wire type "length-delimited"
     high, low = divmod(len(value), 128)
     varint_length = [low | 128, high] if high else [low]
     return bytes([tag, *varint_length]) + value
@@ -57,7 +57,8 @@ class Connection:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
-        self.stream = -1  # A client's streams have the ids 1, 3, 5 and so on.
+        # `send` adds 2 before each call, because a client's streams have the ids 1, 3, 5 and so on.
+        self.stream = -1
         self.received_bytes = 0
         writer.write(PREFACE + frame(SETTINGS, 0, 0, INITIAL_WINDOW_SETTING + WINDOW))
         writer.write(frame(WINDOW_UPDATE, 0, 0, WINDOW))
@@ -84,6 +85,7 @@ class Connection:
             elif kind == SETTINGS and not flags & ACK:
                 self.writer.write(frame(SETTINGS, ACK, 0, b""))
             elif kind == HEADERS and flags & END_STREAM:
+                # The trailers end the call. If no message came before them, they report an error.
                 if not has_response:
                     raise SystemExit(f"training: the sidecar refused {method.decode()}")
                 return
@@ -103,6 +105,7 @@ async def use_keys(connection: Connection, client: int) -> None:
         if index % 4 == 0:
             watched = b"watched/%d/%d" % (client, index)
             put = field(OPERATION_PUT, field(KEY, watched) + field(PUT_VALUE, VALUE))
+            # The condition's result does not matter, because both branches have the same put.
             compare = field(TXN_COMPARE, field(COMPARE_KEY, watched))
             branches = field(TXN_SUCCESS, put) + field(TXN_FAILURE, put)
             await connection.call(b"KV/Txn", compare + branches)

@@ -29,6 +29,7 @@ def begin(hosts: Sequence[str], round_trip: RoundTrip) -> None:
 
 
 def forward(devices: dict[str, int], round_trip: RoundTrip) -> None:
+    """Runs the router process. `devices` has the file descriptor of each host's tun device."""
     def arrival_time(link: Link, _size: int) -> float:
         # A packet never overtakes an earlier one, even if the delay varies.
         last_arrival[link] = max(last_arrival.get(link, 0), now() + round_trip(*link) / 2)

@@ -22,8 +22,9 @@ from processes import crashes, now, start_thread
 from systems import Paxos
 
 MOVE_SECONDS_MAX = 120
+# After leadership has moved, it must stay at the new node for this long.
 AFTER_MOVE_SECONDS = 10
-WRITE_EVERY, POLL_EVERY = 0.2, 1
+WRITE_EVERY, POLL_EVERY = 0.2, 1  # in seconds
 
 # For each network of `stay`, the range of round-trip times in seconds, or None for no delay.
 ROUND_TRIP_RANGES = {"jitter": (0.02, 0.1), "equal sites": (0.1, 0.1), "one site": None}
@@ -36,7 +37,7 @@ class Put(NamedTuple):
 
 
 class Writers:
-    """Writes at each of the nodes with `paxos batch`, which does not hide failures by retrying."""
+    """Keeps writing at each node with `paxos batch`, which does not hide failures by retrying."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
         self._puts: list[Put] = []
@@ -89,8 +90,8 @@ def wait_for_new_leader(cluster: Paxos, leader: str, deadline: float) -> str | N
 def move() -> None:
     """Makes the leader's site distant. A nearer node must take over, and no write may fail."""
     cluster = Paxos(3)
-    # Choose the delays after the election. Transferring leadership to a distant node would not
-    # work, because automatic placement respects a manual transfer.
+    # Make whichever node won the election the distant one. Transferring leadership to a distant
+    # node would not work, because automatic placement does not undo a manual transfer.
     far = cluster.status()["leader"]
     one, other = near = [node for node in cluster.members if node != far]
     round_trips = {(one, other): 0.02, (one, far): 0.15, (other, far): 0.16}
@@ -113,7 +114,7 @@ def move() -> None:
 
 
 def stay(name: str, minutes: float) -> None:
-    """Checks that the leader does not change on a network where no node is better placed."""
+    """Checks that the leader stays for `minutes` on the network `name`, where no node is better."""
     cluster = Paxos(3)
     leader = cluster.status()["leader"]
     if round_trip_range := ROUND_TRIP_RANGES[name]:

@@ -81,9 +81,11 @@ def measure_new_clients(etcd: Etcd, etcd_nodes: Sequence[str]) -> None:
         return "; ".join(f"{from_remote(get):.1f}" for get in gets)
 
     def ssh(name: str) -> None:
+        # `name` is a node, or the ssh_config's alias `any`. The key that is read is named "n1".
         execute("ssh", "-F", "ssh_config", name, "paxos get n1")
 
     get = partial(execute, "bin/paxos", "-F", "ssh_config", "get", "n1")
+    # A local get needs no quorum. etcd calls it serializable, which is `--consistency=s`.
     local = from_remote(partial(get, "--consistency", "local"))
     row("first local get from afar, by `paxos -F`", f"{local:.1f}", time_etcd("--consistency=s"))
     clients: dict[str, Callable[[], object]] = {
@@ -92,6 +94,7 @@ def measure_new_clients(etcd: Etcd, etcd_nodes: Sequence[str]) -> None:
         row(f"first get from afar, by {name}", f"{from_remote(work):.1f}",
             time_etcd() if work is get else "")
     row("first get from afar, by `ssh NODE`", f"{from_remote(partial(ssh, 'n1')):.1f}")
+    # n1 is first in the clients' ssh_config. Make it drop their packets, so that they fail over.
     network.drop("n1", [REMOTE_CLIENT])
     for name, work in clients.items():
         row(f"first get by {name}, past a node that drops packets", f"{from_remote(work):.1f}")
@@ -100,8 +103,8 @@ def measure_new_clients(etcd: Etcd, etcd_nodes: Sequence[str]) -> None:
 def measure(size: int) -> None:
     ours = Paxos(size)
     nodes, etcd = ours.members, Etcd(ours.members)
-    # Automatic placement respects a manual transfer, so this keeps nodes[0] as the leader. The
-    # detour ensures that a transfer happens even if that node already leads.
+    # Pin nodes[0] as the leader: automatic leader placement does not undo a manual transfer. Going
+    # through nodes[1] ensures that a transfer happens even if nodes[0] already leads.
     for node in nodes[1], nodes[0]:
         ours.command(node, "leader", "transfer", node, "--timeout", "30s")
     network.add_host(REMOTE_CLIENT)

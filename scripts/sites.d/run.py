@@ -1,6 +1,11 @@
-"""Performs one run of scripts/sites, inside the namespaces and the folder made by stages.py.
+"""Performs one run of scripts/sites, which tests clusters whose nodes are far apart.
 
-run.json names the run: a cluster size for the stage `table`, "move", or a network for `stay`.
+stages.py starts this file in new namespaces, in a folder where run.json holds [NAME, MINUTES]. NAME
+selects one of three tests:
+
+- "three" or "five": measure the latency of each operation in a cluster of that many nodes.
+- "move": check that leadership moves away from a distant node.
+- "jitter", "equal sites" or "one site": check that the leader stays for MINUTES on such a network.
 """
 
 from __future__ import annotations
@@ -16,7 +21,7 @@ from fixtures.cluster import Failure
 
 if __name__ == "__main__":
     name, minutes = json.loads(Path("run.json").read_text())
-    network.make_hub()
+    network.make_hub()  # the bridge that connects the simulated hosts
     try:
         if name in round_trips.SIZES:
             round_trips.measure(round_trips.SIZES[name])

@@ -27,8 +27,8 @@ from fixtures.namespaces import copy_code, missing
 from fixtures.programs import add_programs_option, find_programs
 from options import CANNOT_RUN, FAILED, PASSED
 
-# The names of each stage's runs. Each run has its own cluster. The runs of an inner list execute
-# concurrently.
+# For each stage, the groups of runs that execute one after another. The runs within a group execute
+# concurrently, each with its own cluster. run.py explains their names.
 STAGES = {"table": [["three"], ["five"]], "move": [["move"]],
           "stay": [["jitter", "equal sites", "one site"]]}
 
@@ -60,9 +60,10 @@ def why_cannot_run(args: argparse.Namespace) -> str | None:
 
 
 def run_one(name: str, args: argparse.Namespace) -> None:
-    """Starts a run with the launcher of scripts/nemesis, but with this folder's run.py."""
+    """Performs one run in new namespaces, and exits this process with its status."""
     folder = Path(tempfile.mkdtemp(prefix="sites.", dir="/tmp"))
     try:
+        # This folder is copied last, so its run.py replaces that of scripts/nemesis.
         copy_code(folder, args.programs, launch.MODULES, Path(__file__).parent)
         (folder / "run.json").write_text(json.dumps([name, args.minutes]))
         sys.exit(launch.run_isolated(folder))

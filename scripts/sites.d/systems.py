@@ -2,6 +2,7 @@
 
 Both keep their data in memory, so that only the network affects the results. Each host is a network
 namespace, and a thread must enter the client's host before it calls `put`, `get` or `lock`.
+These methods send their request to `node`. `put` and `get` also use the node's name as the key.
 """
 
 from __future__ import annotations
@@ -47,6 +48,7 @@ class Paxos:
         self.clients[node].get(node)
 
     def lock(self, node: str) -> None:
+        """Runs `true` while holding the lock that is named "lock"."""
         self.command(node, "lock", "lock", "--", "true")
 
 

@@ -1,7 +1,9 @@
 # shellcheck shell=bash
 # Runs each etcdctl command, and etcdctl's performance test, against a sidecar. Part of
 # scripts/etcd-clients, whose `under_faults` and `begin_faults` kill and restart nodes meanwhile.
-# `prints TEXT COMMAND…` fails unless the command's output contains the text.
+# `prints TEXT COMMAND…` fails unless the command's output contains the text. It ignores the
+# command's exit status, so it also checks expected errors, and commands that run until `timeout`
+# stops them.
 
 run_etcdctl_commands() {
     local lease revision member candidate
@@ -10,6 +12,7 @@ run_etcdctl_commands() {
     revision=$(etcdctl get a/1 -w fields | sed -n 's/^"Revision" : //p')
     prints one etcdctl get a/1 --rev $((revision - 1))
     prints two etcdctl get a/ --prefix --sort-by MODIFY --order DESCEND --limit 1
+    # `etcdctl txn` reads three paragraphs: the condition, the "then" and the "else" operations.
     printf 'value("a/1") = "two"\n\nput a/2 yes\n\nput a/2 no\n\n' | prints SUCCESS etcdctl txn
     prints yes timeout 3 etcdctl watch --prefix a/ --rev "$revision"
     prints 2 etcdctl del a/ --prefix
@@ -32,6 +35,7 @@ run_etcdctl_commands() {
     wait $candidate || true
 
     prints 'is healthy' etcdctl endpoint health --cluster
+    # This is the etcd version that a sidecar reports.
     prints 3.5.30 etcdctl endpoint status -w table
     etcdctl endpoint hashkv >/dev/null
     member=$(etcdctl member list | cut -d , -f 1)
@@ -39,7 +43,7 @@ run_etcdctl_commands() {
     [ -z "$(etcdctl alarm list)$(etcdctl alarm disarm)" ]
     prints Finished etcdctl defrag
     prints 'Status: true' etcdctl auth status
-    # An unsupported command must name its replacement.
+    # These commands are not supported. Each error must name the paxos-ctl command to use instead.
     prints 'paxos-ctl backup' etcdctl snapshot save snapshot
     prints 'paxos-ctl deploy' etcdctl member remove "$member"
     prints 'paxos-ctl keys' etcdctl user list
@@ -53,6 +57,7 @@ run_etcdctl_commands() {
 test_etcdctl() {
     echo secret >token
     start_sidecar write,compact --token-file token
+    # A request without a login must be refused. Any user name works with the token as its password.
     prints 'user name is empty' etcdctl get a
     export ETCDCTL_USER=any:secret
     under_faults run_etcdctl_commands

@@ -4,7 +4,8 @@
 
 readonly CRATE=etcd-client CRATE_VERSION=0.21.1
 
-# conda_install FOLDER PROGRAM PACKAGE…: installs into $TOOLS/FOLDER, unless the program is there.
+# conda_install FOLDER PROGRAM PACKAGE…: installs the packages into $TOOLS/FOLDER, unless that
+# folder already has bin/PROGRAM.
 conda_install() {
     [ ! -x "$TOOLS/$1/bin/$2" ] || return 0
     command -v micromamba >/dev/null || cannot_run "micromamba is missing"
@@ -12,6 +13,7 @@ conda_install() {
         --channel conda-forge "${@:3}"
 }
 
+# Several clients share one folder. libprotobuf provides protoc, which builds the Rust client.
 fetch_from_conda() {
     conda_install conda traefik kubernetes-{server,client}=1.34.3 coredns traefik libprotobuf
 }
@@ -23,8 +25,8 @@ fetch_with_pip() {
         etcd3==0.12.0 'protobuf<3.21' etcd3gw==2.8.0
 }
 
-# Builds the Rust client's own tests, and lists their executables in $TOOLS/crate/programs. Cargo
-# downloads the crate as the dependency of an empty package.
+# Builds the Rust client's own tests, and lists their executables in $TOOLS/crate/programs. To get
+# the crate's source, it creates an empty package that depends on it, and runs `cargo metadata`.
 fetch_crate() {
     local folder=$TOOLS/crate manifest
     [ ! -s "$folder/programs" ] || return 0
@@ -35,6 +37,8 @@ fetch_crate() {
     manifest=$(cargo metadata --format-version 1 --manifest-path "$folder/fetch/Cargo.toml" |
         grep -o "\"manifest_path\":\"[^\"]*/$CRATE-$CRATE_VERSION/" | cut -d '"' -f 4)
     cp -rT "$manifest" "$folder/source"
+    # An empty [workspace] keeps Cargo from treating the copy as part of this repository's
+    # workspace.
     printf '\n[workspace]\n' >>"$folder/source/Cargo.toml"
     CARGO_PROFILE_DEV_DEBUG=false cargo test --manifest-path "$folder/source/Cargo.toml" --no-run \
         --test client --test namespace --message-format json-render-diagnostics |

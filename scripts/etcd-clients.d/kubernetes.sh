@@ -1,10 +1,11 @@
 # shellcheck shell=bash
 # Runs a Kubernetes control plane with a sidecar in place of etcd: two API servers, with and without
 # the watch cache, and the controller manager. Part of scripts/etcd-clients, which kills and
-# restarts nodes between `begin_faults` and `end_faults`. fixtures/cluster.sh defines `await` and
-# `prints`.
+# restarts nodes between `begin_faults` and `end_faults`. `await SECONDS DESCRIPTION COMMAND…`
+# retries a command until it succeeds. `prints TEXT COMMAND…` looks for the text in a command's
+# output or error.
 
-# start_api_server PORT FLAG…
+# start_api_server PORT FLAG…: starts an API server, and points kubectl at it.
 start_api_server() {
     kube-apiserver --etcd-servers="unix://$PWD/etcd.sock" --bind-address=127.0.0.1 \
         --advertise-address=127.0.0.1 --secure-port="$1" --endpoint-reconciler-type=none \
@@ -59,6 +60,7 @@ use_kubernetes() {
     await 120 "the controllers have made five pods" has_lines 5 kubectl get pods -o name
     await 30 "there are events" prints event/ kubectl get events -o name
     await 180 "the events have expired" has_lines 0 kubectl get events -o name
+    # A read at the old revision must fail, whether or not the key exists.
     await 180 "the history is compacted" prints 'has been compacted' \
         etcdctl get /registry/k --rev "$first_revision"
     kubectl delete namespace test --timeout=180s
@@ -76,6 +78,7 @@ test_kubernetes() {
     begin_faults
     use_kubernetes
     end_faults
+    # Errors about compacted revisions are expected. Any other storage error fails the test.
     ! grep -h 'etcdserver:\|watch chan error' api*.log | grep -v compacted ||
         fail "the API servers logged storage errors"
 }

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Runs CoreDNS, Traefik, and etcd's client libraries for Python and Rust against a sidecar. Part of
 # scripts/etcd-clients, whose `under_faults FUNCTION` repeats the function while nodes are killed
-# and restarted. fixtures/cluster.sh defines `await` and `prints`.
+# and restarted. `await SECONDS DESCRIPTION COMMAND…` retries a command until it succeeds, and
+# `prints TEXT COMMAND…` fails unless the command's output contains the text.
 
 # Makes each new address and route different from the previous one.
 changes=0
@@ -43,6 +44,7 @@ route_a_new_path() {
 
 test_traefik() {
     start_sidecar read-prefix:traefik --etcd-auth none
+    # The route leads to Traefik's built-in ping service, so the test needs no backend.
     paxos put traefik/http/routers/test/service ping@internal >/dev/null
     traefik --providers.etcd.endpoints="$ENDPOINT" --global.checknewversion=false --ping \
         --ping.manualrouting --entrypoints.web.address=127.0.0.1:8080 >traefik.log 2>&1 &
@@ -65,6 +67,7 @@ run_crate_tests() {
         "$program" --test-threads 1 "${skipped[@]}" >crate.log 2>&1 || { cat crate.log; exit 1; }
         grep '^test result' crate.log >>results
     done <"$TOOLS/crate/programs"
+    # Delete all keys, so that the next repetition starts with an empty store.
     etcdctl del '' --from-key >/dev/null
 }
 

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Runs Patroni, which manages the failover of two PostgreSQL servers, with a sidecar in place of
 # etcd. Part of scripts/etcd-clients, which kills and restarts our nodes between `begin_faults` and
-# `end_faults`. fixtures/cluster.sh defines `await` and `prints`.
+# `end_faults`. `await SECONDS DESCRIPTION COMMAND…` retries a command until it succeeds.
 
 # start_patroni NUMBER [SETTINGS]: starts server 1 or 2. SETTINGS are YAML fields for `etcd3`.
 start_patroni() {
@@ -34,7 +34,8 @@ sql() { psql -h 127.0.0.1 -p "543$1" -U postgres -Atc "$2"; }
 is_primary() { [ "$(sql "$1" 'select pg_is_in_recovery()' 2>/dev/null)" = f ]; }
 is_streaming() { [ "$(sql "$1" 'select status from pg_stat_wal_receiver')" = streaming ]; }
 
-# Server 1 is checked twice, so that a switchover between two queries is not a false alarm.
+# Creates the file `two-primaries` if both servers are ever primary at once. Server 1 is queried
+# again after server 2, so that a switchover between the first two queries is not a false alarm.
 detect_two_primaries() {
     while sleep 0.2; do
         if is_primary 1 && is_primary 2 && is_primary 1; then touch two-primaries; fi
@@ -54,7 +55,7 @@ test_patroni() {
     sql 1 'create table kept as select 42 as answer'
     begin_faults
 
-    # Wait for three times the TTL of Patroni's leader key.
+    # Faults in our cluster must not disturb Patroni. Wait three times the TTL of its leader key.
     sleep 60
     is_primary 1 || fail "the injected faults caused a PostgreSQL failover"
     ! grep -i 'demot\|error\|traceback' patroni?.log || fail "Patroni logged an error"
@@ -63,6 +64,7 @@ test_patroni() {
     await 60 "the switchover is done" is_primary 2
     await 120 "the first server follows" is_streaming 1
 
+    # Crash the primary: kill its Patroni, and then its PostgreSQL. Server 1 must take over.
     postmaster=$(head -n 1 postgres/2/postmaster.pid)
     kill -KILL "$(cat patroni2.pid)"
     kill -QUIT "$postmaster"

@@ -1,8 +1,10 @@
 # shellcheck shell=bash
 # Checks that the same faults fire the same alerts before and after a migration from etcd to our
-# cluster. One Prometheus scrapes the clients' port throughout, with two rules on etcd's metrics and
-# with our own rules. Part of scripts/etcd-move; steps.sh has the steps of the migration, and
-# `on HOST FUNCTION` runs a function in a client's network namespace.
+# cluster. One Prometheus scrapes the same three addresses throughout, which belong first to etcd
+# and then to our sidecars. It has two rules on etcd's metrics, and our own rules.
+#
+# Part of scripts/etcd-move; steps.sh has the steps of the migration. `on HOST FUNCTION` runs a
+# function in a client's network namespace, and `as_app` runs etcdctl as an ordinary user.
 
 start_prometheus() {
     cat >etcd-rules.yaml <<END
@@ -14,6 +16,7 @@ groups:
         for: 2s
         expr: etcd_mvcc_db_total_size_in_bytes > 0.95 * etcd_server_quota_backend_bytes
 END
+    # Make our own alerts fire after 2 s too.
     sed 's/ for: .*/ for: 2s/' "$ROOT/k8s/monitoring/rules.yaml" >our-rules.yaml
     cat >prometheus.yaml <<END
 global: {scrape_interval: 2s, evaluation_interval: 2s}
@@ -48,7 +51,7 @@ lose_the_quorum() {
     kill -CONT "${@:2}"
 }
 
-# Writes a fortieth of the store's size limit.
+# Writes a value whose size is a fortieth of QUOTA, the store's size limit.
 put_large_value() { printf '%*s' $((QUOTA / 40)) v | as_app put "/much/$RANDOM"; }
 
 fill_the_store() {
@@ -58,7 +61,7 @@ fill_the_store() {
     as_app del --prefix /much/ >/dev/null
 }
 
-# Unlike our nodes, etcd accepts writes again only after these steps.
+# After it has been full, etcd accepts writes again only after these steps. Our nodes need none.
 shrink_etcd() {
     as_app compact --physical "$(as_app get /app/0 -w json | jq .header.revision)"
     as_app defrag --command-timeout 30s
@@ -69,6 +72,7 @@ check_alerts() {
     readonly QUOTA=$((8 << 20))
     set_up "$1"
     on prometheus start_prometheus
+    # Creates the key /app/0. Then two of the three etcd members are paused.
     write_etcdctl 0 >/dev/null
     # shellcheck disable=SC2154 # launch_etcd sets `members` to the pids of etcd.
     lose_the_quorum Leaderless "${members[@]:1}"

@@ -2,8 +2,9 @@
 # Writes and checks the test data of scripts/etcd-move: $KEYS keys that must survive each migration
 # unchanged, and one key for compare-and-swap.
 
-# This key is written first and sorts first. If a migration renumbered the revisions from 1, this
-# key would get a revision that it has had before, and a stale compare-and-swap would succeed.
+# The key for compare-and-swap. It detects a migration that renumbers the revisions from 1: the key
+# is written first and sorts first, so it would get a revision that it has had before, and a swap on
+# that stale revision would succeed.
 readonly SWAPPED=/0-swapped
 # etcd's default limit for the operations of a transaction.
 readonly BATCH=128
@@ -30,6 +31,7 @@ write_data() {
     [ "$(as_root get --prefix /data/ --limit 1 -w json | jq .count)" = "$KEYS" ] ||
         fail "etcd does not have $KEYS keys"
     data_checksum >data.expected
+    # check_data collects the earlier revisions of $SWAPPED in this file.
     : >stale-revisions
 } >/dev/null
 
@@ -38,8 +40,8 @@ swap() {
     printf 'mod("%s") = "%s"\n\nput %s after-%s\n\n\n' $SWAPPED "$1" $SWAPPED "$1" | as_root txn
 }
 
-# The unchanged keys must be intact, and a swap must fail on every earlier revision of $SWAPPED. A
-# swap on its current revision must succeed, which makes that revision stale for the next check.
+# The keys under /data/ must be intact, and a swap must fail on every earlier revision of $SWAPPED.
+# A swap on its current revision must succeed, which makes that revision stale for the next check.
 check_data() {
     local current stale
     [ "$(data_checksum)" = "$(<data.expected)" ] || fail "the keys under /data/ have changed"

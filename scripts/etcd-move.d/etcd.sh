@@ -8,15 +8,16 @@ readonly PUBLIC=2379 PRIVATE=2479
 # etcdctl_as USER PORT ARGUMENT…: runs etcdctl with that user's certificate.
 etcdctl_as() { with_certificate "$1" etcdctl --endpoints "$(urls "$2")" "${@:3}"; }
 
-# for_member NUMBER COMMAND…: runs etcd or etcdutl with the flags that identify this member.
+# for_member NUMBER COMMAND…: runs etcd or etcdutl with the flags that identify this member. It
+# replaces the shell, so call it in a subshell or in the background.
 for_member() {
     exec "${@:2}" --name "e$1" --data-dir "e$1.etcd" \
         --initial-advertise-peer-urls "http://$NET.$1:2380" \
         --initial-cluster "e1=http://$NET.1:2380,e2=http://$NET.2:2380,e3=http://$NET.3:2380"
 }
 
-# launch_etcd PORT: starts the members without waiting for them. They always advertise the public
-# port, because Patroni would otherwise follow them to the private one.
+# launch_etcd PORT: starts the members without waiting for them, and puts their pids into `members`.
+# They always advertise the public port, because Patroni would otherwise switch to the private one.
 launch_etcd() {
     local n flags=()
     if has_tls; then
@@ -42,7 +43,8 @@ stop_etcd() {
     wait "${members[@]}" || true
 } 2>/dev/null
 
-# add_user NAME PASSWORD_FLAG PREFIX…
+# add_user NAME PASSWORD_FLAG PREFIX…: creates a user and a role that may read and write the
+# prefixes.
 add_user() {
     local prefix
     etcdctl_as root $PRIVATE user add "$1" "$2"
@@ -65,7 +67,8 @@ add_users() {
     etcdctl_as root $PRIVATE auth enable
 } >>users.log
 
-# Creates the users on the private port, and then restarts etcd on the public one.
+# Starts etcd on the public port. Runs with TLS also have users, which are first created on the
+# private port.
 install_etcd() {
     if has_tls; then
         start_etcd $PRIVATE

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Uses etcdctl as a client that keeps working while scripts/etcd-move migrates from etcd to our
-# cluster. load.sh calls the write_, list_ and is_empty_ functions, and explains them.
+# cluster. load.sh calls write_etcdctl with the numbers 0, 1, 2 and so on, and checks that
+# list_etcdctl prints them all. $PUBLIC is the clients' port, served by etcd or by our sidecars.
 
 # Runs etcdctl as the user app.
 as_app() { etcdctl_as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@"; }
@@ -8,7 +9,8 @@ as_app() { etcdctl_as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@";
 write_etcdctl() { as_app put "/app/$1" v; }
 list_etcdctl() { as_app get --prefix /app/ --keys-only | sed -n 's|^/app/||p'; }
 
-# Reads the first key from a member's local data (a serializable read), which needs no quorum.
+# Succeeds if a server responds that the first key written does not exist, which must never happen.
+# The read is serializable (`--consistency s`), so a member responds even without a quorum.
 is_empty_etcdctl() {
     local found
     found=$(as_app get /app/0 --consistency s) && [ -z "$found" ]
@@ -21,6 +23,7 @@ check_members_and_permissions() {
         fail "the list of members is wrong"
     # In each member's line, "true" is the column IS LEADER.
     [ "$(grep -c ', true,' members)" = 1 ] || fail "there is not exactly one leader"
+    # Only runs with TLS have users. The user app must be refused access to Vault's keys.
     if has_tls; then prints 'permission denied' as_app get --prefix /vault/; fi
 }
 
@@ -34,7 +37,8 @@ watch_begins_with() {
     cmp "$1" <(jq '.Events[]?.kv.mod_revision' watch.json | head -n "$(wc -l <"$1")")
 }
 
-# Each key is written only once, so the revisions of the keys are exactly the expected events.
+# The watch from start_watch must have received every write since then. Each key is written only
+# once, so the current revisions of the keys are exactly the revisions of the expected events.
 check_watch() {
     local sidecars
     as_app get --prefix /app/ -w json |

@@ -1,5 +1,7 @@
-// Holds a session, a lock and two watches with etcd's own client, and exits if it loses one.
-// Over HTTP, POST /NAME writes a key under the lock, and GET / lists what the watches have seen.
+// A client that keeps running while scripts/etcd-move migrates from etcd to our cluster. It holds a
+// session, a lock and two watches with etcd's Go library, and exits if it loses any of them. Over
+// HTTP, POST /NAME writes a key under the lock, and GET / lists the keys that the watches have
+// seen.
 package main
 
 import (
@@ -47,7 +49,9 @@ func connect() *etcd.Client {
 	return client
 }
 
-// Lists and watches. Only a compaction makes it list again.
+// follow records all keys under the prefix in `seen`: it lists them, and then watches for new ones.
+// If a compaction cancels the watch, it starts over. If the watch ends otherwise, the program
+// exits.
 func follow(client *etcd.Client, prefix string) {
 	for {
 		list, err := client.Get(context.Background(), prefix, etcd.WithPrefix())
@@ -75,6 +79,7 @@ func main() {
 	check("session", err)
 	lock := concurrency.NewMutex(session, "/go/lock")
 	check("lock", lock.Lock(context.Background()))
+	// POST writes under busy/. The script rarely writes under quiet/, to test an idle watch.
 	go follow(client, "/go/busy/")
 	go follow(client, "/go/quiet/")
 

@@ -7,7 +7,7 @@ readonly NET=192.0.2
 
 make_hosts() {
     local n host
-    # Keeps the names of the namespaces out of the machine's /run.
+    # `ip netns` creates files in /run. A private /run keeps them off the real machine.
     mount -t tmpfs tmpfs /run
     ip link set lo up
     ip link add name servers up address 02:00:00:00:00:01 type bridge
@@ -47,6 +47,7 @@ issue() {
 }
 
 make_certificates() {
+    # If Kubernetes is a client, kubeadm creates etcd's CA and certificates, as in a real cluster.
     if has_host kubernetes; then
         kubeadm_config "local: {serverCertSANs: [$NET.1, $NET.2, $NET.3]}" >stacked.yaml
         kubeadm init phase certs all --config stacked.yaml
@@ -59,8 +60,9 @@ make_certificates() {
     issue root /CN=root
     issue app /CN=app
     issue vault /CN=vault
-    # etcd's JSON gateway refuses a certificate that has a common name.
+    # Patroni uses etcd's JSON gateway, which refuses a certificate that has a common name.
     issue patroni /O=patroni
     chown nobody pki/patroni.key
+    # The sidecars read the password of etcd's users from this file.
     echo secret >password
 } >certificates.log 2>&1

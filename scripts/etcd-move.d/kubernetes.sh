@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Runs the Kubernetes API server as a client while scripts/etcd-move migrates from etcd to our
-# cluster. load.sh calls the write_, list_ and is_empty_ functions, and explains them.
+# cluster. `urls "$PUBLIC"` prints the three endpoints, which belong to etcd or to our sidecars.
+# `prints TEXT COMMAND…` succeeds if the command's output or error contains the text.
 
 # kubeadm_config ETCD_SETTINGS: prints a configuration for kubeadm. It names a Kubernetes version,
 # because kubeadm would otherwise look for the latest one on the internet.
@@ -19,8 +20,8 @@ etcd: {$1}
 END
 }
 
-# kubeadm's preflight checks must accept the servers as an external etcd. Its other checks, such as
-# those of the kubelet, cannot pass here and are ignored.
+# kubeadm's preflight checks must accept the endpoints as an external etcd. Its other checks cannot
+# pass here, so all errors become warnings, and the log must have no warning named ExternalEtcd.
 check_preflight() {
     kubeadm_config "external: {endpoints: [$(urls "$PUBLIC")], caFile: $PWD/pki/etcd/ca.crt,
         certFile: $PWD/pki/apiserver-etcd-client.crt,
@@ -46,8 +47,9 @@ install_kubernetes() {
     await 300 "the API server is ready" api readyz
 }
 
-# The API server must be able to compact the history. The import also compacts it, so this reads at
-# a revision from after the import: the one at which etcdctl's watch began.
+# The API server must be able to compact the history, so a read at an old revision must eventually
+# fail. The file watch.start holds a revision from after the import of etcd's data. An earlier one
+# would prove nothing, because the import itself discards the history.
 check_compaction() {
     await 90 "the API server has compacted the history" prints 'has been compacted' \
         as_app get /app/0 --rev "$(<watch.start)"
@@ -58,6 +60,9 @@ check_compaction() {
 api() { http "https://$NET.11:6443/$1" --cacert pki/ca.crt --oauth2-bearer secret "${@:2}"; }
 config_maps() { api "api/v1/namespaces/default/configmaps$1" "${@:2}"; }
 
+# load.sh calls the next three functions. It creates config maps named 0, 1, 2 and so on, and checks
+# that all are listed. resourceVersion=0 takes the list from the API server's watch cache.
 write_kubernetes() { config_maps '' -d "{\"metadata\": {\"name\": \"$1\"}}"; }
 list_kubernetes() { config_maps '?resourceVersion=0' | jq -r '.items[].metadata.name'; }
+# Config map 0 is created first and never deleted, so status 404 means that the store appears empty.
 is_empty_kubernetes() { has_status 404 config_maps /0; }

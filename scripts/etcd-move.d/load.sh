@@ -16,7 +16,8 @@ http() { curl -fsSL -m 2 -H 'Content-Type: application/json' "$@"; }
 # has_status PATTERN COMMAND…: checks the HTTP status of a command that calls `http`.
 has_status() { [[ $("${@:2}" -o /dev/null -w '%{http_code}') =~ $1 ]]; }
 
-# Records the time and the number of each acknowledged write in the file CLIENT.written.
+# write_forever CLIENT: records the time and the number of each acknowledged write in the file
+# CLIENT.written. The substitution in EPOCHREALTIME replaces the decimal comma of some locales.
 write_forever() {
     local n=0
     while sleep 0.2; do
@@ -24,6 +25,7 @@ write_forever() {
     done
 }
 
+# read_forever CLIENT: creates the file CLIENT.empty if the client ever sees an empty store.
 read_forever() {
     while sleep 0.5; do
         if "is_empty_$1"; then touch "$1.empty"; fi
@@ -54,7 +56,7 @@ await_writes() {
     done
 }
 
-# finds_all CLIENT COMMAND…: succeeds if the command prints every line of CLIENT.expected.
+# finds_all NAME COMMAND…: succeeds if the command prints every line of the file NAME.expected.
 finds_all() {
     "${@:2}" | sort | comm -23 "$1.expected" - >"$1.missing" && [ ! -s "$1.missing" ]
 }
@@ -66,7 +68,8 @@ check_writes() {
     [ ! -e "$1.empty" ] || fail "$1 saw an empty store"
 }
 
-# report CLIENT SINCE: prints the longest gap between writes, and the failed writes, since then.
+# report CLIENT SINCE: prints the longest gap between writes, and the number of failed writes, since
+# that time. A failed write shows as a skipped number in CLIENT.written.
 report() {
     awk -v client="$1" -v since="$2" '
         { time = $1; number = $2 }
@@ -82,6 +85,7 @@ report() {
 # Prints the keys that must survive a stage: those without a lease. It omits the keys that Vault
 # deletes when its leader changes, and those under /data/, which check_data covers.
 lasting_keys() {
+    # The two ranges are all keys before /data/, and all keys after it ("0" follows "/" in ASCII).
     { as_root get ' ' /data/ -w json && as_root get --from-key /data0 -w json; } |
         jq -r '.kvs[]? | select(.lease == null) | .key | @base64d' |
         grep -v ^/vault/core/leader/ | sort

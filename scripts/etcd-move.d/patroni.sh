@@ -19,12 +19,15 @@ install_patroni() {
     detect_two_primaries &
 }
 
+# load.sh writes increasing numbers, and checks that all are listed. They are written through server
+# 1 and read through server 2, so they must pass through the store.
 write_patroni() { http 127.0.0.1:8001/config -X PATCH -d "{\"written\": {\"$1\": 1}}"; }
 list_patroni() { http 127.0.0.1:8002/config | jq -r '.written | keys[]'; }
-# No check is needed: Patroni would write to an empty store at once, and the import would fail.
+# load.sh asks each client whether it sees an empty store. Patroni needs no such check: it would
+# write to that store at once, and the import of etcd's data would then fail.
 is_empty_patroni() { false; }
 
-# sql_on_primary STATEMENT
+# sql_on_primary STATEMENT: psql tries both servers, and uses the one that accepts writes.
 sql_on_primary() {
     timeout 5 psql -Atc "$1" \
         'postgresql://postgres@127.0.0.1:5431,127.0.0.1:5432/?target_session_attrs=read-write'
@@ -35,7 +38,8 @@ list_postgres() { sql_on_primary 'select n from written'; }
 # PostgreSQL does not read etcd.
 is_empty_postgres() { false; }
 
-# run_patronictl pause|resume: retries, because it races with the load for the same key.
+# run_patronictl pause|resume: turns automatic failover off or on. It retries, because write_patroni
+# keeps changing the same configuration key.
 run_patronictl() {
     await 90 "patronictl $1 succeeds" timeout 60 patronictl -c patroni1.yaml "$1" --wait
 }
@@ -57,6 +61,7 @@ has_a_replica() { is_streaming 1 || is_streaming 2; }
 
 check_patroni() {
     await 120 "PostgreSQL has a replica" has_a_replica
+    # detect_two_primaries creates this file if both servers are ever primary at once.
     [ ! -e two-primaries ] || fail "there were two primaries"
     echo "PostgreSQL is on timeline $(http 127.0.0.1:8001/patroni | jq .timeline)"
 }

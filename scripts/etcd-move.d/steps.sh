@@ -2,6 +2,7 @@
 # The operator's steps in a migration ("move") from etcd to our cluster and back, and the faults
 # that scripts/etcd-move injects between them. Our sidecars e1 to e3 take over etcd's addresses.
 # Clients use the port $PUBLIC, and cannot reach etcd while it listens on $PRIVATE.
+# `on CLIENT FUNCTION` runs a function in that client's network namespace, if the run includes it.
 
 deploy() { logged timeout 180 paxos-ctl deploy --yes; }
 
@@ -17,9 +18,10 @@ inventory_of_nodes() {
     for n in 1 2 3; do echo "    n$n: {paxos_id: $n, paxos_port: 700$n}"; done
 }
 
-# inventory_with_sidecars true|false: prints the inventory, with the sidecars that the dry run has
-# proposed. It adds the users' passwords and the clients' network, makes all hosts local, and sets
-# the sidecars' await_import to the argument.
+# inventory_with_sidecars true|false: prints the inventory, with the sidecars that the import's dry
+# run has proposed in the file `dry-run`. The four sed commands add the users' passwords, add the
+# clients' network, make all hosts local, and set await_import to the argument. With await_import, a
+# sidecar takes over the port when etcd releases it, but serves clients only after the import.
 inventory_with_sidecars() {
     inventory_of_nodes
     sed -n '/^paxos_sidecars:/,$p' dry-run | sed -E "
@@ -58,6 +60,7 @@ prepare_the_move() {
 
 # Restarts etcd on the private port, so that no client can write to it, and imports its data.
 move() {
+    # Otherwise Patroni could demote its primary during the interruption.
     on patroni run_patronictl pause
     stop_etcd
     launch_etcd "$PRIVATE"
@@ -85,7 +88,8 @@ kill_a_sidecar_and_the_leader() {
     kill -KILL "$(node_pid "$leader")"
 }
 
-# Forces every stream to fail over, whichever sidecar it uses. `deploy` restarts a killed sidecar.
+# After e1, kills e2 and e3 in turn, so that every client has to fail over, whichever sidecar it
+# uses. Each `deploy` restarts the sidecar that was killed before.
 kill_the_other_sidecars() {
     local sidecar
     for sidecar in e2 e3; do
@@ -96,7 +100,7 @@ kill_the_other_sidecars() {
     deploy
 }
 
-# The standbys that take over here have been waiting since before the migration.
+# Makes the standbys of Patroni and Vault take over. They have been waiting since before the move.
 change_leaders_of_clients() {
     on patroni switch_patroni_over
     on vault step_vault_down
@@ -111,6 +115,7 @@ snapshot_an_empty_etcd() {
 } >>back.log 2>&1
 
 # Starts an empty etcd whose revision is above ours, so that no client sees a revision decrease.
+# Restoring an empty snapshot with --bump-revision sets that revision.
 prepare_to_move_back() {
     local n revision
     snapshot_an_empty_etcd

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Runs Vault as a client while scripts/etcd-move migrates from etcd to our cluster. Vault has an
-# active server and a standby. Its cache is off, so that every read goes to the store. load.sh calls
-# the write_, list_ and is_empty_ functions, and explains them.
+# active server and a standby. Its cache is off, so that every read goes to the store.
+# `has_status PATTERN COMMAND…` succeeds if the HTTP status of the request matches the pattern.
 
 start_vault() {
     cat >"vault$1.hcl" <<END
@@ -31,6 +31,7 @@ at_vault() { http "127.0.0.$1:8200/v1/$2" -H "X-Vault-Token: $(<vault.token)" "$
 
 install_vault() {
     local n
+    # at_vault reads this file, although there is no token until Vault has been initialised.
     : >vault.token
     start_vault 1
     at_vault 1 sys/init -m 60 -d '{"secret_shares": 1, "secret_threshold": 1}' >vault.json
@@ -43,9 +44,12 @@ install_vault() {
     at_vault 1 sys/mounts/kv -m 60 -d '{"type": "kv"}'
 }
 
+# load.sh calls the next three functions. It writes the secrets 0, 1, 2 and so on, alternating
+# between the two servers, and checks that all are listed.
 write_vault() { at_vault $(($1 % 2 + 1)) "kv/$1" -d '{"value": "v"}'; }
 list_vault() { at_vault 2 'kv?list=true' | jq -r '.data.keys[]'; }
-# An empty store can also cause status 403, because Vault then does not find our token.
+# Secret 0 is never deleted, so status 404 means that the store appears empty. So does 403, because
+# Vault keeps our token in the store too.
 is_empty_vault() { has_status '40[34]' at_vault $((RANDOM % 2 + 1)) kv/0; }
 
 # has_roles ACTIVE STANDBY: Vault's health endpoint returns 200 if active, and 429 on a standby.

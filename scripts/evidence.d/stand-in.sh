@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# A fake for every program that scripts/evidence runs in its self-test. It records the call, and
-# prints typical output. To inject a failure, a call that contains $WHEN first runs the code $THEN.
+# A fake for every program that scripts/evidence runs in its self-test, which copies this file to
+# each program's name. It records the call, and prints typical output with made-up figures. To
+# inject a failure, the self-test sets WHEN and THEN: a call that contains $WHEN first runs the code
+# $THEN.
 
 call="${0##*/} $*"
 echo "$call" >>"$HOME/target/calls"
@@ -8,18 +10,22 @@ if [[ -n $WHEN && $call == *"$WHEN"* ]]; then eval "${THEN:?}"; fi
 
 case $call in
 *--build | *--no-run) ;;
+# The fake simulator has two deliberate bugs. With --ordinary, it fails to find the bug "hard".
 *--list) printf 'histories::some\nbug easy\nbug hard\n' ;;
 *"--hunt hard"*--ordinary) echo "hard    MISSED by 1 of 1 hunts" && exit 1 ;;
 *--hunt*) echo "bug      3 seeds  by 1 x watches: wrong" ;;
 sim*generated_faults) printf '200 of 200 seeds passed\nstatus reported 8 of 9 outages\n' ;;
 operations*) echo "$4 of $4 sequences passed, in 7 CPU seconds" ;;
 sim*)
+    # Report as many seeds as the range FIRST..END in the arguments contains.
     [[ $call =~ ([0-9]+)\.\.([0-9]+) ]]
     echo "$((BASH_REMATCH[2] - BASH_REMATCH[1])) seeds, 700 acknowledged writes (1 repeated" \
         "elsewhere, 2 although answered), 30 reads, 9 messages"
     echo "8 snapshots, 4 installed from peers; 5 changes of members"
     ;;
+# The "binary" is a copy of the source, so that it differs from commit to commit.
 "cargo build"*) install -D src/lib.rs "$CARGO_TARGET_DIR/release/paxos-ctl" ;;
+# These three pass only if they are given an old binary in $1, and the new one in PAXOS_CTL.
 upgrade*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "all held: 40 writes, 0 raises" ;;
 mixed-programs*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 12 combinations" ;;
 mixed-controllers*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 7 deployments resumed" ;;

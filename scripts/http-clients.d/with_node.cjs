@@ -1,4 +1,5 @@
-// Uses the sidecar at the URL in the first argument with Node's fetch and with axios.
+// Checks a sidecar's HTTP API with Node's fetch and with axios. Part of scripts/http-clients, which
+// passes the sidecar's URL as the argument, and its bearer token in the variable TOKEN.
 
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
@@ -8,6 +9,7 @@ const base = process.argv[2];
 const authorization = `Bearer ${process.env.TOKEN}`;
 
 async function withFetch() {
+  // Sends a request, and asserts that the response has this status.
   const ask = async (status, method, path, headers = {}, body = undefined) => {
     const response = await fetch(base + path, { method, body, headers: { authorization, ...headers } });
     assert.equal(response.status, status, `${method} ${path}`);
@@ -15,6 +17,7 @@ async function withFetch() {
   };
   const key = "/v1/kv/fetch";
   const tag = (await ask(200, "PUT", key, { "if-none-match": "*" }, "one")).headers.get("etag");
+  // These three must be refused: two preconditions are false (412), and 10 MiB is too large (413).
   await ask(412, "PUT", key, { "if-none-match": tag }, "two");
   await ask(413, "PUT", key, {}, Buffer.alloc(10 << 20));
   await ask(412, "HEAD", key, { "if-match": '"999999"' });
@@ -33,7 +36,8 @@ async function withFetch() {
 async function withAxios() {
   const api = axios.create({ baseURL: `${base}/v1`, headers: { authorization } });
   await api.put("kv/axios", { color: "red" });
-  // Its default Accept names JSON, so the value comes inside a record.
+  // axios asks for JSON by default, so the sidecar wraps the value in a JSON object, unless `raw`
+  // is set.
   assert.equal((await api.get("kv/axios")).data.value, '{"color":"red"}');
   assert.deepEqual((await api.get("kv/axios", { params: { raw: true } })).data, { color: "red" });
   await assert.rejects(api.put("kv/axios", Buffer.alloc(10 << 20)), { status: 413 });

@@ -26,8 +26,8 @@ version=1.34.3
 # The hub's address. Node N is 10.200.0.(10+N), and its pods are in 10.244.N.0/24.
 hub=10.200.0.1
 
-# init_pid PID_FILE: prints the pid of the init process of the hub or of a node. The file also
-# contains a start time, so that a reused pid is never mistaken for ours.
+# init_pid PID_FILE: prints the pid of the init process of the hub or of a node. The file has the
+# pid of its parent, `unshare`, and a start time, so that a reused pid is never mistaken for ours.
 init_pid() {
     local pid started # Field 22 of /proc/PID/stat is the start time.
     [ -f "$1" ] && read -r pid started <"$1" || return 1
@@ -45,7 +45,8 @@ spawn() {
     echo "$! $(cut -d' ' -f22 "/proc/$!/stat")" >"$state/$name.pid"
 }
 
-# daemon COMMAND…: starts the command in the background, with a log file named after it.
+# daemon COMMAND…: starts the command in the background. Its log is named after $node and the
+# command.
 daemon() { "$@" >>"$state/log/${node:+$node-}$1" 2>&1 & }
 
 # Succeeds if this process runs in the hub's namespaces.
@@ -148,6 +149,7 @@ make_cgroups() {
     done </proc/self/cgroup
 }
 
+# join_cgroups NAME: moves this shell into a child cgroup NAME of each cgroup from make_cgroups.
 join_cgroups() {
     local group
     while read -r _ group; do
@@ -212,6 +214,7 @@ END
         --flex-volume-plugin-dir "$state/flex"
     daemon kube-scheduler "${client[@]}"
     daemon coredns -conf "$state/Corefile"
+    # `up` waits for this file. Then stay alive, because the namespaces end with their init process.
     touch "$state/hub.ready"
     while :; do sleep 3600 & wait $!; done
 }
@@ -240,13 +243,15 @@ node_init() {
     mount --bind "$own/lib" /var/lib
     mount --bind "$own/log" /var/log
     mount -t sysfs -o ro sysfs /sys
+    # Mount each cgroup hierarchy again, so that the node sees its own cgroup as the root.
     mount -t tmpfs tmpfs /sys/fs/cgroup
     while read -r controller _; do
         mkdir "/sys/fs/cgroup/${controller#name=}"
         mount -t cgroup -o "${controller/#name=/none,name=}" cgroup \
             "/sys/fs/cgroup/${controller#name=}"
     done <"$state/cgroups"
-    # A kubelet writes these settings, which would affect the whole machine. Hide them behind files.
+    # A kubelet writes these kernel settings, which would affect the whole machine. Mount an
+    # ordinary file over each, with the value that the kubelet wants.
     for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
         kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
         file=/run/$(basename "${setting%=*}")
@@ -369,7 +374,8 @@ make_image() {
             [[ $1 != *=* ]] || to=${1#*=}
             install -D -m 755 "$from" "$root$to"
             strip "$root$to" 2>/dev/null || true
-            # ldd does not name the interpreter of a program without libraries, such as kubectl.
+            # Copy the shared libraries and the dynamic loader. readelf finds the loader of a
+            # program that has no libraries, such as kubectl, for which ldd does not list it.
             for library in $({ ldd "$from"; readelf -l "$from" | grep interpreter:; } 2>/dev/null |
                 grep -o '/[^] ]*' || true); do
                 install -D -m 755 "$library" "$root$library"
@@ -411,6 +417,7 @@ power_off() {
 
 up() {
     local number
+    # Each node mounts its own /run, /var/lib and /var/log, which would hide a DIR below them.
     case $dir/ in
     /run/* | /var/lib/* | /var/log/* | *[[:space:]]*) fail "nodes cannot use $dir" ;;
     esac

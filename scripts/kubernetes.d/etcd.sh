@@ -46,6 +46,7 @@ start_etcd_client() {
     certificate ca
     server_certificate
     for name in shop unlisted revoked; do signed $name; done
+    # `openssl ca` needs this configuration and an empty database to revoke certificates.
     printf '[ca]\ndatabase = revocations\n' >ca.conf
     : >revocations
     echo first >password
@@ -74,6 +75,8 @@ serves_certificate() {
         -connect "$(k get pod "$1" --output 'jsonpath={.status.podIP}'):2379" </dev/null
 }
 
+# `shop` may write under /shop/. `reports` may only read, and logs in with the password "first". A
+# password takes precedence over the certificate's name.
 etcd_admits_only_users() {
     etcdctl_as shop put /shop/a by-certificate
     must_print by-certificate etcdctl_as unlisted --user reports:first get /shop/a
@@ -81,6 +84,7 @@ etcd_admits_only_users() {
     refused "permission denied" etcdctl_as unlisted --user reports:first put /shop/a 1
     refused "permission denied" etcdctl_as unlisted get /shop/a
     refused "authentication failed" etcdctl_as shop --user reports:wrong get /shop/a
+    # Without a valid certificate the TLS handshake fails, which etcdctl reports as a timeout.
     refused "deadline exceeded" etcdctl_without_cert --command-timeout 2s get /shop/a
     refused "deadline exceeded" etcdctl_as revoked --command-timeout 2s get /shop/a
 }
@@ -98,6 +102,7 @@ etcd_survives_a_deleted_pod() {
     [ "$(etcdctl_as shop member list)" = "$members" ] || fail "the list of members has changed"
 }
 
+# The sidecars must load a new certificate, password and revocation list without restarting.
 etcd_loads_renewed_secrets() {
     local pod before began=$SECONDS
     local containers=(k get pods paxos-etcd-{0..2} --output 'jsonpath={..containerID}')
@@ -126,6 +131,7 @@ stage_etcd() {
     run_install_guide "etcd's API"
     [ "$(k get pdb paxos --output 'jsonpath={.status.expectedPods}')" = 3 ] ||
         fail "the nodes' disruption budget counts sidecars"
+    # With awaitImport, the sidecars refuse requests with this error until the import is done.
     must_print "no leader" etcdctl_as shop get /shop/old
     import_one_key
     until_true "the import is served" prints imported etcdctl_as shop get /shop/old

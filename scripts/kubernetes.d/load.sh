@@ -1,10 +1,10 @@
 # shellcheck shell=bash
-# Runs an application that writes through its sidecar, and checks its writes. Part of
-# scripts/kubernetes.
+# Part of scripts/kubernetes. Runs an application pod that writes to our cluster through its sidecar
+# container, and checks those writes. Also defines helpers for all stages.
 
 readonly WAIT_SECONDS=240
 
-# After an outage, writes must resume within this time of a quorum of pods starting.
+# After an outage, writes must resume within this time after enough pods for a quorum have started.
 readonly RESUME_MS_MAX=3000
 
 k() { kubectl --namespace paxos "$@"; }
@@ -41,6 +41,7 @@ write_continuously() {
         done' "$1" | while read -r line; do echo "$line $((${EPOCHREALTIME/./} / 1000))"; done
 }
 
+# Prints the number of acknowledged writes. grep fails if that number is 0, which is not an error.
 acknowledged() { grep -c ' 200 ' "$WORK/writes" || true; }
 has_more_than() { (($(acknowledged) > $1)); }
 await_more_writes() { until_true "the application writes" has_more_than $(($(acknowledged) + 1)); }
@@ -63,6 +64,8 @@ under_load() {
     in_sidecar list "$prefix/" --keys-only | sort >"$WORK/stored"
     lost=$(awk '$2 == 200 { print $1 }' "$WORK/writes" | sort | comm -23 - "$WORK/stored")
     [ -z "$lost" ] || fail "acknowledged writes were lost: $lost"
+    # `resumed` is the time from outage_end to the next successful write. A failed write is `bad` if
+    # there was no outage, or if writes had already resumed.
     awk -v end="$outage_end" -v limit=$RESUME_MS_MAX '
         { status = $2; time = $3 }
         status != 200 { failed++; if (!end || resumed) { print "failed: " $0; bad = 1 }; next }

@@ -4,7 +4,8 @@
 # optional "controller" runs a Job that adds and removes the members.
 #
 # `k` is kubectl in our namespace, `until_true` repeats a command until it succeeds, and
-# `refused TEXT COMMAND…` expects a failure with this text.
+# `refused TEXT COMMAND…` expects a failure with this text. `check_voters N` requires N healthy
+# nodes that all vote. `helm rollback paxos N` returns to revision N, where 1 is the installation.
 
 install_single_node() {
     empty_namespace
@@ -20,7 +21,8 @@ stage_rollback() {
     until_true "another node votes" has_more_voters
     helm rollback paxos 1 -n paxos --wait
     check_single_node
-    # A rollback that removes no pod must work even if the node cannot start.
+    # A rollback that removes no pod must work even if the node cannot start, here because its image
+    # is missing. Kubernetes does not replace such a stuck pod, so delete it during the rollback.
     helm upgrade paxos k8s/chart -n paxos --reuse-values --set image.tag=missing --no-hooks
     helm rollback paxos 1 -n paxos &
     until_true "the image is back" prints ":$VERSION" \
@@ -95,10 +97,12 @@ stage_guard() {
     empty_namespace
     helm install paxos k8s/chart -n paxos --set replicas=1
     helm upgrade paxos k8s/chart -n paxos --set replicas=3
+    # Helm's error names the hook that has refused the rollback, which the chart calls the guard.
     refused "-guard-" helm rollback paxos 1 -n paxos
     prints 3 k get statefulset paxos --output 'jsonpath={.spec.replicas}' ||
         fail "pods were deleted"
     helm rollback paxos 2 -n paxos
 }
 
+# Succeeds if the cluster has grown to two or three voters, which the status calls acceptors.
 has_more_voters() { grep -q '"acceptors": *[23]\b' <<<"$(status_at paxos-0)"; }

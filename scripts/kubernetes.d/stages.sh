@@ -1,7 +1,9 @@
 # shellcheck shell=bash
-# The main stages of scripts/kubernetes. The function stage_NAME implements the stage NAME.
-# load.sh defines `k` (kubectl in our namespace), `until_true` (repeats a command until it succeeds)
-# and `under_load` (runs a function while an application writes, and checks its writes).
+# The main stages of scripts/kubernetes. The function stage_NAME implements the stage NAME. load.sh
+# defines `k` (kubectl in our namespace), `until_true` (repeats a command until it succeeds) and
+# `under_load` (runs a function while an application writes, and checks its writes). A "machine" is
+# a Kubernetes node, and a "node" is one of ours. `prints TEXT COMMAND…` looks for the text in the
+# command's output.
 
 # run_manual PAGE HEADING [N]: runs the Nth block of shell commands below a heading of docs/PAGE.md.
 run_manual() {
@@ -62,7 +64,7 @@ empty_namespace() {
     kubectl label namespace paxos pod-security.kubernetes.io/enforce=restricted
 }
 
-# A Secret's data is in base64, so a readable key can only be in an annotation.
+# No annotation may contain a private key. A Secret's data is in base64, so grep does not match it.
 check_no_key_in_annotations() {
     ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
 }
@@ -115,6 +117,8 @@ backups_survive_renders() {
     k rollout status deployment/backup-reader
     before=$(backup_files)
     [[ $before == *paxos-2*Z.snapshot* ]] || fail "there is no nightly backup: $before"
+    # Render the chart twice with different pod labels, and apply only the Job that takes the
+    # initial backup. Each render must add one file named first-*, and keep all earlier files.
     helm get values paxos -n paxos -o yaml >values.yaml
     for team in a b; do
         helm template paxos k8s/chart -n paxos -f values.yaml --show-only templates/backup.yaml \
@@ -196,6 +200,7 @@ stage_all_pods() { under_load all_pods; }
 fs_group() {
     local volume
     volume=$(k get pvc data-paxos-1 --output 'jsonpath={.spec.volumeName}')
+    # Remove the group's write permission and the setgid bit, so that the kubelet applies fsGroup.
     chmod 00755 "$KUBERNETES_DIR/cluster/volumes/$volume"
     k delete pod paxos-1
     check_voters 3
@@ -204,7 +209,8 @@ fs_group() {
 }
 stage_fs_group() { under_load fs_group; }
 
-# Scaling the StatefulSet by hand must be harmless, and three mistakes must be refused.
+# Scaling the StatefulSet by hand must be harmless. Then three mistakes must be refused: a misspelt
+# setting, overwriting the Secret with the CAs, and removing pods that are still members.
 stage_scale() {
     k scale statefulset/paxos --replicas 4
     until_true "paxos-3 waits" prints "waiting to be added" k exec paxos-3 -- paxos status
@@ -275,6 +281,7 @@ stage_lost_secret() {
 stage_restore() {
     k exec paxos-0 -- paxos put app/before-restore kept
     until_true "paxos-0 has it" prints kept k exec paxos-0 -- paxos get app/before-restore
+    # Lose the quorum. The manual's commands then back up the remaining node, and restore from that.
     k scale statefulset/paxos --replicas 1
     k wait --for delete --timeout 1m pod/paxos-1 pod/paxos-2
     run_operations_guide "Restore, or a lost quorum" 1
@@ -324,6 +331,8 @@ stage_production() {
 
 upgrade() {
     run_operations_guide "Upgrade" 2
+    # The new image runs, but the cluster version is still the old one until the manual's next
+    # block.
     paxos-ctl status inventory/kubernetes.yaml || [ $? = 2 ]
     check_voters 3
     prints "lacks the features" paxos-ctl status inventory/kubernetes.yaml ||

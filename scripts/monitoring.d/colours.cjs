@@ -1,14 +1,19 @@
-// Checks the colours of tiles and state timelines: colours.cjs DASHBOARD.json…
+// Checks that the Grafana dashboards show healthy values in green, and problems in orange or red.
+// It covers the panels that show a single value (type "stat") and the state timelines.
+//
+// Usage: node colours.cjs DASHBOARD.json…
 
 const fs = require("node:fs");
+// shown(panel, value) returns the text and colour that Grafana displays. code(colour) gives
+// #RRGGBB.
 const { code, shown } = require("./grafana.cjs");
 
 const GREY = "#8e8e8e";
 const HOUR = 3600;
 const DAY = 24 * HOUR;
 
-// The colour of each value, by the title of the panel. Tiles that are not listed only inform, and
-// are blue.
+// Pairs of a sample value and its expected colour, by the title of the panel. Panels that are not
+// listed are only informational, and must be blue.
 const EXPECTED = {
   "Leader": [[1, "green"], [0, "red"]],
   "Quorum margin": [[1, "green"], [0, "orange"], [-1, "red"]],
@@ -38,6 +43,7 @@ const wrong = Object.keys(EXPECTED)
 let tried = 0;
 
 for (const panel of panels) {
+  // A "stat" panel must be grey if its query returns no data (null) or NaN.
   const withoutData = panel.type === "stat" ? [[null, GREY], [NaN, GREY]] : [];
   for (const [value, expected] of [...(EXPECTED[panel.title] ?? [[1, "blue"]]), ...withoutData]) {
     const { text, colour } = shown(panel, value);
@@ -46,7 +52,7 @@ for (const panel of panels) {
       wrong.push(`"${panel.title}" shows ${value} as "${text}" in ${colour}, not in ${expected}`);
     }
   }
-  // Such a query has a value although no node answers.
+  // A query with `vector(N)` falls back to N if no node reports data. N must not look healthy.
   for (const { expr } of panel.targets) {
     for (const [, value] of expr.matchAll(/vector\((-?[\d.]+)\)/g)) {
       if (shown(panel, Number(value)).colour === code("green")) {

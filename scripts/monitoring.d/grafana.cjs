@@ -1,9 +1,10 @@
-// The text and the colour that Grafana gives to a value of a panel, computed by its own library.
+// Computes the text and the colour with which a Grafana panel displays a value, using Grafana's own
+// library. It supports "stat" panels, called tiles here, and state timelines.
 //
-// As a program it answers each line {"panel": PANEL, "value": NUMBER or null} of its standard input
-// with a line {"text": TEXT, "colour": "#RRGGBB"}. draw.py uses that.
+// When run as a program, as draw.py does, it reads lines of {"panel": PANEL, "value": NUMBER or
+// null} from standard input, and prints {"text": TEXT, "colour": "#RRGGBB"} for each.
 
-// The library expects a browser, and Node.js has this only from version 21 on.
+// The library expects a browser's `navigator`, which Node.js has only from version 21 on.
 globalThis.navigator ??= { language: "en", languages: ["en"] };
 
 const readline = require("node:readline");
@@ -11,12 +12,13 @@ const data = require("@grafana/data");
 
 const theme = data.createTheme({ colors: { mode: "light" } });
 
-// What Grafana fills in for a panel without thresholds.
+// Grafana's default for a panel without thresholds.
 const THRESHOLDS = {
   mode: "absolute",
   steps: [{ color: "green", value: null }, { color: "red", value: 80 }],
 };
 
+// Returns the panel's field settings. A dashboard stores the lowest threshold, -Infinity, as null.
 function config(panel) {
   const defaults = panel.fieldConfig.defaults;
   const { mode, steps } = defaults.thresholds ?? THRESHOLDS;
@@ -28,7 +30,8 @@ function field(panel, value) {
   return { name: "Value", type: data.FieldType.number, config: config(panel), values: [value] };
 }
 
-// A value of null stands for a query that returned no series.
+// Returns how a tile displays the value. A value of null stands for a query that returned no
+// series.
 function tile(panel, value) {
   const [{ display }] = data.getFieldDisplayValues({
     data: value === null ? [] : [data.toDataFrame({ fields: [field(panel, value)] })],
@@ -40,8 +43,9 @@ function tile(panel, value) {
   return display;
 }
 
-// This rule is in Grafana's panel and not in the library: a timeline that is coloured by thresholds
-// and merges values shows the step of a value, and ignores the value mappings.
+// Returns how a state timeline displays the value. The `if` copies a rule from Grafana's panel
+// code, which the library lacks: a timeline that is coloured by thresholds and merges equal values
+// shows the threshold that the value has reached, and ignores the value mappings.
 function state(panel, value) {
   const { color, thresholds } = config(panel);
   if (color?.mode === "thresholds" && panel.options.mergeValues !== false) {
@@ -51,7 +55,7 @@ function state(panel, value) {
   return data.getDisplayProcessor({ field: field(panel, value), theme })(value);
 }
 
-// The code of a colour that is given by its name or its code.
+// Converts a colour, given by its Grafana name or in hexadecimal, to "#RRGGBB".
 function code(colour) {
   return theme.visualization.getColorByName(colour).toUpperCase();
 }

@@ -1,5 +1,7 @@
 # shellcheck shell=bash
-# Builds the .deb, and the metadata that it adds to the archive's files. Part of scripts/release.
+# Builds the Debian package, with its control file, copyright and changelog. Part of
+# scripts/release, which sets VERSION, OUT (the output folder) and DEBIAN_NAME (Debian's name for
+# each architecture).
 
 maintainer() { git log -1 --format='%an <%ae>'; }
 
@@ -16,7 +18,7 @@ library_packages() (
     dpkg-shlibdeps -O debian/paxos-ssh/usr/bin/paxos | sed -n 's/^shlibs:Depends=//p'
 )
 
-# deb_control ROOT ARCHITECTURE static|dynamic
+# deb_control ROOT ARCHITECTURE static|dynamic: prints the control file for the files in ROOT/usr.
 deb_control() {
     local libraries=''
     [ "$3" = static ] || libraries=$(library_packages "$1/usr/bin/paxos")
@@ -65,6 +67,7 @@ pack_deb() {
     local documents=$1/usr/share/doc/paxos-ssh
     deb_copyright >"$documents/copyright"
     deb_changelog | gzip -9n >"$documents/changelog.gz"
+    # Tell lintian, Debian's package checker, that the static linking is intended.
     if [ "$3" = static ]; then
         install -D -m 644 scripts/release.d/lintian-overrides \
             "$1/usr/share/lintian/overrides/paxos-ssh"

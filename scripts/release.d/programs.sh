@@ -4,6 +4,7 @@
 # architecture.
 
 declare -rA ELF_MACHINE=([x86_64]='Advanced Micro Devices X86-64' [aarch64]=AArch64)
+# The advice in several error messages about binaries that are linked in the wrong way.
 readonly BUILD_STATIC='scripts/release without --programs builds static ones'
 
 # description FILE: prints the version and features that are embedded in a binary; see
@@ -16,7 +17,7 @@ check_architecture() {
     local file=$1 architecture=${1##*/paxos-linux-} machine
     [ -n "${ELF_MACHINE[${architecture:-none}]:-}" ] ||
         fail "$file is named for neither x86_64 nor aarch64; rename it, or move it away"
-    # For a truncated file, readelf prints a warning but does not fail.
+    # For a truncated file, readelf prints a warning but does not fail, so check its standard error.
     [ -z "$(readelf --file-header --segments --sections "$file" 2>&1 >/dev/null)" ] ||
         fail "$file is not a complete Linux program; copy the built paxos there"
     machine=$(readelf --file-header "$file" | sed -n 's/^ *Machine: *//p')
@@ -33,7 +34,8 @@ check_version() {
         fail "$1 has version ${BASH_REMATCH[1]} and this checkout $VERSION; build it from here"
 }
 
-# check_linking FILE static|dynamic
+# check_linking FILE static|dynamic: the binary must be linked in this way. A static one must
+# contain glibc, which is recognised by the string GLIBC_TUNABLES.
 check_linking() {
     if [ "$2" = dynamic ]; then
         [[ $1 == *-"$NATIVE" ]] ||
@@ -47,7 +49,7 @@ check_linking() {
     fi
 }
 
-# check_programs FOLDER static|dynamic
+# check_programs FOLDER static|dynamic: checks each binary, and that all have the same description.
 check_programs() {
     local file ours=$1/paxos-linux-$NATIVE
     [ -f "$ours" ] || fail "$1 has no paxos-linux-$NATIVE; copy the built paxos there"

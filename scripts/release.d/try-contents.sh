@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Checks that the packages contain the right files, and runs lintian. Part of scripts/try-release.
+# Checks that the packages in $PACKAGES contain the right files, and runs lintian on each .deb. Part
+# of scripts/try-release. The packages are unpacked into the temporary folder $WORK.
 
 # require_files FOLDER FILE...: each file must exist in the folder, and must not be empty.
 require_files() {
@@ -16,6 +17,7 @@ check_notices() {
     local texts=('Component: russh ' 'Component: tokio ' 'Component: Rust standard library'
         '--- aws-lc/LICENSE' '--- c_src/mimalloc/')
     require_files "$1" share/doc/paxos-ssh/LICENSE $notices
+    # A binary without an INTERP header (a dynamic loader) is static.
     if [[ $(readelf --program-headers "$1/bin/paxos") != *INTERP* ]]; then
         texts+=('Component: GNU C Library' 'GNU LESSER GENERAL PUBLIC LICENSE'
             'Component: GCC runtime library' 'GCC RUNTIME LIBRARY EXCEPTION')
@@ -28,6 +30,8 @@ check_notices() {
 # check_links FOLDER: each relative link in the folder's Markdown pages must lead to a file.
 check_links() {
     local page link
+    # grep prints "PAGE:](TARGET" for each link, without its #fragment. A target with a colon is a
+    # URL.
     while IFS=: read -r page link; do
         link=${link#']('}
         [[ $link == *:* ]] || [ -e "${page%/*}/$link" ] ||

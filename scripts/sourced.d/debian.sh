@@ -15,6 +15,7 @@ enter_sid() {
     mkdir -p "$1/lists/partial"
     cd "$1" || exit
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >sid.list
+    # An empty status file makes apt assume that nothing is installed, so it lists all dependencies.
     : >status
     sid update >&2 || cannot_run "cannot download the package lists of Debian's sid"
 }
@@ -26,6 +27,8 @@ sid() {
         -o "Dir::Cache=$PWD" -o Acquire::Languages=none "$@"
 }
 
+# fetch_go FOLDER: unpacks Go, the sources of etcd, and the Go packages that they depend on, which a
+# simulated installation lists. The file `fetched` records that this is complete.
 fetch_go() (
     local package packages
     enter_sid "$1"

@@ -6,6 +6,7 @@ exit_after_help() {
     local word
     for word in "$@"; do
         if [ "$word" = --help ] || [ "$word" = -h ]; then
+            # Print from line 2 to the first empty line, without the leading "# ".
             sed -n '2,/^$/s/^# \{0,1\}//p' "$0"
             exit 0
         fi

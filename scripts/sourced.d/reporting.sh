@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Progress and error messages. Source this file before changing directory.
 
+# The absolute path of the script that has sourced this file.
 SCRIPT=$(realpath -m "$0")
 
 say() { printf '\n== %s\n' "$*" >&2; }

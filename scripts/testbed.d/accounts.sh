@@ -3,6 +3,8 @@
 # Part of scripts/testbed, which defines `quietly STATUS COMMAND…`: the command must exit with this
 # status, and its output is saved in $PLACE/operator/said. Status 77 means "permission denied".
 # `ctl` runs paxos-ctl. The hosts are h1 to h3, and `ops` is the administrator's account on each.
+# $PLACE is the testbed's folder. `inside NAME` and `operator` run a command in a network namespace:
+# that of the machine NAME, or that of the operator, who reaches the hosts through a bastion.
 
 # The permissions in the columns of tests/golden/rights.txt. The account uN gets those of column N.
 readonly ACCOUNT_RIGHTS=(read write:app/ compact backup admin)
@@ -50,6 +52,7 @@ accounts_without_an_entry() {
     for args in metrics trust 'config show' 'get k' 'lock k' 'watch k' batch 'snapshot info'; do
         expect_output 77 '@h1 (alice) may not' login alice h1 paxos "$args" </dev/null
     done
+    # The node's own socket is closed to the account, and the error must suggest sudo.
     expect_output 77 sudo login alice h1 paxos --socket /var/lib/paxos/testbed/paxos.sock status
     # Claiming to be another user in the environment must not add any permission.
     quietly 77 login alice h1 env LOGNAME=ops SUDO_USER=ops paxos get k
@@ -65,7 +68,8 @@ accounts_against_the_table() {
     quietly 0 ctl deploy --yes
     quietly 0 login ops h1 sudo paxos put app/k v
     for column in "${!ACCOUNT_RIGHTS[@]}"; do
-        # `cut` keeps this account's mark and the command, which starts at character 10.
+        # A line of the table looks like "+ + - - + get app/k". `cut` keeps this account's + or -,
+        # and the command, which starts at character 10.
         # shellcheck disable=SC2016 # The host's shell expands them.
         grep -v '^#' tests/golden/rights.txt | cut -c "$((2 * column + 1)),10-" |
             login "u$column" h1 'set -f; while read -r wanted args; do
@@ -88,11 +92,13 @@ accounts_at_their_limit() {
         ((++tries < PATIENCE)) || fail "the watches do not begin: $(cat "$PLACE/operator/watches")"
         sleep 0.1
     done
+    # Status 75 means a temporary failure.
     expect_output 75 'allows 16 per account' login alice h1 paxos status
     quietly 0 login ops h1 sudo paxos status
     quietly 0 login u0 h1 paxos status
     with_accounts '"*": none'
     quietly 0 ctl deploy --yes
+    # `tail --pid` waits until that process has exited.
     timeout 30 tail --pid $watches -f /dev/null || fail "the watches continue without permission"
     [ "$(grep -c 'may not' "$PLACE/operator/watches")" = 16 ] ||
         fail "the watches printed: $(cat "$PLACE/operator/watches")"
@@ -125,6 +131,7 @@ accounts() {
     accounts_against_the_table
 
     say "one entry gives a group permissions, and the history shows which account wrote"
+    # "%" marks a group. A misspelt group name must be reported.
     with_accounts '"%staf2": write'
     expect_output 1 'has no group "staf2"' ctl plan
     with_accounts '"%staff2": write'

@@ -1,8 +1,9 @@
 # shellcheck shell=bash
 # Runs gunicorn under `paxos elect` on three hosts, with the manual's example systemd unit. Only one
 # host may serve at a time, while the unit is reloaded, stopped, and cut off from the other nodes.
-# Part of scripts/testbed, which defines `on HOST SCRIPT` to run a script as root on a host,
-# `ctl` to run paxos-ctl, and `quietly STATUS COMMAND…` to require an exit status.
+# Part of scripts/testbed, which defines `on HOST SCRIPT` to run a script as root on a host, `ctl`
+# to run paxos-ctl, and `quietly STATUS COMMAND…` to require an exit status. The files of a host are
+# under $PLACE/machines/HOST/root, and its network namespace is $NAMES-HOST.
 
 readonly SERVICE_PORT=8000
 
@@ -41,6 +42,7 @@ serves() {
         "http://$(address "$1"):$SERVICE_PORT/${2:-}")" = served ]
 }
 
+# has_waiters COUNT: succeeds if this many hosts are waiting for the lock of `paxos elect`.
 has_waiters() { [ "$(on h3 'paxos lock --show services/app' | grep -c ^waiter)" = "$1" ]; }
 
 # only_active HOST: waits until this host serves. No other host may serve at that point.
@@ -64,6 +66,7 @@ during_request() {
     wait $request || fail "a request to $1 was cut off"
 }
 
+# reload_all and stop_active run while a slow request to h1 is in flight.
 reload_all() {
     local name
     for name in $HOSTS; do on "$name" 'systemctl reload app'; done

@@ -35,7 +35,7 @@ through_sidecar() {
     at "$1" "$sudo $program/paxos --socket $sockets/paxos.sock ${*:2}"
 }
 
-# sidecars_serve VERSION HOST…: each sidecar must become ready with this version, and accept a write.
+# sidecars_serve VERSION HOST…: each sidecar must become ready at this version, and accept a write.
 sidecars_serve() {
     local name tries=0 status=$PLACE/operator/status.txt
     for name in "${@:2}"; do
@@ -49,6 +49,7 @@ sidecars_serve() {
 }
 
 # On h3, only the sidecar may read its key, and only the group `ops` may use its token and sockets.
+# The last line checks that the sidecar listens on etcd's port.
 sidecar_is_private() {
     # shellcheck disable=SC2016
     on h3 '
@@ -64,7 +65,8 @@ sidecar_is_private() {
     ' || fail "the sidecar of h3 is open to the wrong users"
 }
 
-# The systemd unit on h3 must be sandboxed, and must restart after a crash and after a reboot.
+# The systemd unit on h3 must be sandboxed: systemd's exposure score must not exceed $EXPOSURE_MAX.
+# It must also restart after a crash and after a reboot.
 sidecar_is_a_unit() {
     # shellcheck disable=SC2016
     on h3 '
@@ -75,11 +77,14 @@ sidecar_is_a_unit() {
         systemctl kill --signal=KILL "$1"
     ' $SIDECAR_UNIT "$EXPOSURE_MAX" || fail "the unit of h3 is not confined"
     sidecars_serve "$FIRST" h3
+    # Close the shared SSH connection to h3, and cut its power by killing the host's processes.
     log_out h3
     kill -KILL "$(cat "$PLACE/machines/h3/pid")"
     say "while a sidecar's host is down, deploy fails but still starts the node"
     expect 0 ctl stop h1
     expect 1 ctl deploy --yes
+    # `node` runs a command over SSH on our node. `awake` waits until the operator can log in to a
+    # host.
     expect 0 node h1 paxos get /service/h3
     boot h3
     awake h3 operator
@@ -119,6 +124,7 @@ standby_unit_stops_cleanly() {
             rm /etc/systemd/system/app.service
         ' || fail "the manual's unit did not stop cleanly on $name"
     done
+    # The stopped units must have released the lock.
     expect 0 through_sidecar h1 lock /service/app --wait 0s -- true
 }
 
@@ -140,11 +146,13 @@ sidecars() {
     say "a node and three sidecars are deployed, and a second deployment has nothing to do"
     on h2 'install -d -o ops /srv/sidecars'
     sidecar_inventory h1 h2 h3 >"$INVENTORY"
+    # `plan` exits with 2 if there are changes to make, and with 0 if there are none.
     expect 2 ctl plan
     expect 0 ctl deploy --yes
     expect 0 ctl plan
     sidecars_serve "$FIRST" h1 h2 h3
     cat "$PLACE/operator/status.txt"
+    # A write outside /service/ must be denied, which is status 77.
     expect 77 through_sidecar h3 put /other value
     sidecar_is_private
     if [ "$INIT" = systemd ]; then

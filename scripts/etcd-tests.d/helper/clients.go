@@ -1,4 +1,6 @@
-// Creates the clients that tests use, with etcd's own Go client library.
+// Part of the helper that runs etcd's integration tests against our cluster. This file creates the
+// clients, with etcd's own Go library. The tests dictate the exported names and their signatures.
+// `must` and `check` panic on an error.
 
 package integration
 
@@ -21,6 +23,7 @@ import (
 // Keep this short: tests in which the TLS handshake must fail wait for the whole timeout.
 const dialTimeout = 5 * time.Second
 
+// etcd's tests refer to these certificates by name.
 var (
 	TestTLSInfo          = fixture("../fixtures/", "server")
 	testTLSInfoIP        = fixture("../fixtures/", "server-ip")

@@ -1,5 +1,8 @@
-// A cluster member consists of a node and its sidecar. If a test sets UseBridge, the member also
-// has etcd's "bridge": a TCP proxy in front of the sidecar, with which the test breaks connections.
+// Part of the helper that runs etcd's integration tests against our cluster. In place of an etcd
+// member, it runs one of our nodes and a sidecar, which serves etcd's API. If a test sets
+// UseBridge, the member also has etcd's "bridge": a TCP proxy in front of the sidecar, with which
+// the test breaks connections. Each member adds its index to the constants named first…Port and
+// first…Group.
 
 package integration
 
@@ -35,6 +38,7 @@ type member struct {
 	proxy         *bridge
 }
 
+// newMember copies a node's data directory from the template, a stopped and empty cluster.
 func newMember(c *cluster, index int) *member {
 	m := &member{cluster: c, index: index, ClientTLSInfo: c.config.ClientTLS}
 	m.Name = fmt.Sprint("node", index)
@@ -53,6 +57,7 @@ func newMember(c *cluster, index int) *member {
 	return m
 }
 
+// startNode adapts the template's configuration to this member's directory, and starts the node.
 func (m *member) startNode() {
 	template := filepath.Join(m.cluster.template, m.Name)
 	settings := string(must(os.ReadFile(filepath.Join(template, "config.yaml"))))
@@ -132,8 +137,8 @@ func (m *member) WaitStarted(testutil.TB) { m.awaitProbe("/startupz") }
 // WaitOK waits until the cluster serves requests through this member.
 func (m *member) WaitOK(testutil.TB) {
 	m.awaitProbe("/readyz")
-	// /readyz can succeed before the sidecar knows the cluster's ID, which it needs to serve etcd's
-	// API. ID waits for that.
+	// /readyz can succeed before the sidecar knows the cluster's ID, without which it cannot serve
+	// etcd's API. m.ID() blocks until that API responds.
 	m.ID()
 }
 

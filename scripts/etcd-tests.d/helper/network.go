@@ -26,7 +26,8 @@ const (
 // The nftables rules that create partitions. All nodes share one IP address, so each node runs with
 // its own group ID, and the output chain marks each connection with the group ID of the node that
 // opened it. The input chain drops the packets of a connection, in both directions, if its mark and
-// its destination port are in the set `blocked`.
+// its destination port are in the set `blocked`. resetFirewall fills in the output rules at %s. The
+// first two lines delete any earlier table, without failing if there is none.
 const firewall = `add table ip etcd_tests
 delete table ip etcd_tests
 table ip etcd_tests {

@@ -20,6 +20,7 @@ func StartStandaloneServer(t testutil.TB) (endpoint string) {
 	var m *member
 	var socket string
 	inNewNetworkNamespace(func() {
+		// A member is one of our nodes, and the sidecar that serves etcd's API for it.
 		m = NewClusterByConfig(t, &ClusterConfig{Size: 1}).Members[0]
 		socket = filepath.Join(m.cluster.folder, "etcd.sock")
 		m.startNode()

@@ -159,7 +159,7 @@ class Cluster:
 
     def _write_inventory(self) -> None:
         lines = ["all:", "  vars:", "    paxos_cluster: nemesis", "    ansible_connection: local",
-                 f"    paxos_binary: {os.path.abspath('bin/run_paxos')}", "  hosts:"]
+                 f"    paxos_binary: {os.path.abspath('bin/paxos')}", "  hosts:"]
         for node in self.members:
             number = number_of(node)
             # A proposer id must be below 100, and a long run reaches higher node numbers.

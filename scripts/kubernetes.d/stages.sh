@@ -122,7 +122,7 @@ backups_survive_renders() {
     helm get values paxos -n paxos -o yaml >values.yaml
     for team in a b; do
         helm template paxos k8s/chart -n paxos -f values.yaml --show-only templates/backup.yaml \
-            --set "podLabels.team=$team" | sed -n '/^# The first backup/,/^---/p' >first.yaml
+            --set "podLabels.team=$team" | sed -n '/^# Takes the first backup/,/^---/p' >first.yaml
         k apply -f first.yaml
         k wait --for condition=Complete --timeout 4m -f first.yaml
     done

@@ -308,7 +308,7 @@ async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
     }
 }
 
-fn found() -> Cluster {
+fn start_cluster() -> Cluster {
     let (nodes, ports) = (NODES.map(|node| (node, ALL_ROLES)), NODES.map(|_| free_port()));
     let vars = format!("vars:\n    paxos_settings: {{log_segment: {LOG_SEGMENT}}}");
     let cluster = Cluster::undeployed(NODES.to_vec());
@@ -321,7 +321,7 @@ fn found() -> Cluster {
 fn main() {
     // They have their own cluster, so that their writes do not fill the log segment.
     count_commands(&Cluster::start());
-    let cluster = found();
+    let cluster = start_cluster();
     let runtime = Runtime::new().expect("threads can be started");
     let open = |consistency| runtime.block_on(connect(&cluster, CLIENTS, To::All, consistency));
     runtime.block_on(fill(open(Consistency::Linearizable)));

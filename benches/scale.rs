@@ -116,7 +116,7 @@ async fn keys() {
 }
 
 /// Creates three nodes, each with these additional inventory variables.
-fn found_with(variables: impl Fn() -> String) -> Cluster {
+fn start_cluster(variables: impl Fn() -> String) -> Cluster {
     let host = |(id, node)| format!("    {node}: {{paxos_id: {id}, {}}}\n", variables());
     let hosts: String = (1..).zip(NODES).map(host).collect();
     let cluster = Cluster::undeployed(NODES.to_vec());
@@ -126,7 +126,7 @@ fn found_with(variables: impl Fn() -> String) -> Cluster {
 
 /// Measures high-latency links. The client has the same latency to the leader as the peers do.
 async fn links() {
-    let cluster = found_with(|| {
+    let cluster = start_cluster(|| {
         let (outer, inner) = (free_port(), free_port());
         Relay::start(outer, inner, ONE_WAY);
         format!("paxos_port: {outer}, paxos_listen: '127.0.0.1:{inner}'")
@@ -144,7 +144,7 @@ async fn idle() {
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("it is allowed");
     let most = count + 1000;
     let cluster =
-        found_with(|| format!("paxos_port: {}, paxos_connections_max: {most}", free_port()));
+        start_cluster(|| format!("paxos_port: {}, paxos_connections_max: {most}", free_port()));
     let leader = cluster.pid(cluster.leader()).expect("it runs");
     let memory = || of_process(leader, "status", "VmRSS:") << 10;
     let busy = clients(&cluster, CLIENTS, To::All).await;

@@ -51,7 +51,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 fn main() {
     let (keys, writes) = (setting("KEYS", 1_000_000), setting("WRITES", 20_000_000));
-    let (cluster, relay, http) = found(keys);
+    let (cluster, relay, http) = start_cluster(keys);
     let mut load = Load::new(&cluster, LEADER, keys, setting("RATE", 500));
     let data = keys * DATA_BYTES;
     println!("{keys} keys, {} MiB of data", data >> 20);
@@ -105,7 +105,7 @@ fn main() {
 }
 
 /// Creates the cluster and the relay. Also returns the follower's HTTP port.
-fn found(keys: u64) -> (Cluster, Arc<Relay>, u16) {
+fn start_cluster(keys: u64) -> (Cluster, Arc<Relay>, u16) {
     let cluster = Cluster::undeployed(NODES.to_vec());
     let [first, second, outer, inner, http] = [(); 5].map(|()| free_port());
     let relay = Relay::start(outer, inner, Duration::ZERO);

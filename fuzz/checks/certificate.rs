@@ -213,8 +213,8 @@ fn judge_at(
     may: impl Fn(Kind, bool) -> bool,
 ) {
     let World { trust, certificates, .. } = world();
-    let said = certificate.to_bytes().expect("what was read can be written");
-    let same = certificates.iter().find(|(_, bytes)| *bytes == said).map(|(kind, _)| *kind);
+    let encoded = certificate.to_bytes().expect("what was read can be written");
+    let same = certificates.iter().find(|(_, bytes)| *bytes == encoded).map(|(kind, _)| *kind);
     let wanted = |endpoints: &[Kind]| same.is_some_and(|kind| may(kind, endpoints.contains(&kind)));
     let dialler = trust.accept_certificate(certificate, source, now);
     let diallers = wanted(&[Kind::Peer, Kind::Person, Kind::Bound]);

@@ -64,17 +64,17 @@ def generate(dice: random.Random, folder: Path) -> Path:
 @pytest.mark.parametrize("seed", range(60))
 def test_it_finds_the_nodes_that_ssh_resolves(tmp_path: Path, seed: int) -> None:
     config = generate(random.Random(seed), tmp_path)
-    said = {name: subprocess.run(["ssh", "-G", "-F", config, name], capture_output=True, text=True,
+    runs = {name: subprocess.run(["ssh", "-G", "-F", config, name], capture_output=True, text=True,
                                  timeout=PATIENCE, check=False) for name in NAMES}
     with Client(config, 20) as client:
-        if all(ran.returncode for ran in said.values()):
-            assert config.read_text("utf-8").startswith("\ufeff"), said
+        if all(run.returncode for run in runs.values()):
+            assert config.read_text("utf-8").startswith("\ufeff"), runs
             with pytest.raises(paxos.LocalError, match="line 1"):
                 client.get("k")
             return
-        assert sorted(client.nodes) == [n for n in NAMES if "\nport 7000\n" in said[n].stdout]
+        assert sorted(client.nodes) == [n for n in NAMES if "\nport 7000\n" in runs[n].stdout]
         for node in client.nodes:
-            has_proxy = re.search("(?m)^proxy(jump|command) ", said[node].stdout)
+            has_proxy = re.search("(?m)^proxy(jump|command) ", runs[node].stdout)
             assert client._is_indirect(node) == bool(has_proxy)
 
 
@@ -172,14 +172,14 @@ def test_only_the_port_of_a_node_is_probed(tmp_path: Path) -> None:
     assert config and list(map(config.address, config.nodes)) == [("127.0.0.1", 7), None]
 
 
-@pytest.mark.parametrize("said, error, logins", [
+@pytest.mark.parametrize("text, error, logins", [
     ("Host key verification failed.", paxos.LocalError, 3),
     ("Received disconnect: Too many authentication failures", paxos.Denied, 1)])
-def test_a_hopeless_login_is_not_retried(cluster: Cluster, tmp_path: Path, said: str,
+def test_a_hopeless_login_is_not_retried(cluster: Cluster, tmp_path: Path, text: str,
                                          error: type[paxos.Error], logins: int) -> None:
-    way = f"ProxyCommand sh -c 'echo >>{tmp_path}/logins; echo {said} >&2'\n"
+    way = f"ProxyCommand sh -c 'echo >>{tmp_path}/logins; echo {text} >&2'\n"
     (tmp_path / "config").write_text(way + cluster.config.read_text())
-    with Client(tmp_path / "config", 20) as client, pytest.raises(error, match=said):
+    with Client(tmp_path / "config", 20) as client, pytest.raises(error, match=text):
         client.get("k")
     assert len((tmp_path / "logins").read_text()) == logins
 

@@ -31,8 +31,8 @@ def test_threads_leave_a_hung_node(cluster: Cluster, key: str, leader: str) -> N
 
 
 def test_an_outage_is_reported_and_survived(cluster: Cluster, client: Client, key: str) -> None:
-    told = threading.Event()
-    lock = client.lock(f"{key}-lock", ttl=6, on_lost=lambda _: told.set())
+    lost = threading.Event()
+    lock = client.lock(f"{key}-lock", ttl=6, on_lost=lambda _: lost.set())
     events = client.watch(key)
     with cluster.hung(*cluster.nodes):
         client.timeout = 0.3
@@ -42,7 +42,7 @@ def test_an_outage_is_reported_and_survived(cluster: Cluster, client: Client, ke
             client.get(key)
         with Client(cluster.config, 0.3) as fresh, pytest.raises(paxos.NoQuorum):
             fresh.put(key, "never sent")
-        assert told.wait(PATIENCE) and lock.is_lost() and events.poll(0.1) is None
+        assert lost.wait(PATIENCE) and lock.is_lost() and events.poll(0.1) is None
     client.timeout = 30
     revision = client.put(key, "once", unknown.value.request_id)
     client.put(key, "last")

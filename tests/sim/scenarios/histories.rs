@@ -197,7 +197,7 @@ pub fn large_stores_make_room(runner: &Runner) {
 
 /// Starts five proposers at the same time, the case in which candidates could preempt each other
 /// forever.
-pub fn an_election_among_five_settles_soon(runner: &Runner) {
+pub fn an_election_among_five_settles_quickly(runner: &Runner) {
     let results = runner.for_each_seed(SEEDS, |seed, trace| {
         let mut world = World::new(seed, Params::fault_free(5), trace);
         let wait = world.run_until_stable_leader();

@@ -88,7 +88,7 @@ fn measure_failover(
 
 /// The leader is killed or isolated, and exactly a quorum remains. The 90th percentile of failover
 /// time must stay within the limit for the latency of the links.
-pub fn exactly_a_quorum_elects_soon(runner: &Runner) {
+pub fn exactly_a_quorum_elects_quickly(runner: &Runner) {
     for (count, delay_max_micros, limit) in [
         (3, NEAR_MICROS, NEAR_HUNDREDTHS_MAX),
         (5, NEAR_MICROS, NEAR_HUNDREDTHS_MAX),

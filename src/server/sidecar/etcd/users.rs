@@ -2,7 +2,7 @@
 //!
 //! ```yaml
 //! patroni: {rights: "write:/service/", password_file: /etc/patroni/etcd-password}
-//! kube-apiserver-etcd-client: {rights: "write,compact"}
+//! kube-apiserver-etcd-client: {rights: "write:/registry/,write-prefix:compact_rev_key,compact"}
 //! ```
 //!
 //! A client that logs in with a password receives a *login token*. The token consists of the user's

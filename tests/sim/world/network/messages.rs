@@ -9,6 +9,7 @@ use paxos_ssh::internal::wire::{PeerMessage, decode_peer, encode_peer};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use paxos_ssh::wire::peer::store_call::StoreCall;
 
 /// The size limit for messages on the consensus lane, the connection for heartbeats and votes. A
 /// larger message would delay them.
@@ -153,14 +154,13 @@ impl World {
     }
 }
 
-/// Checks that a message survives encoding and decoding, ignoring a query's `present` field. That
-/// field is never encoded, because the node that serves the query fills it in. It can be set in a
-/// sent message if a node dropped its store while the query was waiting, and then forwarded the
-/// query.
+/// Checks that a message survives encoding and decoding, except for a query's `context`. That field
+/// is never encoded, because the node that serves the query fills it in. It can be set in a sent
+/// message if a node dropped its store while the query was waiting, and then forwarded the query.
 fn check_round_trip(sent: &PeerMessage, decoded: &PeerMessage) {
-    if sent != decoded {
-        let [sent, decoded] = [sent, decoded].map(|message| format!("{message:?}"));
-        let [sent, decoded] = [&sent, &decoded].map(|text| text.split(", present: ").next());
-        assert_eq!(decoded, sent, "encoding and decoding changed a message");
+    let mut expected = sent.clone();
+    if let PeerMessage::Call(StoreCall::Ask { question, .. }) = &mut expected {
+        question.context = Default::default();
     }
+    assert_eq!(*decoded, expected, "encoding and decoding changed a message");
 }

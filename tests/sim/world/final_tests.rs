@@ -4,6 +4,7 @@
 use crate::checks::{Machine, violated};
 use crate::world::World;
 use crate::world::coordination::worst_client::{put_keys, restricted_user};
+use crate::world::node::snapshots::snapshot_path;
 use crate::world::node::{LOG_DIRECTORY, SimNode};
 use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh::client::{Attach, Compare, KeyRange, Op, Relation, Target, Txn};
@@ -170,7 +171,7 @@ impl World {
     }
 
     /// Corrupts the snapshots or the newest log entry of an idle node. The node must notice, and
-    /// take a snapshot that supersedes the damaged file.
+    /// write a snapshot that replaces the damaged file.
     fn check_bit_rot_is_repaired(&mut self, machine: Machine) {
         let applied_before = self.applied(machine);
         let outcome = self.write_at(machine, put("last", MARKER_VALUE));
@@ -181,10 +182,8 @@ impl World {
         let newest_snapshot = |world: &World| world.status_at(machine)?.snapshots.slot;
         self.trace(&format!("a bit flips in a file of {machine}"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
-        // The damage is repaired once the node has a snapshot beyond this slot.
-        let damaged_slot = if newest_snapshot(self).is_some() && self.random.per_mille(750) {
-            // Any newer snapshot counts as a replacement, even the retry of a snapshot that was
-            // already due.
+        let is_snapshot_damaged = newest_snapshot(self).is_some() && self.random.per_mille(750);
+        let damaged_slot = if is_snapshot_damaged {
             Some(self.damage_snapshots(machine).expect("a reported snapshot is durable"))
         } else {
             self.damage.record_damage(machine);
@@ -192,8 +191,19 @@ impl World {
             disk.flip_bit_in(Path::new(LOG_DIRECTORY), MARKER_VALUE.as_bytes());
             applied_before
         };
+        let snapshot_file = |world: &World| {
+            let slot = damaged_slot.filter(|_| is_snapshot_damaged)?;
+            world.nodes[&machine].disk.contents(&snapshot_path(slot))
+        };
+        let damaged_file = snapshot_file(self);
+        // Any newer snapshot repairs the damage, even the retry of a snapshot that was already due.
+        // A node that has applied nothing since its damaged snapshot rewrites that file instead.
+        let is_repaired = |world: &World| {
+            newest_snapshot(world) > damaged_slot
+                || snapshot_file(world).is_some_and(|file| Some(file) != damaged_file)
+        };
         let deadline = self.now() + REPLACED_WITHIN;
-        while newest_snapshot(self) <= damaged_slot {
+        while !is_repaired(self) {
             if self.now() > deadline {
                 violated("snapshots", &format!("{machine} does not replace a damaged file"));
             }

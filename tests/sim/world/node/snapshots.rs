@@ -27,7 +27,7 @@ pub fn snapshot_slot(file: &Path) -> Option<Slot> {
     number.ok().map(Slot)
 }
 
-fn snapshot_path(slot: Slot) -> PathBuf {
+pub fn snapshot_path(slot: Slot) -> PathBuf {
     Path::new(SNAPSHOT_DIRECTORY).join(format!("{:020}.snapshot", slot.0))
 }
 

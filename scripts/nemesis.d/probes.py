@@ -15,8 +15,8 @@ from records import Observations, Reading, RenewedLease, Span, UnrenewedLease
 from sidecar import CALL_ERRORS, RequestFailed, Sidecar
 
 # The seconds between two grants. The remaining time is reported in whole seconds. With this uneven
-# interval, each lease's count drops at a different moment, so that even a small jump of the
-# cluster's clock shows in one of them.
+# interval, the leases' remaining seconds tick down at different moments, so even a small jump of
+# the cluster's clock changes at least one reading.
 GRANT_EVERY = 0.73
 # The short leases show when a lease expires, and the long ones outlast a fault.
 UNRENEWED_TTLS = (4, 20, 20)

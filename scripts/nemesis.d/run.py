@@ -141,10 +141,11 @@ class Run:
         self.observed.faults.append(Span(began, now()))
 
     def _await_frequent_clients(self, after: str) -> None:
+        """Waits for progress from the clients that normally succeed about once a second."""
         self.await_progress(self.clients.frequent_progress(), PROGRESS_SECONDS, after)
 
     def await_progress(self, before: dict[str, int], seconds: int, after: str) -> None:
-        """Fails unless every counter in `before` grows in time. `after` names the occasion."""
+        """Fails unless every counter in `before` grows in time. `after` is the preceding event."""
         def stalled() -> list[str]:
             self._require_no_exits()
             return checks.stalled(before, self.clients.progress())

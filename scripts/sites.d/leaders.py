@@ -90,7 +90,7 @@ def wait_for_new_leader(cluster: Paxos, leader: str, deadline: float) -> str | N
 def move() -> None:
     """Makes the leader's site distant. A nearer node must take over, and no write may fail."""
     cluster = Paxos(3)
-    # Make whichever node won the election the distant one. Transferring leadership to a distant
+    # Add the delay to the links of the elected leader. Transferring leadership to a distant
     # node would not work, because automatic placement does not undo a manual transfer.
     far = cluster.status()["leader"]
     one, other = near = [node for node in cluster.members if node != far]

@@ -27,8 +27,8 @@ sid() {
         -o "Dir::Cache=$PWD" -o Acquire::Languages=none "$@"
 }
 
-# fetch_go FOLDER: unpacks Go, the sources of etcd, and the Go packages that they depend on, which a
-# simulated installation lists. The file `fetched` records that this is complete.
+# fetch_go FOLDER: unpacks Go, the sources of etcd, and their Go dependencies, which are listed by
+# `apt-get install --simulate`. The file `fetched` records that this is complete.
 fetch_go() (
     local package packages
     enter_sid "$1"

@@ -83,8 +83,8 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 }
 
 /// Returns a warning for each sidecar that is connected to a node, but is known neither from the
-/// inventory nor from the keys directory. Its host is not contacted, because a node could name any
-/// host.
+/// inventory nor from the keys directory. Its host is not contacted, because the host's name comes
+/// from a node and cannot be trusted.
 pub(crate) fn warn_about_unknown(
     cluster: &Cluster,
     reports: &BTreeMap<String, AccessReport>,

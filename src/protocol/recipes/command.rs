@@ -4,7 +4,7 @@
 use super::lease::HeldLease;
 use super::lock::{HeldLock, Observer, QueueEntry};
 use super::prune::prune;
-use super::queue::{Queue, blocker_warning, explained};
+use super::queue::{Queue, explained, stray_key_warning};
 use super::transfer::no_match_hint;
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
@@ -314,7 +314,7 @@ async fn observe(
             style.write(&mut out, "vacant", None, fields, || "\n".to_owned());
             left -= 1;
         } else if let Some(leader) = change.flatten() {
-            if let Some(text) = blocker_warning(name, &leader) {
+            if let Some(text) = stray_key_warning(name, &leader) {
                 cluster.warn(&text).await;
             }
             let fields = || {

@@ -8,7 +8,7 @@ use super::arrival::{CLEANUP_TIMEOUT, JoinAttempts};
 use super::clock::Moment;
 use super::deployment::{DeploymentWait, Origin};
 use super::lease::{HeldLease, lost};
-use super::queue::{blocker_warning, explained};
+use super::queue::{explained, stray_key_warning};
 use super::watch::WatchCursor;
 use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
 use crate::advice::rounded;
@@ -172,8 +172,8 @@ impl QueueEntry {
             None => self.join(cluster, until).await?,
         };
         self.origin = Origin::of(cluster);
-        // Watches the keys ahead of this contender. Its own key is only a placeholder, which
-        // `set_keys` replaces before the first poll.
+        // Watches the keys ahead of this contender. The cursor starts with the contender's key as a
+        // placeholder, which `set_keys` replaces before the first poll.
         let mut before = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
         // Do not warn about a stray key that blocks the lock if the user gave `--quiet`, or if the
         // time limit is short. A short wait soon times out, with an error that reports that key.
@@ -202,8 +202,8 @@ impl QueueEntry {
             let reread = async {
                 before.set_keys(keys);
                 let keys_read = keys_read(&result);
-                let intrusion = keys_read.iter().find_map(|item| blocker_warning(&plan.name, item));
-                if let Some(text) = intrusion.filter(|_| may_warn) {
+                let warning = keys_read.iter().find_map(|item| stray_key_warning(&plan.name, item));
+                if let Some(text) = warning.filter(|_| may_warn) {
                     may_warn = false;
                     cluster.warn(&text).await;
                 }

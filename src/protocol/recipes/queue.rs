@@ -26,7 +26,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a warning if `item` is not a contender for the lock `name`, but an unrelated key that
 /// happens to be under `NAME/`. Such a key blocks the lock just as a contender does.
-pub(super) fn blocker_warning(name: &[u8], item: &Item) -> Option<String> {
+pub(super) fn stray_key_warning(name: &[u8], item: &Item) -> Option<String> {
     let what = match lock_of(&item.key).filter(|_| item.lease.is_some()) {
         Some((lock, _)) if lock == name => return None,
         Some((lock, _)) => format!("belongs to the lock \"{}\"", visible(lock)),
@@ -127,7 +127,7 @@ impl Entry {
 
     fn fields(&self, name: &[u8]) -> Fields {
         let Item { key, value, create_revision, lease, .. } = &self.item;
-        let is_foreign = blocker_warning(name, &self.item).is_some();
+        let is_foreign = stray_key_warning(name, &self.item).is_some();
         Fields::default()
             .with("key", key.clone())
             .with("token", *create_revision)
@@ -143,7 +143,7 @@ impl Entry {
         let Item { value, create_revision, lease, .. } = &self.item;
         let lease = lease.map_or("-".to_owned(), |id| id.to_string());
         let holder = self.holder.as_ref().map_or("-".to_owned(), holder_text);
-        let last = blocker_warning(name, &self.item).unwrap_or_else(|| visible_value(value));
+        let last = stray_key_warning(name, &self.item).unwrap_or_else(|| visible_value(value));
         format!("{role}\t{create_revision}\t{lease}\t{holder}\t{last}").trim_end().to_owned()
     }
 }
@@ -173,7 +173,7 @@ pub(super) async fn explained(
         return failure;
     };
     let (first, mut parts) = (&queue.entries[0], vec![failure.message]);
-    if let (Some(id), None) = (first.item.lease, blocker_warning(&plan.name, &first.item)) {
+    if let (Some(id), None) = (first.item.lease, stray_key_warning(&plan.name, &first.item)) {
         let holder = first.holder.as_ref().map(|holder| format!(", {}", holder_text(holder)));
         let whose = if queue.holders > 1 {
             format!("the first of {} holders", queue.holders)
@@ -183,10 +183,10 @@ pub(super) async fn explained(
         parts.push(format!("{whose} has the lease {id}{}", holder.unwrap_or_default()));
         parts.push(format!("waiters: {}", queue.count.saturating_sub(queue.holders as u64)));
     }
-    if let Some(blocker_warning) =
-        queue.entries.iter().find_map(|it| blocker_warning(&plan.name, &it.item))
+    if let Some(stray_key_warning) =
+        queue.entries.iter().find_map(|it| stray_key_warning(&plan.name, &it.item))
     {
-        parts.push(blocker_warning);
+        parts.push(stray_key_warning);
         failure.hint = "choose a lock name that has no other keys under it".to_owned();
     }
     Failure { message: parts.join("; "), ..failure }

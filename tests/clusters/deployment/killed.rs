@@ -90,8 +90,8 @@ fn interrupted_runs_of_the_first_release_are_resumed() {
     resume_restart_of_first_release(&ctl);
 }
 
-/// The stored journal is from a `deploy` that was killed while installing node2. This build is
-/// killed at the same step, and its files are then rewritten as the first release wrote them.
+/// The stored journal is from a `deploy` that was killed while installing node2. The test kills the
+/// current `paxos-ctl` at the same step, and converts its files to the first release's format.
 fn resume_deployment_of_first_release(ctl: &Controller) {
     const INSTALL_NODE2: usize = 7;
     assert!(ctl.kill_at_step(&["deploy", "--yes"], INSTALL_NODE2), "the deployment finished");

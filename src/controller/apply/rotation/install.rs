@@ -27,7 +27,8 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The hint for a host whose bundle has changed during the command.
-const MERGES: &str = "another operator has just signed a trust bundle; the next command catches up";
+const BUNDLE_CHANGED: &str =
+    "another operator has just signed a trust bundle; the next command catches up";
 
 impl KeyManager<'_> {
     /// Returns a node's public key in OpenSSH format, or `None` if the node is not installed.
@@ -35,8 +36,9 @@ impl KeyManager<'_> {
         key_in(&self.cluster.inspect_trust(node)?, node)
     }
 
-    /// Like [`KeyManager::key_of`], but fails unless some copy of the keys directory has certified
-    /// that key. A compromised host could otherwise evade its revocation by reporting a new key.
+    /// Like [`KeyManager::key_of`], but fails unless the key was certified, from this or another
+    /// operator's keys directory. A compromised host could otherwise evade its revocation by
+    /// reporting a new key.
     pub(super) fn certified_key_of(
         &self,
         keys: &ClusterKeys,
@@ -44,7 +46,7 @@ impl KeyManager<'_> {
     ) -> Result<Option<String>, HostError> {
         let found = self.cluster.inspect_trust(node)?;
         let Some(line) = key_in(&found, node)? else { return Ok(None) };
-        must_be_replaceable(keys, node, &found, false)?;
+        check_cluster_and_bundle(keys, node, &found, false)?;
         if keys.is_revoked(&line) || keys.knows_node_key(&node.name, node.id, &line, &found) {
             return Ok(Some(line));
         }
@@ -84,7 +86,7 @@ impl KeyManager<'_> {
             false => keys.bundle_files_for(&found),
         };
         let has_bundle = files.iter().any(|file| file.name == identity::BUNDLE);
-        must_be_replaceable(keys, node, &found, has_bundle)?;
+        check_cluster_and_bundle(keys, node, &found, has_bundle)?;
         let is_written = self.write_files(node, &files, &found)?;
         // An earlier run may have written the files and died before it reloaded the node.
         let reload = reload || is_written || found.outdated.keys;
@@ -168,7 +170,7 @@ impl KeyManager<'_> {
 /// Checks that a host belongs to this cluster. If `gets_bundle` is set, also checks that our trust
 /// bundle may replace the host's, and contains all of its revocations. The host may have a newer
 /// bundle if it was unreachable when this command read the hosts' bundles.
-fn must_be_replaceable(
+fn check_cluster_and_bundle(
     keys: &ClusterKeys,
     node: &NodeSpec,
     found: &HostState,
@@ -190,9 +192,10 @@ fn must_be_replaceable(
     match installed
         .find(|it| it.may_become(ours).is_err() || ours.lacks_revocation_of(it).is_some())
     {
-        Some(newer) if gets_bundle => {
-            error(Newer::Bundle { there: newer.epoch, here: ours.epoch }.to_string(), MERGES)
-        }
+        Some(newer) if gets_bundle => error(
+            Newer::Bundle { there: newer.epoch, here: ours.epoch }.to_string(),
+            BUNDLE_CHANGED,
+        ),
         _ => Ok(()),
     }
 }
@@ -216,7 +219,7 @@ impl ExpectedKeys {
             return Err((why, "deploy again to update the node to this version"));
         };
         if let Some(here) = self.epoch.filter(|epoch| bundle.epoch > *epoch) {
-            return Err((Newer::Bundle { there: bundle.epoch, here }.to_string(), MERGES));
+            return Err((Newer::Bundle { there: bundle.epoch, here }.to_string(), BUNDLE_CHANGED));
         }
         let serials = status.certificates.map(|own| (own.host.serial.0, own.peer.serial.0));
         let is_same =

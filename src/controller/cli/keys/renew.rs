@@ -16,7 +16,7 @@ use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Whose certificates are renewed beside those of nodes.
+/// The people and applications whose certificates are renewed together with those of the nodes.
 #[derive(Args, Clone, Default)]
 pub(crate) struct PeopleArgs {
     /// Also renews the certificate of this person or application, if it expires soon
@@ -86,7 +86,7 @@ impl KeysCommand<'_> {
         match (renewal, ran) {
             (Some(renewal), Ok(())) => Ok(reply(&renewal)),
             (Some(renewal), Err(failure)) => self.partial_reply(&renewal, failure),
-            (None, ran) => Err(ran.expect_err("a run without an outcome failed")),
+            (None, ran) => Err(ran.expect_err("only a failed run has no result")),
         }
     }
 

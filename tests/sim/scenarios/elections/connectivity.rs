@@ -43,7 +43,7 @@ const HUB_LAG: Duration = Duration::from_millis(100);
 /// How long the cluster is observed after recovery: twenty election timeouts.
 const OBSERVATION: Duration = Duration::from_secs(5);
 
-/// The limits on the median and the maximum number of ballots after the partition.
+/// The limits on the median and the maximum number of campaigns after the partition.
 const CAMPAIGNS_MEDIAN_MAX: u64 = 1;
 const CAMPAIGNS_MAX: u64 = 4;
 
@@ -235,7 +235,7 @@ pub fn partial_connectivity_is_recovered_from(runner: &Runner) {
 }
 
 /// Checks that all but two test cases force an election, so that they cannot pass trivially.
-pub fn only_among_three_the_leader_keeps_its_quorum() {
+pub fn the_leader_keeps_its_quorum_only_with_three_nodes() {
     let kept = Case::all().filter(|case| case.leaves_the_leader_a_quorum());
     let kept: Vec<(Partition, u64)> = kept.map(|case| (case.partition, case.count)).collect();
     assert_eq!(kept, [(Partition::QuorumLoss, 3), (Partition::Chained, 3)]);

@@ -19,9 +19,11 @@ pub struct History {
     pub samples: Vec<Sample>,
     /// The finished requests, in the order in which they finished.
     pub requests: Vec<Request>,
-    /// The claims, in the order in which they ended.
+    /// What exit codes, endpoints and metrics reported about the service, in the order in which
+    /// these reports ended.
     pub claims: Vec<Claim>,
-    /// What the real clients experienced. The checker compares their results with `requests`.
+    /// The results of the client programs and libraries. The checker compares them with `requests`,
+    /// which were sent directly to the nodes.
     pub clients: Vec<ClientHistory>,
     /// The number of idle watches that delivered neither their initial event nor an error.
     pub silent_watches: u64,
@@ -37,7 +39,7 @@ pub struct Sample {
     pub leader: Option<NodeId>,
     /// The number of the leader's ballot, or 0 without a leader.
     pub ballot: u64,
-    /// Whether the leader has a batch in flight, and needs links that are busy but moving for it.
+    /// Whether a batch of the leader is waiting for links that are busy but still deliver data.
     /// Only the simulator can observe this.
     pub is_replicating: Option<bool>,
     /// The report of each node, or `None` if its process is paused or has exited.

@@ -188,16 +188,16 @@ pub async fn measure_keys<C: Client>(
 
 /// Returns the total CPU time that these processes have used.
 pub fn processor_time(pids: &[u32]) -> Duration {
-    let of = |pid: &u32| {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-        // The command name, in parentheses, may contain spaces. The third field follows it.
-        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-        let ticks = |at: usize| fields.split_whitespace().nth(at).and_then(|n| n.parse().ok());
-        let (user, system): (Option<u64>, Option<u64>) = (ticks(11), ticks(12));
-        user.unwrap_or(0) + system.unwrap_or(0)
-    };
-    let ticks: u64 = pids.iter().map(of).sum();
-    Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND)
+    pids.iter().flat_map(|pid| user_and_kernel_time(*pid)).sum()
+}
+
+/// Returns the CPU time that a process has used in user mode and in the kernel.
+pub fn user_and_kernel_time(pid: u32) -> [Duration; 2] {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
+    // The command name, in parentheses, may contain spaces. The third field follows it.
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
+    let ticks = |at: usize| fields.split_whitespace().nth(at).and_then(|n| n.parse::<u64>().ok());
+    [11, 12].map(|at| Duration::from_millis(ticks(at).unwrap_or(0) * 1000 / TICKS_PER_SECOND))
 }
 
 /// Reads the number after `name` in `/proc/PID/FILE`. Returns `None` once the process has exited.

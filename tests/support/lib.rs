@@ -22,4 +22,4 @@ pub use cluster::{CLUSTER, Cluster, NODES};
 pub use inventory::{ALL_ROLES, Quorums, inventory};
 pub use ports::{OccupiedPort, PortAllocator, free_port};
 pub use process::{COMMAND_TIMEOUT, ChildGuard, CommandOutput, paxos_ctl, run};
-pub use wait::{WAIT_TIMEOUT, pause, poll_until, poll_within};
+pub use wait::{WAIT_TIMEOUT, despite_signals, pause, poll_until, poll_within};

@@ -1,6 +1,7 @@
 //! Waits for an observable condition by polling it, with a deadline. Tests use these functions
 //! instead of sleeping for a fixed time.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 /// The shortest interval between two polls.
@@ -40,5 +41,18 @@ pub fn poll_within<T>(limit: Duration, what: &str, mut poll: impl FnMut() -> Opt
         }
         assert!(Instant::now() < deadline, "timed out after {limit:?} while waiting until {what}");
         pause_after(began.elapsed());
+    }
+}
+
+/// Repeats a read that a signal has interrupted.
+///
+/// Linux does not restart a read from a socket that has a timeout (see signal(7)). Any test can be
+/// interrupted, because other tests in its process install a handler for SIGCHLD.
+pub fn despite_signals<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
     }
 }

@@ -245,7 +245,7 @@ mod tests {
     use std::io::{ErrorKind, Read, Write};
     use std::net::{TcpListener, TcpStream};
     use std::time::Instant;
-    use support::free_port;
+    use support::{despite_signals, free_port};
 
     /// Both ends of one connection through a proxy. The node has the index 0.
     struct Fixture {
@@ -285,7 +285,8 @@ mod tests {
         client.write_all(b"one").expect("the write succeeds");
         client.write_all(b"two").expect("the write succeeds");
         node.set_read_timeout(Some(DELAY)).expect("the timeout is not zero");
-        let error = node.read(&mut [0; 8]).expect_err("a cut link delivers nothing");
+        let error =
+            despite_signals(|| node.read(&mut [0; 8])).expect_err("a cut link delivers nothing");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
         node.write_all(b"back").expect("the write succeeds");
         assert_eq!(read(&mut client, 4), b"back");
@@ -293,7 +294,11 @@ mod tests {
         node.set_read_timeout(Some(WAIT_TIMEOUT)).expect("the timeout is not zero");
         assert_eq!(read(&mut node, 6), b"onetwo");
         drop(client);
-        assert_eq!(node.read(&mut [0; 8]).expect("the connection closes without a reset"), 0);
+        assert_eq!(
+            despite_signals(|| node.read(&mut [0; 8]))
+                .expect("the connection closes without a reset"),
+            0
+        );
     }
 
     #[test]
@@ -315,7 +320,8 @@ mod tests {
         // The proxy registers the connection shortly after the node accepts it.
         support::poll_until("the connection is reset", || (proxy.reset(0) == 1).then_some(()));
         for stream in [&mut client, &mut node] {
-            let error = stream.read(&mut [0; 8]).expect_err("the connection is reset");
+            let error =
+                despite_signals(|| stream.read(&mut [0; 8])).expect_err("the connection is reset");
             assert_eq!(error.kind(), ErrorKind::ConnectionReset);
         }
         proxy.close_port(0);
@@ -336,7 +342,8 @@ mod tests {
         let always_resets = Shape { reset_per_mille: 1000, ..Shape::default() };
         proxy.set_shape(proxy.client_index(), 0, always_resets);
         client.write_all(b"x").expect("the write succeeds");
-        let error = node.read(&mut [0; 8]).expect_err("the connection is reset");
+        let error =
+            despite_signals(|| node.read(&mut [0; 8])).expect_err("the connection is reset");
         assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     }
 }

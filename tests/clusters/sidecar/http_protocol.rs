@@ -8,7 +8,7 @@ use crate::permit;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
-use support::{Cluster, WAIT_TIMEOUT, free_port, poll_until};
+use support::{Cluster, WAIT_TIMEOUT, despite_signals, free_port, poll_until};
 
 const AUTH_HEADER: &str = "authorization: Bearer token\r\n";
 
@@ -98,7 +98,8 @@ fn a_client_that_closes_its_sending_side_gets_its_response() {
         let watch = format!("GET /v1/watch/w?limit=1 HTTP/{version}\r\n{AUTH_HEADER}\r\n");
         read_stream_headers(send_and_half_close(*api, watch.as_bytes()))
     });
-    assert_eq!(watches.each_mut().map(|watch| watch.fill_buf().unwrap()[0]), *b"0 ");
+    let first_bytes = watches.each_mut().map(|it| despite_signals(|| Ok(it.fill_buf()?[0])));
+    assert_eq!(first_bytes.map(Result::unwrap), *b"0 ");
     sidecar.request_with("PUT /v1/kv/w", "", b"new").expect(200);
     let [chunked, plain] = watches.map(|watch| std::io::read_to_string(watch).unwrap());
     let (size, rest) = chunked.split_once("\r\n").unwrap();
@@ -138,7 +139,7 @@ fn a_lock_waiter_survives_a_half_close_and_leaves_the_queue_when_it_disconnects(
     }
     // A waiter that only half-closes stays in the queue, and gets the lock.
     let mut waiting_client = BufReader::new(send_and_half_close(*api, &waiting));
-    waiting_client.fill_buf().unwrap();
+    despite_signals(|| waiting_client.fill_buf().map(drop)).unwrap();
     sidecar.request(&format!("DELETE /v1/lease/{holder}")).expect(200);
     let granted = Response::read(waiting_client).expect(200);
     assert!(granted.head.starts_with("http/1.1 200") && granted.json()["token"].is_u64());

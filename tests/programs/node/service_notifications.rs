@@ -14,7 +14,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use support::{ChildGuard, WAIT_TIMEOUT};
+use support::{ChildGuard, WAIT_TIMEOUT, despite_signals};
 
 fn paxos_command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
@@ -33,7 +33,8 @@ fn bind_notify_socket(path: &Path) -> UnixDatagram {
 fn next_notification(socket: &UnixDatagram) -> String {
     let mut buffer = [0; 4096];
     loop {
-        let length = socket.recv(&mut buffer).expect("the node sends a notification");
+        let length =
+            despite_signals(|| socket.recv(&mut buffer)).expect("the node sends a notification");
         let message = String::from_utf8(buffer[..length].to_vec()).unwrap();
         if !message.starts_with("STATUS=") {
             return message;

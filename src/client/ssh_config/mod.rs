@@ -547,7 +547,11 @@ impl HostBlock {
         };
         // Expand variables before tokens. Escape `%` in a variable's value, so that it is not
         // mistaken for a token.
-        let variable = |name: &str| environment::text(name).map(|value| escape_tokens(&value));
+        let variable = |name: &str| match environment::text(name) {
+            Some(value) => Some(escape_tokens(&value)),
+            // As in `ssh`, an empty variable expands to nothing.
+            None => environment::is_empty(name).then(String::new),
+        };
         let text = expand_variables(text, variable)
             .map_err(|name| format!("{name} has no value; set it, or write the path in full"))?;
         Ok(home_path::resolved(&expand_tokens(&text, token)))

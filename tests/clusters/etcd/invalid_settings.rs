@@ -68,6 +68,15 @@ fn a_sidecar_refuses_to_start_with_insecure_or_unusable_settings() {
     }
 }
 
+/// The sidecar has no etcd port, so its error shows that it has read the variable.
+#[test]
+fn an_empty_variable_makes_a_sidecar_await_any_import() {
+    let mut sidecar = Command::new(env!("CARGO_BIN_EXE_paxos"));
+    sidecar.args(["sidecar", "--ssh-config=missing"]).env("PAXOS_CFG__ETCD_AWAIT_IMPORT", "");
+    let error = run(&mut sidecar, b"").expect(EXIT_BAD_SETTINGS).output();
+    assert!(error.contains("also set --etcd-listen"), "{error}");
+}
+
 #[test]
 fn a_plan_reports_a_plaintext_port_and_rejects_unsafe_variables() {
     let _permit = permit::ordinary();

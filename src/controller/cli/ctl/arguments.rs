@@ -339,9 +339,9 @@ fn command() -> clap::Command {
     })
 }
 
-/// The arguments that may be empty. Any other empty argument probably comes from an unset shell
-/// variable, and could widen the command, as in `deploy --limit "$HOSTS"`.
-const MAY_BE_EMPTY: [&str; 4] = ["reason", "prefix", "grep", "command"];
+/// The arguments that may be empty. An empty `limit` selects all hosts, as in Ansible. Any other
+/// empty argument probably comes from an unset shell variable.
+const MAY_BE_EMPTY: [&str; 5] = ["reason", "prefix", "grep", "command", "limit"];
 
 /// Parses the command line.
 pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {

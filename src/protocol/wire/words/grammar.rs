@@ -514,9 +514,11 @@ fn check_value(
     let mut known = verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS);
     let is_next =
         |it: &FlagSpec| it.short.into_iter().chain([it.long]).any(|it| it.as_bytes() == value);
+    // The history attributes expired leases and imported keys to the empty user.
+    let is_author = flag.long == "--user" && verb.is_some_and(|verb| verb.name == "history");
     // An empty prefix is valid. A value that is attached with `=` cannot be the next flag.
     let is_missing = match value {
-        [] => name != "PREFIX",
+        [] => name != "PREFIX" && !is_author,
         [b'-', ..] => !is_attached && (value == b"--" || known.any(is_next)),
         _ => false,
     };

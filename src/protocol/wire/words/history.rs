@@ -82,16 +82,12 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
         }
     };
     let prefix = prefix.unwrap_or_default();
-    // An empty `--prefix` may come from an unset shell variable, so it also requires `--all`.
+    // An empty `--prefix` may come from an unset shell variable, so `--to` then requires `--all`.
     match (goal, prefix.is_empty(), args.has("--all")) {
         (Goal::To(revision), true, false) => {
             let hint = paxos_hint!("to restore every key, run: {}", "undo --all --to {revision}");
             Err(Failure::usage("an empty prefix means every key", hint))
         }
-        (_, true, false) if args.has("--prefix") => Err(Failure::usage(
-            "an empty prefix means every key",
-            "give a prefix, or omit --prefix",
-        )),
         (_, false, true) => Err(Failure::usage("--all requires an empty prefix", "leave it out")),
         _ => {
             let (is_confirmed, skips_changed) = (args.has("--yes"), args.has("--skip-changed"));

@@ -124,12 +124,13 @@ fn check_command(
     // The number of operands before the first `--`.
     let before = operands.len().saturating_sub(behind.len());
     let has_second_dashes = operands.get(own).is_some_and(|word| word == b"--");
-    let has_no_program =
-        operands.len() <= own && (before == 0 || behind.iter().any(|word| word.starts_with(b"-")));
+    let has_no_program = operands.len() <= own && !behind.is_empty();
+    // The name of a program does not start with a dash.
+    let is_before_operand = behind.first().is_some_and(|word| word.starts_with(b"-"));
     match before.cmp(&own) {
         Ordering::Greater => Err(too_many(spec, &operands[own..before])),
         // The first `--` only protects operands that start with a dash.
-        Ordering::Less if has_second_dashes || has_no_program => Ok(()),
+        Ordering::Less if has_second_dashes || has_no_program || is_before_operand => Ok(()),
         // ssh turns `watch --prefix -- ''` into `watch --prefix --`.
         _ if kind == Kind::Watch && operands == [b""] => Ok(()),
         _ if behind.is_empty() => Err(empty_command()),

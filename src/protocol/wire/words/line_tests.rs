@@ -617,6 +617,8 @@ const INTENDED_SLIPS: &[(&str, &str)] = &[
          watch KEY empty, watch KEY unset, watch PREFIX empty, watch PREFIX unset, \
          history --user unset",
     ),
+    ("expired leases have the empty user in the history", "history --user empty"),
+    ("the empty prefix selects the whole revision", "undo PREFIX empty, undo --prefix empty"),
     (
         "what remains is another form of the command",
         "lease DURATION unset, snapshot FILE unset, list --after unset, top --key unset",
@@ -673,7 +675,10 @@ fn a_name_may_follow_two_dashes() {
         ("lock n -- paxos lock m -- job", "n", "paxos lock m -- job"),
         ("elect -- -n v", "-n", ""),
         ("elect n -- -v", "n", ""),
+        ("elect n -- v", "n", ""),
         ("elect -- -n v -- job", "-n", "job"),
+        ("lock -- -n ./job", "-n", "./job"),
+        ("elect n -- -v ./job", "n", "./job"),
     ] {
         let Verb::Recipe(words::recipe::Recipe::Hold(plan), _) = verb(line) else {
             panic!("{line}")
@@ -682,7 +687,7 @@ fn a_name_may_follow_two_dashes() {
         assert_eq!(plan.command.join(&b' '), command.as_bytes(), "{line}");
     }
     assert!(parse("watch --prefix --").is_ok());
-    for line in ["elect n -- job", "lock my name -- job", "lock -- n --", "watch k --"] {
+    for line in ["elect n -- nice job", "lock my name -- job", "lock -- n --", "watch k --"] {
         assert_eq!(parse(line).unwrap_err().code, Code::Usage, "{line}");
     }
 }

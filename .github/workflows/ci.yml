@@ -30,7 +30,7 @@ jobs:
           - slow
           - seeds models
           - nemesis operations
-          - manifests http packages kubernetes
+          - manifests http surface packages kubernetes
           - instructions cost
 
     # The checks fetch etcd from a Debian mirror, and create network namespaces and mounts as root.

@@ -1,8 +1,9 @@
 """The main program of scripts/evidence: runs the long checks, and saves their results.
 
 Each check is a *part* (see parts.py), and is done in several short runs. The results are saved in
-target/evidence/COMMIT after every run, so an interrupted script resumes where it stopped. Any new
-commit starts a new folder, unless the commit changes only documentation.
+results.json after every run. That file is committed, so the script resumes where it stopped, even
+in another clone. A part's results belong to the last commit that changed src/. After a newer such
+commit, they stay in the table until the part is run again.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import subprocess
 import sys
 import time
 import unittest
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import NoReturn
 
@@ -28,8 +29,10 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 # The exit statuses of a program that a signal has stopped, as Python and as a shell report them.
 KILLED = {status for number in (*STOP_SIGNALS, signal.SIGKILL)
           for status in (-number, 128 + number)}
-# A git pathspec for everything except the documentation.
-CODE_PATHS = [".", ":!docs", ":!*.md"]
+RESULTS, LOGS = Path("scripts/evidence.d/results.json"), Path("target/evidence")
+# A git pathspec for everything except the documentation and the results. Its wildcard also
+# matches the draft that another instance of the script may be writing.
+CODE_PATHS = [".", ":!docs", ":!*.md", f":!{RESULTS.parent}/*{RESULTS.name}"]
 # Each commit of src/ selects its own block of random seeds by its hash, so that new code is tested
 # with new seeds. The lowest blocks are reserved for the regular test suite.
 SEEDS_PER_COMMIT, RESERVED_BLOCKS = 1_000_000, 1_000
@@ -93,6 +96,26 @@ def last_commit(paths: list[str]) -> str:
     return git("log", "-1", "--format=%H", "--", *paths).strip()
 
 
+def parts_for(options: argparse.Namespace, commit: str) -> dict[str, Part]:
+    """Returns all parts by name, with the seeds of that commit of src/."""
+    first_seed = (RESERVED_BLOCKS + int(commit[:7], 16)) * SEEDS_PER_COMMIT
+    return {part.name: part for part in all_parts(options, first_seed)}
+
+
+def read_results() -> dict[str, list[Run]]:
+    """Returns the saved runs of each part. All runs of one part are from the same commit."""
+    saved = json.loads(RESULTS.read_text("utf-8")) if RESULTS.exists() else {}
+    return {name: [Run(**run) for run in runs] for name, runs in saved.items()}
+
+
+def format_results(results: dict[str, list[Run]]) -> str:
+    """Returns JSON with one line for each run, so that a diff shows the new runs."""
+    def lines(runs: list[Run]) -> str:
+        return ",\n".join(json.dumps(asdict(run)) for run in runs)
+    parts = ",\n".join(f'"{name}": [\n{lines(runs)}\n]' for name, runs in sorted(results.items()))
+    return f"{{\n{parts}\n}}\n"
+
+
 def execute(command: list[str], log: Path) -> int:
     """Runs a command with its output in `log`, and returns its exit status."""
     # PAXOS* variables could select other programs, seeds or sizes than the table reports.
@@ -109,18 +132,17 @@ def execute(command: list[str], log: Path) -> int:
 
 
 class Evidence:
-    """The saved results for the current commit, and the steps that complete them."""
+    """The saved results, and the steps that complete them for the current commit."""
 
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
-        self.commit, self.src_commit = last_commit(CODE_PATHS), last_commit(["src"])
+        self.commit, self.src_commit = last_commit(CODE_PATHS), last_commit(["src"])[:10]
         # The script itself rewrites the table in PAGE, so compare the page without it.
         if with_table(PAGE.read_text("utf-8"), "") != with_table(git("show", f"HEAD:{PAGE}"), ""):
             raise Refused(f"{PAGE} is changed outside its table; commit that first")
-        self.require_unchanged([".", f":!{PAGE}"])
-        seed_block = RESERVED_BLOCKS + int(self.src_commit[:7], 16)
-        self.parts = all_parts(options, first_seed=seed_block * SEEDS_PER_COMMIT)
-        self.folder = Path("target/evidence", self.commit[:10])
+        self.require_unchanged([".", f":!{PAGE}", f":!{RESULTS}"])
+        self.parts = parts_for(options, self.src_commit)
+        self.folder = LOGS / self.src_commit
         self.folder.mkdir(parents=True, exist_ok=True)
 
     def require_unchanged(self, paths: list[str]) -> None:
@@ -130,8 +152,8 @@ class Evidence:
             raise Refused("the commit changed during the run; use a clone that nothing edits")
 
     def load(self, part: Part) -> list[Run]:
-        path = self.folder / f"{part.name}.json"
-        return [Run(**run) for run in json.loads(path.read_text())] if path.exists() else []
+        """Returns the part's runs for the current commit."""
+        return [run for run in read_results().get(part.name, []) if run.commit == self.src_commit]
 
     def write_atomically(self, path: Path, text: str) -> None:
         draft = path.with_name(f".draft-{os.getpid()}-{path.name}")
@@ -141,17 +163,21 @@ class Evidence:
         finally:
             draft.unlink(missing_ok=True)
 
-    def save(self, part: Part, done: list[Run]) -> None:
-        text = json.dumps([asdict(run) for run in done], indent=1)
-        self.write_atomically(self.folder / f"{part.name}.json", text)
-        self.write_table()
-
-    def write_table(self) -> str:
+    def save(self, changed: dict[str, list[Run]]) -> str:
+        """Replaces the runs of these parts, rewrites the table, and returns the table."""
         # Several instances of the script may run different parts at the same time.
-        with (self.folder / "table.lock").open("w") as lock:
+        with (LOGS / "table.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            results = {part: self.load(part) for part in self.parts}
-            table = render(self.commit, self.src_commit, results)
+            results = read_results()
+            for name, done in changed.items():
+                results[name] = [replace(run, commit=self.src_commit) for run in done]
+            self.write_atomically(RESULTS, format_results(results))
+            rows = {}
+            for name in self.parts:
+                done = results.get(name, [])
+                commit = done[0].commit if done else self.src_commit
+                rows[parts_for(self.options, commit)[name]] = done
+            table = render(rows)
             self.write_atomically(PAGE, with_table(PAGE.read_text("utf-8"), table))
         return table
 
@@ -188,15 +214,15 @@ class Evidence:
             old = done[index]
             again = Run(old.offset, old.size, old.bug, earlier_failures=old.earlier_failures + 1)
             done[index] = self.perform(part, again)
-            self.save(part, done)
+            self.save({part.name: done})
         while run := part.next_run(done):
             done.append(self.perform(part, run))
-            self.save(part, done)
+            self.save({part.name: done})
 
     def complete_chosen_parts(self) -> int:
         """Completes the parts that the options name, prints the table, and returns the status."""
         status = PASSED
-        chosen = [part for name in self.options.parts for part in self.parts if part.name == name]
+        chosen = [self.parts[name] for name in self.options.parts]
         to_complete = [] if self.options.table else chosen
         for part in to_complete:
             with (self.folder / f"{part.name}.lock").open("w") as lock:
@@ -207,7 +233,7 @@ class Evidence:
                     why = "it is already running" if isinstance(error, BlockingIOError) else error
                     report(f"{part.name} could not run: {why}")
                     status = CANNOT_RUN
-        print(self.write_table())
+        print(self.save({}))
         return status if all(part.has_passed(self.load(part)) for part in chosen) else FAILED
 
 

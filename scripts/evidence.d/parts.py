@@ -15,8 +15,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
-# The commits of the releases that today's programs must work with: 0.3.0 and 0.4.0.
-RELEASES = ["a6b87cf7", "c0deeed0"]
+# The commits of the releases that today's programs must work with: 0.3.0, 0.4.0 and 0.5.0.
+RELEASES = ["a6b87cf7", "c0deeed0", "59238c7b"]
 RELEASES_SECTION = "../reference/compatibility.md#earlier-releases"
 # scripts/soak accepts seeds of at most nine digits.
 SHORT_SEED_MODULUS = 99_999_989
@@ -33,6 +33,7 @@ class Run:
     offset: int
     size: int
     bug: str = ""  # the planted bug that the run searches for, if any
+    commit: str = ""  # the last commit that changed src/
     profile: str = ""  # the cargo profile
     hardware: str = ""
     seconds: float = 0

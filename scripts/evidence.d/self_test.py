@@ -19,7 +19,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from collect import CANNOT_RUN, FAILED, USAGE
+from collect import CANNOT_RUN, FAILED, RESULTS, USAGE
 from parts import PLAIN_CHECKS, RELEASES
 from table import BEGIN, END, PAGE
 
@@ -40,6 +40,7 @@ class EvidenceTest(unittest.TestCase):
         self.env = {"PATH": f"{self.root}/target:{os.environ['PATH']}", "HOME": str(self.root)}
         for folder in "evidence.d", "sourced.d":
             shutil.copytree(HERE.with_name(folder), self.root / "scripts" / folder)
+        (self.root / RESULTS).unlink(missing_ok=True)
         for script in "evidence", "build-old-release":
             shutil.copy(HERE.with_name(script), self.root / "scripts")
         self.shell("git init -q; mkdir -p .ci src target/sim/planted; echo target >.gitignore")
@@ -202,15 +203,24 @@ class EvidenceTest(unittest.TestCase):
         page = self.page_after("nemesis", CANNOT_RUN, when="nemesis", then="exit 69")
         self.assertEqual(page.count("not run"), ROWS)
 
-    def test_any_code_change_resets_the_results_but_only_src_changes_the_seeds(self) -> None:
-        seeds = re.findall(r"from \d+", self.page_after("sim --seeds 1"))[0]
-        self.commit("README.md")
-        self.assertIn(seeds, self.page_after("--table"))
+    def test_results_are_resumed_in_another_clone_while_src_is_unchanged(self) -> None:
+        self.page_after("sim --seeds 30")
         self.commit("test.rs")
-        self.assertEqual(self.page_after("--table").count("not run"), ROWS)
-        self.assertIn(seeds, self.page_after("sim --seeds 1"))
+        shutil.rmtree(self.root / "target/evidence")
+        self.assertIn("50 clean", self.page_after("sim --seeds 50"))
+        self.assertRegex(self.calls, r"030\.\.\d+050 ")
+
+    def test_a_row_keeps_its_commit_and_seeds_until_its_part_runs_again(self) -> None:
+        def seeds_and_commits(page: str) -> list[tuple[str, str]]:
+            return re.findall(r"from (\d+) .* `(\w+)` \|$", page, re.M)
+
+        before = seeds_and_commits(self.page_after("sim --seeds 1 operations --sequences 1"))
         self.commit("src/lib.rs")
-        self.assertNotIn(seeds, self.page_after("sim --seeds 1"))
+        page = self.page_after("sim --seeds 1")
+        simulator, operations = seeds_and_commits(page)
+        self.assertEqual(operations, before[1])
+        self.assertFalse(set(simulator) & set(before[0]))
+        self.assertIn("| 1 clean", page)
 
     def test_a_dirty_tree_and_wrong_input_are_refused(self) -> None:
         for change in ["echo >>src/lib.rs", "touch new", f"echo >>{PAGE}", f"echo >{PAGE}"]:

@@ -1,7 +1,7 @@
 """Formats the results of scripts/evidence as a Markdown table, and inserts it into testing.md.
 
-The table has one row for each check (`Part`). It shows all the saved runs of the current commit,
-including those of checks that this invocation of the script did not select.
+The table has one row for each check (`Part`). It shows all the saved runs, including those of
+checks that this invocation of the script did not select.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def row(part: Part, done: list[Run]) -> str:
     work that has not started.
     """
     if not any(run.size for run in done):
-        return f"| {part.title} | | not run | | |"
+        return f"| {part.title} | | not run | | | |"
     failures = [f"{part.subject(run)} {run.failure}".strip() for run in done if run.failure]
     passed = [run for run in done if not run.failure]
     result = part.result(passed) if passed else ""
@@ -47,18 +47,19 @@ def row(part: Part, done: list[Run]) -> str:
         result += f"; {counted(repeated, 'failed run')} repeated"
     profiles = ", ".join(sorted({run.profile for run in done if run.size}))  # cargo's profiles
     minutes = sum(run.seconds for run in done) / 60
-    return f"| {part.title} | {part.extent(done)} | {result} | {profiles} | {minutes:.1f} |"
+    cells = [part.title, part.extent(done), result, profiles, f"{minutes:.1f}",
+             f"`{done[0].commit}`"]
+    return f"| {' | '.join(cells)} |"
 
 
-def render(commit: str, src_commit: str, results: dict[Part, list[Run]]) -> str:
-    """Returns the table. `src_commit` is the last commit that changed src/."""
+def render(results: dict[Part, list[Run]]) -> str:
+    """Returns the table, with the hardware before it and the remarks after it."""
     machines = {run.hardware for done in results.values() for run in done if run.size}
-    where = f", on {' and '.join(sorted(machines))}" if machines else ""
     return "\n".join([
-        f"Commit `{commit[:10]}`{where}. Its `src/` is that of `{src_commit[:10]}`.",
+        f"The checks ran on {' and '.join(sorted(machines))}." if machines else "No check has run.",
         "",
-        "| check | extent | result | profile | minutes |",
-        "|---|---|---|---|---|",
+        "| check | extent | result | profile | minutes | commit |",
+        "|---|---|---|---|---|---|",
         *(row(part, done) for part, done in results.items()),
         *(f"\n{remark}" for part, done in results.items() if (remark := part.remark(done))),
     ])

@@ -40,11 +40,10 @@ const LOADS: [Load; 7] = [
 type Counter = (&'static str, fn(&Node) -> f64);
 
 /// The counters that the table divides by the number of puts.
-const COUNTERS: [Counter; 9] = [
+const COUNTERS: [Counter; 8] = [
     ("user µs", |node| user_and_kernel_time(node.pid)[0].as_secs_f64() * 1e6),
     ("kernel µs", |node| user_and_kernel_time(node.pid)[1].as_secs_f64() * 1e6),
     ("µs of the log's writer", |node| node.scheduled("log-writer")[0] / 1e3),
-    ("µs of snapshots", |node| node.scheduled("snapshots")[0] / 1e3),
     ("batches", |node| node.metric("paxos_phase2_seconds_count")),
     ("syncs", |node| node.metric("paxos_log_sync_seconds_count")),
     ("peer messages", |node| node.metric("paxos_ssh_frames_sent_total")),
@@ -99,7 +98,7 @@ fn read_counters(cluster: &Cluster) -> Vec<f64> {
     counters.map(|counter| nodes.iter().map(counter).sum()).collect()
 }
 
-/// Returns the puts per second and the CPU time per put, followed by `COUNTERS` per put.
+/// Returns the puts per second, followed by `COUNTERS` per put.
 async fn measure_load(cluster: &Cluster, (name, tasks, connections, to, keys): Load) -> Vec<f64> {
     let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 5));
     let open = connect(cluster, connections, to, Linearizable).await;
@@ -110,7 +109,7 @@ async fn measure_load(cluster: &Cluster, (name, tasks, connections, to, keys): L
     let after = read_counters(cluster);
     let growth: Vec<f64> = after.iter().zip(before).map(|(after, before)| after - before).collect();
     let per_put = growth[1..].iter().map(|count| count / growth[0]);
-    [row.per_second, row.cpu_micros].into_iter().chain(per_put).collect()
+    [row.per_second].into_iter().chain(per_put).collect()
 }
 
 #[tokio::main]
@@ -126,8 +125,8 @@ async fn main() {
         }
     }
     let titles = COUNTERS.map(|(title, _)| title).join(" | ");
-    println!("| load | puts per second | CPU µs | {titles} |");
-    println!("|{}", "---|".repeat(COUNTERS.len() + 3));
+    println!("| load | puts per second | {titles} |");
+    println!("|{}", "---|".repeat(COUNTERS.len() + 2));
     for ((name, ..), runs) in loads.iter().zip(results) {
         let medians: Vec<String> = (0..runs[0].len()).map(|at| median(&runs, at)).collect();
         println!("| {name} | {} |", medians.join(" | "));

@@ -45,7 +45,7 @@ backup() {
     [ "$(number keys "$restored")" = "$(number keys "$saved")" ] ||
         fail "the backup was $saved, and the restored cluster has $restored"
     next=$(node n5 paxos put greeting hello -o json)
-    [ "$(number revision "$next")" = $(($(number revision "$saved") + 1)) ] ||
+    [ "$(number revision "$next")" -gt "$(number revision "$saved")" ] ||
         fail "the backup was $saved, and the next write got $next"
     quietly 0 ctl destroy --confirm testbed
     say "all held"

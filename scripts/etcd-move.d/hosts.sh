@@ -4,19 +4,22 @@
 # Each gets a "host", a network namespace that reaches only that bridge.
 
 readonly NET=192.0.2
+# The address of the client `kubernetes` is fixed, because its certificate contains the address.
+readonly API_SERVER=$NET.11
 
 make_hosts() {
-    local n host
+    local n host address
     # `ip netns` creates files in /run. A private /run keeps them off the real machine.
     mount -t tmpfs tmpfs /run
     ip link set lo up
     ip link add name servers up address 02:00:00:00:00:01 type bridge
     for n in 1 2 3; do ip address add $NET.$n/24 dev servers; done
-    n=11
+    n=12
     for host in $HOSTS; do
+        if [ "$host" = kubernetes ]; then address=$API_SERVER; else address=$NET.$((n++)); fi
         ip netns add "$host"
         ip link add name "$host" up master servers type veth peer name eth0 netns "$host"
-        ip -n "$host" address add $NET.$((n++))/24 dev eth0
+        ip -n "$host" address add "$address/24" dev eth0
         ip -n "$host" link set eth0 up
         ip -n "$host" link set lo up
     done

@@ -9,7 +9,7 @@ kubeadm_config() {
     cat <<END
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
-localAPIEndpoint: {advertiseAddress: $NET.11}
+localAPIEndpoint: {advertiseAddress: $API_SERVER}
 nodeRegistration: {name: localhost, criSocket: "unix://$PWD/no-runtime.sock"}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
@@ -39,7 +39,7 @@ install_kubernetes() {
     echo secret,admin,1,system:masters >tokens.csv
     kube-apiserver --etcd-servers="$(urls "$PUBLIC")" --etcd-cafile=pki/etcd/ca.crt \
         --etcd-certfile=pki/apiserver-etcd-client.crt --etcd-keyfile=pki/apiserver-etcd-client.key \
-        --advertise-address="$NET.11" --tls-cert-file=pki/apiserver.crt \
+        --advertise-address="$API_SERVER" --tls-cert-file=pki/apiserver.crt \
         --tls-private-key-file=pki/apiserver.key --token-auth-file=tokens.csv \
         --authorization-mode=RBAC --service-account-issuer=test \
         --service-account-key-file=pki/sa.pub --service-account-signing-key-file=pki/sa.key \
@@ -57,7 +57,7 @@ check_compaction() {
 }
 
 # api PATH CURL_FLAG…: sends a request to the API server.
-api() { http "https://$NET.11:6443/$1" --cacert pki/ca.crt --oauth2-bearer secret "${@:2}"; }
+api() { http "https://$API_SERVER:6443/$1" --cacert pki/ca.crt --oauth2-bearer secret "${@:2}"; }
 config_maps() { api "api/v1/namespaces/default/configmaps$1" "${@:2}"; }
 
 # load.sh calls the next three functions. It creates config maps named 0, 1, 2 and so on, and checks

@@ -139,6 +139,7 @@ pub const SCENARIOS: &[Scenario] = named![
 
 /// Tests that take no seeds. Most of them test the simulator itself. Only `cargo test` runs them.
 pub const TESTS: &[Named<fn()>] = named![
+    histories::a_refused_request_id_keeps_its_deadline,
     elections::connectivity::the_leader_keeps_its_quorum_only_with_three_nodes,
     requests::bounds::leadership_transfer_requests_do_not_pile_up,
     elections::transfers::a_transfer_succeeds_when_a_link_comes_up_after_the_request,

@@ -101,7 +101,7 @@ pub(super) fn begin_timed(left: Duration, out: &mut Vec<u8>) {
 }
 
 /// Returns the time until the client's deadline, if the command is timed, and the inner command.
-pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
+pub fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
     let [LAYOUT, TIMED | TIMED_EXCLUSIVE, fields @ ..] = input else { return (None, input) };
     let mut rest = fields;
     match u64::unpack(&mut rest) {

@@ -74,6 +74,7 @@ use crate::telemetry::log::{info, warn};
 use crate::tenants::Resource;
 use crate::tenants::activity::Activity;
 use crate::wire::log::command::{decode_command, encode_command};
+use crate::wire::log::marks::split_time_left;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
 use crate::wire::show::report::mebibytes;
@@ -457,8 +458,9 @@ impl Admission {
             if let Some(resource) = proposal.request_id.as_deref().and_then(lacks) {
                 Activity::of(&tenant).refused(resource);
                 let (requester, request_id, operation) = (None, None, Operation::RefuseId);
-                *command =
-                    encode_command(&Command { requester, request_id, operation, ..proposal }, None);
+                let refusal = Command { requester, request_id, operation, ..proposal };
+                // Keep the deadline, so that the leader drops the refusal once it is too late.
+                *command = encode_command(&refusal, split_time_left(command).0);
                 // Keep the `RefuseId` command only from cluster version 4 on.
                 return node.applied.has_marks();
             }

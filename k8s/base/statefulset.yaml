@@ -51,7 +51,7 @@ spec:
             app.kubernetes.io/instance: paxos
       containers:
       - name: paxos
-        image: paxos:0.5.0
+        image: paxos:0.6.0
         args:
         - node
         - --config

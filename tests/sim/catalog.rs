@@ -61,6 +61,7 @@ pub const SCENARIOS: &[Scenario] = named![
     health::probes::a_learner_probes_only_after_its_health_was_requested,
     health::generated::generated_faults,
     links::laggard::a_lagging_node_catches_up_while_others_write,
+    links::laggard::a_node_that_has_caught_up_keeps_up,
     links::large_packets::a_lane_that_delivers_nothing_is_reported,
     links::large_packets::a_stalled_node_refuses_polls_only_while_another_serves,
     links::large_packets::a_leader_that_gets_nothing_chosen_gives_way,

@@ -22,6 +22,11 @@
 //!   older entries. The node has those proposals by the time the response arrives, so the response
 //!   includes only the slots below the leader's first proposal.
 //!
+//! The first rule has an exception. The leader sends no proposals to a node that is far behind, and
+//! resumes them only after it has learned that the node caught up. The slots just after a response
+//! are therefore often not in transit, so the node waits only a heartbeat interval for them. With a
+//! longer wait, it could be far behind again, and would never rejoin the stream of proposals.
+//!
 //! A `planted!` condition enables a deliberate bug for the simulator. It is false in production.
 
 use super::ballot::{NodeId, Slot};
@@ -32,6 +37,7 @@ use super::learner::Tail;
 use super::message::{Entry, Statement, Value};
 use super::proposer::BATCHES_IN_FLIGHT_MAX;
 use super::replica::Replica;
+use super::timing::Timing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -70,6 +76,8 @@ pub(super) struct CatchUp {
     sources: usize,
     /// Whether the response's final chunk has arrived. Earlier chunks may still be in transit.
     ended: bool,
+    /// The first slot after the entries that the last useful response supplied.
+    after_response: Slot,
     /// The end of the chosen prefix at the last tick.
     known: Slot,
     /// Ticks since the last request was sent or the last chunk arrived.
@@ -185,14 +193,26 @@ impl<V: Value> Replica<V> {
     fn is_in_transit(&self) -> bool {
         let CatchUp { requested, from, ended, was_up_to_date, overtaken: (_, batches), .. } =
             self.catch_up;
-        let sends = |peer: Option<NodeId>| peer.is_some_and(|it| self.lanes.is_arriving(it));
         let is_arriving = if requested.0 == 0 {
-            let leader = self.election.leader().map(|(leader, _)| leader);
-            was_up_to_date && batches == 0 && (sends(leader) || sends(self.relay()))
+            was_up_to_date && batches == 0 && self.are_proposals_arriving()
         } else {
-            !ended && batches < OVERTAKEN_MAX && sends(from)
+            !ended && batches < OVERTAKEN_MAX && from.is_some_and(|it| self.lanes.is_arriving(it))
         };
         is_arriving && !planted!(AsksWhileBytesArrive)
+    }
+
+    /// Returns whether the leader may have sent the first missing slot only to other nodes. That is
+    /// the case if the slot directly follows a response, and no large message is arriving.
+    fn may_have_been_skipped(&self) -> bool {
+        self.catch_up.after_response == self.learner.chosen().next()
+            && !self.is_client()
+            && !self.are_proposals_arriving()
+    }
+
+    /// Returns whether a large message is arriving from the leader or from this node's relay.
+    fn are_proposals_arriving(&self) -> bool {
+        let leader = self.election.leader().map(|(leader, _)| leader);
+        [leader, self.relay()].into_iter().flatten().any(|peer| self.lanes.is_arriving(peer))
     }
 
     /// Counts a proposed batch if it is large and has overtaken the missing entries.
@@ -275,9 +295,9 @@ impl<V: Value> Replica<V> {
     /// response, which would take half of the bandwidth from the first.
     fn fetch_timeout(&self) -> u32 {
         let CatchUp { requested, sources, chunk_ticks, .. } = self.catch_up;
-        let request = self.election.timing().request;
+        let Timing { request, heartbeat, .. } = self.election.timing();
         if requested.0 == 0 {
-            return request;
+            return if self.may_have_been_skipped() { heartbeat.min(request) } else { request };
         }
         // Double the timeout for each peer tried. The peers may only seem unresponsive because this
         // node's own link is slow.
@@ -351,6 +371,7 @@ impl<V: Value> Replica<V> {
             }
             self.catch_up.truncated = Some((from, truncation_point));
         }
+        let was_missing = self.learner.first_missing();
         self.learner.on_fetched(first, &entries, self.configurations.window());
         if more && first > self.learner.first_missing() && self.relay() == Some(from) {
             // This chunk comes from the relay, the peer through which this node reaches the leader.
@@ -376,6 +397,9 @@ impl<V: Value> Replica<V> {
             // Reactivate the fetch if `requested` was reset to 0 before the response ended.
             self.catch_up.requested = requested.max(since);
             self.record_chunk(took);
+            if missing > was_missing && end == Some(missing.0) {
+                self.catch_up.after_response = missing;
+            }
         }
         self.catch_up.ended |= !more && (is_response || planted!(FetchedTwiceAtOnce));
         if missing > chosen && is_response {

@@ -73,3 +73,37 @@ pub fn a_lagging_node_catches_up_while_others_write(runner: &Runner) {
     runner.for_each_seed(SEEDS, schedule);
     runner.for_each_seed(SEEDS, without_progress_signal);
 }
+
+/// The leader sends no proposals to a follower that is far behind, and resumes them only when it
+/// learns that the follower has caught up. The follower must fetch the slots in between before it
+/// is far behind again.
+fn rejoin(seed: u64, trace: &Trace) {
+    const CLIENTS: u64 = 16;
+    const SAMPLES: u32 = 100;
+    const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+    let mut params = Params::fault_free(3);
+    // The long round trips make the request timeout longer than the time for four windows.
+    (params.window, params.delay_max_micros) = (16, 80_000);
+    let far_behind = 4 * u64::from(params.window);
+    let mut world = World::new(seed, params, trace);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("the leader is stable");
+    let laggard = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are followers");
+    (1..=CLIENTS).for_each(|client| world.add_client_at(client, leader));
+    assert!(world.crash_for(laggard, FOREVER_MICROS), "the node was running");
+    world.run_for(Duration::from_secs(2));
+    world.start(laggard);
+    world.run_for(Duration::from_secs(5));
+    for _ in 0..SAMPLES {
+        world.run_for(SAMPLE_INTERVAL);
+        let applied = |node| world.applied(node).expect("the node is running").0;
+        let lag = applied(leader).saturating_sub(applied(laggard));
+        assert!(lag <= far_behind, "[liveness] {laggard} is {lag} slots behind again");
+    }
+}
+
+/// A restarted follower that has caught up must then keep up.
+pub fn a_node_that_has_caught_up_keeps_up(runner: &Runner) {
+    const SEEDS: u64 = 20;
+    runner.for_each_seed(SEEDS, rejoin);
+}

@@ -43,6 +43,13 @@ pub trait Value: Clone + Eq + Hash + Debug {
         false
     }
 
+    /// Returns whether nodes keep proposing the command until it has had its effect. The leader
+    /// queues only one copy of such a command.
+    #[doc(hidden)] // Internal.
+    fn is_repeated(&self) -> bool {
+        false
+    }
+
     /// If the command carries a client's deadline, removes the deadline from the command, and
     /// returns the number of ticks until it expires. The leader proposes the command without the
     /// deadline.

@@ -142,6 +142,12 @@ impl<V: Value> CommandQueue<V> {
             }
             return;
         }
+        // A repeated command has no deadline, so its copies would never be dropped as late. They
+        // could keep the queue so long that all client writes time out.
+        let is_copy = |queued: &QueuedCommand<V>| queued.command == command;
+        if ticks.is_none() && command.is_repeated() && self.waiting.iter().any(is_copy) {
+            return;
+        }
         let request = command.request().filter(|_| !planted!(ForwardedTwiceAtOnce));
         if request.is_some_and(|request| !self.held.insert(request)) {
             return;
@@ -324,7 +330,8 @@ mod tests {
     use crate::paxos::record::LogPosition;
 
     /// Characters serve as test commands. Capital letters are expensive, and `r`, `1` and `5` are
-    /// urgent. `L` has a timeout of zero, and a digit has a timeout of that many ticks.
+    /// urgent. `L` has a timeout of zero, and a digit has a timeout of that many ticks. `u` and `v`
+    /// are repeated.
     impl Value for char {
         fn weight(&self) -> usize {
             1
@@ -336,6 +343,10 @@ mod tests {
 
         fn goes_alone(&self) -> bool {
             self.is_uppercase()
+        }
+
+        fn is_repeated(&self) -> bool {
+            matches!(self, 'u' | 'v')
         }
 
         fn take_ticks_left(&mut self) -> Option<u64> {
@@ -385,6 +396,12 @@ mod tests {
         assert_eq!(proposed("347...8."), "847");
         assert_eq!(proposed("715...8."), "587");
         assert_eq!(proposed("3....,47...8."), "478");
+    }
+
+    #[test]
+    fn only_one_copy_of_a_repeated_command_is_queued() {
+        assert_eq!(proposed("uauvau"), "uava");
+        assert_eq!(proposed("uu,uu"), "uu");
     }
 
     #[test]

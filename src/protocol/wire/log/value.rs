@@ -2,7 +2,7 @@
 //! their format.
 
 use super::command::request_number;
-use super::marks::{is_exclusive, is_renewal, marked, split_time_left};
+use super::marks::{decode_upkeep, is_exclusive, is_renewal, marked, split_time_left};
 use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::proposer::mark::Mark;
 use bytes::Bytes;
@@ -27,6 +27,10 @@ impl Value for Bytes {
 
     fn goes_alone(&self) -> bool {
         is_exclusive(self)
+    }
+
+    fn is_repeated(&self) -> bool {
+        decode_upkeep(self).is_ok()
     }
 
     fn take_ticks_left(&mut self) -> Option<u64> {

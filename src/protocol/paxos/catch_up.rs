@@ -186,7 +186,17 @@ impl<V: Value> Replica<V> {
             self.catch_up.left = self.fetch_timeout();
             return;
         }
-        self.fetch(self.source_for_client(source), first, effects);
+        // The report may come from this node's own vote, if that vote completed a quorum.
+        let source = if source == self.id { self.default_source() } else { Some(source) };
+        if let Some(source) = source {
+            self.fetch(self.source_for_client(source), first, effects);
+        }
+    }
+
+    /// Returns the leader if it is a reachable peer, and otherwise any reachable peer with a log.
+    fn default_source(&self) -> Option<NodeId> {
+        let leader = self.election.leader().map(|(leader, _)| leader);
+        self.log_peers().find(|peer| Some(*peer) == leader).or_else(|| self.log_peers().next())
     }
 
     /// Returns whether the first missing slot is probably in transit or queued at its sender.

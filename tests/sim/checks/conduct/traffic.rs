@@ -95,6 +95,9 @@ impl Traffic {
                     to.iter().for_each(|peer| self.check_retransmission(step, *first, *peer));
                     self.check_receivers(step, *first, to);
                 }
+                Statement::Fetch { .. } if to.contains(&step.observed.id) => {
+                    step.fail("asks itself for the entries that it lacks")
+                }
                 // With `hops: 0`, these are the node's own writes, not writes that it relays.
                 Statement::Forward { commands, hops: 0 } => {
                     self.check_forwarded_writes(step, commands)

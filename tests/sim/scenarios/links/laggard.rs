@@ -84,6 +84,7 @@ fn rejoin(seed: u64, trace: &Trace) {
     let mut params = Params::fault_free(3);
     // The long round trips make the request timeout longer than the time for four windows.
     (params.window, params.delay_max_micros) = (16, 80_000);
+    params.checks_each_step = true;
     let far_behind = 4 * u64::from(params.window);
     let mut world = World::new(seed, params, trace);
     world.run_until_stable_leader();
@@ -104,6 +105,6 @@ fn rejoin(seed: u64, trace: &Trace) {
 
 /// A restarted follower that has caught up must then keep up.
 pub fn a_node_that_has_caught_up_keeps_up(runner: &Runner) {
-    const SEEDS: u64 = 20;
+    const SEEDS: u64 = 200;
     runner.for_each_seed(SEEDS, rejoin);
 }

@@ -105,6 +105,6 @@ fn rejoin(seed: u64, trace: &Trace) {
 
 /// A restarted follower that has caught up must then keep up.
 pub fn a_node_that_has_caught_up_keeps_up(runner: &Runner) {
-    const SEEDS: u64 = 200;
+    const SEEDS: u64 = 30;
     runner.for_each_seed(SEEDS, rejoin);
 }

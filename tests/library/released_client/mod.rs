@@ -12,3 +12,4 @@ mod python;
 mod v0_2_0;
 mod v0_3_0;
 mod v0_4_0;
+mod v0_6_0;

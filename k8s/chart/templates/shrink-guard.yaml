@@ -1,6 +1,7 @@
 {{- $installed := printf "%s-guard" .Release.Name | quote }}
 {{- $replicas := int .Values.replicas }}
 # Holds an error message for each replica count that would delete pods of this revision.
+# `paxos` prints it as an unknown command, and shortens it if it is longer than 40 characters.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,7 +10,7 @@ metadata:
     {{- include "paxos.jobLabels" . | nindent 4 }}
 data:
   {{- range $fewer := until $replicas }}
-  replicas_{{ $fewer }}: this would delete pods; remove members first
+  replicas_{{ $fewer }}: remove members first; this deletes pods
   {{- end }}
 {{- if not (.Values.controller).enabled }}
 {{- $isUnchecked := and (eq (include "paxos.installedMembers" . | int) 0) (ne (int .Values.shrunkTo) $replicas) }}

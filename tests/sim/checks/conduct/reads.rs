@@ -59,11 +59,8 @@ impl Reads {
     pub(super) fn check(&mut self, step: &Step<'_>, min_indexes: &mut MinReadIndexes) {
         match step.observed.input {
             Input::Read { deadline } => self.new_read_deadline = Some(*deadline),
-            // The node has received a read index. If it sends one in this step, it only relays the
-            // leader's response, so there is nothing to check.
             Input::Statement(_, Statement::ReadIndex { token, index, .. }) => {
                 self.waiting.entry(*token).and_modify(|read| read.index = read.index.min(*index));
-                return;
             }
             Input::Statement(from, statement) => {
                 if let Some(request) = request_id(*from, statement) {
@@ -72,10 +69,15 @@ impl Reads {
             }
             _ => {}
         }
+        // A node that receives a read index and sends one only relays the leader's response.
+        let relays =
+            matches!(step.observed.input, Input::Statement(_, Statement::ReadIndex { .. }));
         let mut new_tokens = Vec::new();
         for (_, statement) in step.statements() {
             self.rounds += u64::from(matches!(statement, Statement::Heartbeat { .. }));
-            if let Statement::ReadIndex { origin, token, index } = *statement {
+            if let Statement::ReadIndex { origin, token, index } = *statement
+                && !relays
+            {
                 self.check_leadership_confirmed(step, (origin, token));
                 if let Some(min_index) =
                     min_indexes.get(&(origin, token)).filter(|min_index| index < **min_index)

@@ -121,15 +121,20 @@ write() {
         on "${3:-node1,node2,node3}" batch --window 256 >/dev/null
 }
 
-# Writes until node1 has taken one more snapshot, which is due after 64 MiB.
+compact_history() { on node1 compact "$(on node1 put bulk/0 x | cut -d ' ' -f 2)" >/dev/null; }
+
+# Writes until node1 has taken one more snapshot. That takes as many bytes as the store and its
+# history had at the last snapshot, and the history can have 256 MiB. Compacting the history keeps
+# the next snapshot small enough for the nodes' disks.
 write_to_snapshot() {
     local before
     before=$(snapshot_slot)
-    for _ in {1..20}; do
+    for _ in {1..60}; do
+        compact_history
         write 100 50000
         [ "$(snapshot_slot)" = "$before" ] || return 0
     done
-    fail "node1 took no snapshot after 100 MB"
+    fail "node1 took no snapshot after 300 MB"
 }
 
 snapshot_slot() { on node1 metrics | grep '^paxos_snapshot_slot '; }

@@ -210,7 +210,7 @@ fault_slow_node() {
     rm "$place/slow"
     sleep 5
     # On a fast machine, these writes fill the history, which rightly raises PaxosHistoryShort.
-    on node1 compact "$(on node1 put bulk/0 x | cut -d ' ' -f 2)" >/dev/null
+    compact_history
     query quiet
 }
 

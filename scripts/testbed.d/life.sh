@@ -120,9 +120,11 @@ second_version() {
 
 # runs_version VERSION: every node says so.
 runs_version() {
+    local status
     for name in $HOSTS; do
-        node "$name" paxos status -o json | grep -q "\"version\":\"$1\"" ||
-            fail "$name does not run version $1"
+        # Exit status 2 means that the node is degraded, which it can be on a busy machine.
+        status=$(node "$name" paxos status -o json) || [ $? = 2 ] || fail "$name reports: $status"
+        grep -q "\"version\":\"$1\"" <<<"$status" || fail "$name does not run version $1: $status"
     done
 }
 

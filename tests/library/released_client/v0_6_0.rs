@@ -1,7 +1,7 @@
 //! What version 0.6.0 added to the client: the crate `paxos-ssh-client`, which has the same
 //! documented items as `paxos_ssh::client`.
 
-#![allow(unused_imports, reason = "each path must resolve")]
+#![allow(unused_imports, unused_qualifications, reason = "the paths are what is tested")]
 
 use paxos_ssh_client::backoff::Backoff;
 use paxos_ssh_client::blocking::{

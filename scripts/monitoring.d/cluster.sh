@@ -123,21 +123,21 @@ write() {
 
 compact_history() { on node1 compact "$(on node1 put bulk/0 x | cut -d ' ' -f 2)" >/dev/null; }
 
-# Writes until node1 has taken one more snapshot. That takes as many bytes as the store and its
-# history had at the last snapshot, and the history can have 256 MiB. Compacting the history keeps
-# the next snapshot small enough for the nodes' disks.
+# write_to_snapshot [NODE]: writes until this node, by default node1, has taken one more snapshot.
+# One is due when the log has grown by the size of the store and its history, or by 64 MiB if that
+# is more, so the history is kept small. A node that has just sent a snapshot may skip up to four.
 write_to_snapshot() {
-    local before
-    before=$(snapshot_slot)
-    for _ in {1..60}; do
+    local before node=${1:-node1}
+    before=$(snapshot_slot "$node")
+    for _ in {1..80}; do
         compact_history
         write 100 50000
-        [ "$(snapshot_slot)" = "$before" ] || return 0
+        [ "$(snapshot_slot "$node")" = "$before" ] || return 0
     done
-    fail "node1 took no snapshot after 300 MB"
+    fail "$node took no snapshot after 400 MB"
 }
 
-snapshot_slot() { on node1 metrics | grep '^paxos_snapshot_slot '; }
+snapshot_slot() { on "${1:-node1}" metrics | grep '^paxos_snapshot_slot '; }
 
 # The real rules, with shorter times: what takes minutes in production takes seconds here.
 start_prometheus() {

@@ -299,7 +299,7 @@ fault_damaged_memory() {
     kill -STOP "$(pid node2)"
     damage value-in-bad-memory memory "$(pid node2)"
     kill -CONT "$(pid node2)"
-    write_to_snapshot
+    write_to_snapshot node2
     fires PaxosStoresDiffer
     on node2 delete damaged >/dev/null
     write_to_snapshot

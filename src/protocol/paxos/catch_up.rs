@@ -129,6 +129,17 @@ pub(super) struct FetchedChunk<V> {
     pub(super) truncation_point: Slot,
 }
 
+impl<V> FetchedChunk<V> {
+    /// Returns the slot after the last entry, or `None` if the chunk is malformed.
+    fn end(&self) -> Option<Slot> {
+        let end = self.first.0.checked_add(self.entries.len() as u64)?;
+        // A response must not contain entries beyond the sender's chosen prefix. An empty response
+        // is exempt, because a peer sends one if it is further behind than this node.
+        let is_beyond = || !self.entries.is_empty() && end - 1 > self.chosen.0;
+        (self.first.0 != 0 && !is_beyond()).then_some(Slot(end))
+    }
+}
+
 impl<V: Value> Replica<V> {
     /// Advances the timers, and sends a fetch request if the node is behind and has waited enough.
     pub(super) fn tick_catch_up(&mut self, effects: &mut Effects<V>) {
@@ -366,14 +377,8 @@ impl<V: Value> Replica<V> {
         chunk: FetchedChunk<V>,
         effects: &mut Effects<V>,
     ) -> Result<(), Offence> {
+        let end = chunk.end().ok_or(Offence::Malformed)?;
         let FetchedChunk { first, entries, chosen, more, truncation_point } = chunk;
-        let end = first.0.checked_add(entries.len() as u64);
-        // A response must not contain entries beyond the sender's chosen prefix. An empty response
-        // is exempt, because a peer sends one if it is further behind than this node.
-        let is_beyond = |end: u64| !entries.is_empty() && end - 1 > chosen.0;
-        if first.0 == 0 || end.is_none_or(is_beyond) {
-            return Err(Offence::Malformed);
-        }
         self.learner.on_report(from, chosen);
         if self.learner.chosen().next() < truncation_point {
             if self.catch_up.from == Some(from) && self.return_to_slow_source(from, effects) {
@@ -407,7 +412,7 @@ impl<V: Value> Replica<V> {
             // Reactivate the fetch if `requested` was reset to 0 before the response ended.
             self.catch_up.requested = requested.max(since);
             self.record_chunk(took);
-            if missing > was_missing && end == Some(missing.0) {
+            if missing > was_missing && end == missing {
                 self.catch_up.after_response = missing;
             }
         }

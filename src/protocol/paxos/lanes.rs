@@ -8,10 +8,10 @@
 //! A leader hands over leadership in three cases:
 //!
 //! * A batch of proposals is *stuck*: it has waited for a long time, and it needs votes from
-//!   acceptors whose lanes are stalled. A batch is not stuck while it is still being transferred
-//!   over a slow link, or while the acceptors are writing it to disk.
-//! * A batch is *blocked*: the leader cannot vote because its disk hangs or is full, and stalled
-//!   lanes keep it from reaching enough other acceptors. Another node may be able to reach them.
+//!   acceptors that do not respond, or whose lanes are stalled. A batch is not stuck while it is
+//!   still being transferred over a slow link, or while the acceptors are writing it to disk.
+//! * A batch is *blocked*: the leader cannot vote because its disk hangs or is full, and bad links
+//!   keep it from getting enough other votes. Another node may be able to get them.
 //! * The leader is *outpaced*: its links are slow enough to delay requests, and another node could
 //!   replicate much faster. To find such a node, each follower measures its bandwidth to a quorum
 //!   that does not include the leader.
@@ -309,9 +309,10 @@ impl<V: Value> Replica<V> {
             return false;
         }
         let governing = self.configurations.governing(batch.last());
-        let may_vote = |id: &NodeId| {
-            !batch.awaits(*id) || (self.lanes.waited(*id) < bound && Some(*id) != without)
-        };
+        // A vote also needs a working link back to the leader.
+        let is_heard = |id: &NodeId| leading.followers.get(id).is_none_or(|it| it.unheard < bound);
+        let is_linked = |id: &NodeId| self.lanes.waited(*id) < bound && is_heard(id);
+        let may_vote = |id: &NodeId| !batch.awaits(*id) || (is_linked(id) && Some(*id) != without);
         governing.acceptors().filter(may_vote).count() < governing.quorums().phase2()
     }
 

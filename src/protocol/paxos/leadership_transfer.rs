@@ -27,7 +27,8 @@
 //!   take seconds on the leader's saturated links. (Old releases take over without a pre-vote, but
 //!   they do not report bandwidth, so this case never applies to them.)
 //! * The leader cannot commit anything, because both its disk and some of its links have failed. A
-//!   transfer cannot make this worse, and the successor may reach more acceptors.
+//!   transfer cannot make this worse, and the successor may reach more acceptors. The leader may
+//!   even pick a successor from which it receives nothing.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -142,7 +143,8 @@ impl<V: Value> Replica<V> {
         if !self.is_leading() {
             return Err(Stays::NoLeader);
         }
-        if to == self.id || !self.followed_by().contains(&to) || !self.may_lead_next(to) {
+        let is_available = self.followed_by().contains(&to) || self.is_last_resort(to);
+        if to == self.id || !is_available || !self.may_lead_next(to) {
             return Err(Stays::NoSuccessor);
         }
         let can_promise = |follower: &Follower| follower.disk_ok || planted!(TransfersInVain);
@@ -261,20 +263,30 @@ impl<V: Value> Replica<V> {
         self.configurations.from(self.learner.chosen().next()).all(proposes)
     }
 
+    /// Returns whether this leader cannot commit anything, and its messages still reach node `id`.
+    /// That node may then succeed it even if the node's own messages do not arrive.
+    fn is_last_resort(&self, id: NodeId) -> bool {
+        !self.unreachable.contains(&id)
+            && self.stalled_for(id).is_none()
+            && self.is_blocked_by_disk_and_links()
+    }
+
     /// Returns the best successor among the followers that responded recently. Ranks them by
     /// health, then by how well their location suits a leader, and then by how up to date they are.
+    /// A leader that cannot commit anything also considers silent followers, and ranks them last.
     pub fn successor(&self) -> Option<NodeId> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let election = self.election.timing().election;
         leading
             .followers
             .iter()
-            .filter(|(id, f)| **id != self.id && f.disk_ok && f.silent < election)
-            .filter(|(id, _)| self.may_lead_next(**id))
-            .max_by_key(|(id, _)| {
+            .filter(|(id, f)| **id != self.id && f.disk_ok && self.may_lead_next(**id))
+            .filter(|(id, f)| f.silent < election || self.is_last_resort(**id))
+            .max_by_key(|(id, f)| {
+                let is_heard = f.silent < election;
                 let is_reached = self.stalled_for(**id).is_none();
                 let is_healthy = !self.lanes.reported.unhealthy.contains(*id);
-                let fitness = (self.is_outpaced_by(**id), is_reached, is_healthy);
+                let fitness = (is_heard, self.is_outpaced_by(**id), is_reached, is_healthy);
                 let placement = self.lanes.reported.costs.get(id).map(std::cmp::Reverse);
                 (fitness, placement, leading.positions.get(id), std::cmp::Reverse(**id))
             })

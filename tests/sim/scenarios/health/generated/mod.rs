@@ -77,9 +77,13 @@ pub fn a_relayed_node_fetches_what_it_missed() {
     }
 }
 
-/// Replays a plan in which the leader's disk hangs, and its link to one of two followers is cut.
+/// Replays plans in which the leader's disk hangs, and it cannot get enough other votes. In the
+/// first, its link to one of two followers is cut. In the second, it can send to the other
+/// proposers, but receives nothing from them.
 pub fn a_leader_without_a_disk_and_a_link_steps_down() {
-    assert!(run_seed(31_281, false).violations.is_empty());
+    for seed in [31_281, 97_804_262_000_365] {
+        assert!(run_seed(seed, false).violations.is_empty());
+    }
 }
 
 /// Runs and checks the plan of one seed, and prints any violations. A replay also prints its

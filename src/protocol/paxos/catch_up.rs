@@ -82,10 +82,14 @@ pub(super) struct CatchUp {
     known: Slot,
     /// Ticks since the last request was sent or the last chunk arrived.
     age: u32,
-    /// Like `age`, but not reset when a request is retried. It is reset only when a chunk arrives,
-    /// or when a new request follows a complete response.
+    /// The part of `age` during which the response did not seem to be in transit. Only this time
+    /// counts towards the timeout.
+    silent: u32,
+    /// Like `silent`, but not reset when a request is retried. It is reset only when a chunk
+    /// arrives, or when a new request follows a complete response.
     quiet: u32,
-    /// The longest time that a recent chunk took to arrive, in ticks.
+    /// The longest silence before a recent chunk, in ticks. The time during which data arrived is
+    /// left out, or else the node would wait that long for a response that has been lost.
     chunk_ticks: u32,
     /// The peers that have been slow during the current catch-up, each with the number of ticks
     /// that it takes to deliver a chunk.
@@ -101,7 +105,7 @@ pub(super) struct CatchUp {
     pub(super) truncated: Option<(NodeId, Slot)>,
 }
 
-/// The node switches peers when a chunk takes this many times as long as recent chunks did.
+/// The node switches peers when the silence is this many times as long as before recent chunks.
 const CHUNK_TIMEOUT_FACTOR: u32 = 2;
 
 /// The upper limit on `CatchUp::chunk_ticks`, as a multiple of the request timeout. The wait for a
@@ -149,7 +153,10 @@ impl<V: Value> Replica<V> {
             return;
         }
         self.catch_up.age = self.catch_up.age.saturating_add(1);
-        self.catch_up.quiet = self.catch_up.quiet.saturating_add(1);
+        let is_in_transit = self.is_in_transit();
+        for ticks in [&mut self.catch_up.silent, &mut self.catch_up.quiet] {
+            *ticks = ticks.saturating_add(u32::from(!is_in_transit));
+        }
         let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
         let has_advanced = self.learner.chosen() > known;
         let Some(source) = self.learner.behind().filter(|_| !planted!(NeverCatchesUp)) else {
@@ -299,6 +306,7 @@ impl<V: Value> Replica<V> {
             ended: false,
             known: self.learner.chosen(),
             age: 0,
+            silent: 0,
             was_up_to_date: false,
             overtaken: (self.learner.newest_chosen(), 0),
             slow_sources: std::mem::take(&mut self.catch_up.slow_sources),
@@ -411,7 +419,7 @@ impl<V: Value> Replica<V> {
         if is_response {
             // Reactivate the fetch if `requested` was reset to 0 before the response ended.
             self.catch_up.requested = requested.max(since);
-            self.record_chunk(took);
+            self.record_chunk(self.catch_up.silent);
             if missing > was_missing && end == missing {
                 self.catch_up.after_response = missing;
             }
@@ -489,11 +497,11 @@ impl<V: Value> Replica<V> {
         self.catch_up.left = self.fetch_timeout();
     }
 
-    /// Updates the timers and the speed estimate after a chunk that took `ticks` to arrive.
+    /// Updates the timers and the speed estimate for a chunk that followed `ticks` of silence.
     fn record_chunk(&mut self, ticks: u32) {
         let longest = self.election.timing().request.saturating_mul(CHUNK_TIMEOUTS_MAX);
-        let CatchUp { age, quiet, chunk_ticks, .. } = &mut self.catch_up;
-        (*age, *quiet) = (0, 0);
+        let CatchUp { age, silent, quiet, chunk_ticks, .. } = &mut self.catch_up;
+        (*age, *silent, *quiet) = (0, 0, 0);
         *chunk_ticks =
             ticks.min(longest).max(*chunk_ticks - chunk_ticks.div_ceil(CHUNK_TICKS_DECAY));
     }

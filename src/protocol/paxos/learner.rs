@@ -150,7 +150,8 @@ impl<V: Value> Learner<V> {
         self.chosen
     }
 
-    /// Returns the peer to fetch from, if this node is missing chosen slots.
+    /// If this node is missing chosen slots, returns the node that reported them, which may be this
+    /// node itself.
     pub(super) fn behind(&self) -> Option<NodeId> {
         self.reported_chosen.filter(|(slot, _)| *slot > self.chosen).map(|(_, from)| from)
     }

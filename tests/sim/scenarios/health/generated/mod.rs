@@ -86,6 +86,12 @@ pub fn a_leader_without_a_disk_and_a_link_steps_down() {
     }
 }
 
+/// Replays a plan in which a follower loses 40 % of its packets. Its fetch is slow, and the
+/// response is lost when the connection breaks.
+pub fn a_follower_catches_up_soon_after_packet_loss_ends() {
+    assert!(run_seed(97_804_262_000_369, false).violations.is_empty());
+}
+
 /// Runs and checks the plan of one seed, and prints any violations. A replay also prints its
 /// timeline.
 fn run_seed(seed: u64, is_replay: bool) -> Findings {

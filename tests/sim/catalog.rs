@@ -157,6 +157,7 @@ pub const TESTS: &[Named<fn()>] = named![
     health::generated::a_relayed_node_fetches_what_it_missed,
     health::generated::a_leader_without_a_disk_and_a_link_steps_down,
     health::generated::a_follower_catches_up_soon_after_packet_loss_ends,
+    health::generated::a_hung_disk_is_reported_without_a_vote,
     health::generated::plan_tests::every_dimension_is_drawn,
     health::generated::plan_tests::one_seed_is_one_plan_and_one_history,
     health::generated::plan_tests::damage_and_load_stay_within_their_limits,

@@ -268,6 +268,13 @@ impl<V: Value> Replica<V> {
         self.announce_chosen(effects);
     }
 
+    /// Watches a sync up to `position` that the caller has requested, so that the disk counts as
+    /// hung if the sync does not complete.
+    #[doc(hidden)] // Internal.
+    pub fn await_sync(&mut self, position: LogPosition) {
+        self.awaited = self.awaited.max(position);
+    }
+
     /// Advances time by one tick.
     pub fn tick(&mut self, effects: &mut Effects<V>) {
         if self.awaited > self.durable {

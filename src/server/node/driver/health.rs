@@ -112,6 +112,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn tick_health(&mut self) {
+        if let Some(position) = self.log.late_sync(self.now())
+            && let Some((replica, _)) = self.node.protocol()
+        {
+            replica.await_sync(position);
+        }
         let Driver { service, node, proposals, upstream, queries, .. } = self;
         service.tick(queries.renewals.waited(node.now()), node, &mut proposals.requests, upstream);
         self.network.refresh_findings(&self.node);

@@ -31,6 +31,10 @@ const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 /// entries.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
+/// How long chosen entries may stay unsynced before the disk is suspected of hanging. No request
+/// waits for that sync, so a disk that is merely slow must not make the node unready.
+const LEARNED_SYNC_MAX: Duration = Duration::from_secs(6);
+
 /// Entries that are chosen, and whose records are not durable yet.
 struct Learned {
     /// The slot of the last entry.
@@ -165,6 +169,13 @@ impl<L: Log> AcceptorLog<L> {
             }
             _ => {}
         }
+    }
+
+    /// Returns the log position of chosen entries whose sync is far too late, if there are any. On
+    /// a node that does not vote, this is the only sign of a hung disk.
+    pub(crate) fn late_sync(&self, now: Duration) -> Option<LogPosition> {
+        let learned = self.learned.as_ref().filter(|learned| learned.is_synced)?;
+        (now.saturating_sub(learned.since) >= LEARNED_SYNC_MAX).then_some(learned.end)
     }
 
     /// Returns the slot up to which all entries are chosen and durable.

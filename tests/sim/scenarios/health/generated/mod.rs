@@ -92,6 +92,13 @@ pub fn a_follower_catches_up_soon_after_packet_loss_ends() {
     assert!(run_seed(97_804_262_000_369, false).violations.is_empty());
 }
 
+/// Replays plans in which the disk of a node hangs although that node casts no votes.
+pub fn a_hung_disk_is_reported_without_a_vote() {
+    for seed in [820_177, 820_308, 97_804_262_000_019] {
+        assert!(run_seed(seed, false).violations.is_empty());
+    }
+}
+
 /// Runs and checks the plan of one seed, and prints any violations. A replay also prints its
 /// timeline.
 fn run_seed(seed: u64, is_replay: bool) -> Findings {

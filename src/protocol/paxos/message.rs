@@ -50,6 +50,12 @@ pub trait Value: Clone + Eq + Hash + Debug {
         false
     }
 
+    /// Returns whether this repeated command has all the effects of `other`.
+    #[doc(hidden)] // Internal.
+    fn covers(&self, other: &Self) -> bool {
+        self == other
+    }
+
     /// If the command carries a client's deadline, removes the deadline from the command, and
     /// returns the number of ticks until it expires. The leader proposes the command without the
     /// deadline.

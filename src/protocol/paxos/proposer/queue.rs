@@ -144,8 +144,7 @@ impl<V: Value> CommandQueue<V> {
         }
         // A repeated command has no deadline, so its copies would never be dropped as late. They
         // could keep the queue so long that all client writes time out.
-        let is_copy = |queued: &QueuedCommand<V>| queued.command == command;
-        if ticks.is_none() && command.is_repeated() && self.waiting.iter().any(is_copy) {
+        if ticks.is_none() && command.is_repeated() && self.merge(&command) {
             return;
         }
         let request = command.request().filter(|_| !planted!(ForwardedTwiceAtOnce));
@@ -163,6 +162,20 @@ impl<V: Value> CommandQueue<V> {
         } else {
             self.waiting.push_back(waiting);
         }
+    }
+
+    /// Merges a repeated command with a queued one, if either covers the other. The result keeps
+    /// the queued command's place. Returns whether there was such a command.
+    fn merge(&mut self, command: &V) -> bool {
+        let mut queued = self.waiting.iter_mut().map(|it| &mut it.command);
+        let is_similar =
+            |it: &&mut V| it.is_repeated() && (it.covers(command) || command.covers(it));
+        let Some(similar) = queued.find(is_similar) else { return false };
+        if !similar.covers(command) {
+            self.bytes = self.bytes - similar.weight() + command.weight();
+            similar.clone_from(command);
+        }
+        true
     }
 
     /// Removes and returns the command to propose for `slot`. Drops late commands, and skips
@@ -330,8 +343,8 @@ mod tests {
     use crate::paxos::record::LogPosition;
 
     /// Characters serve as test commands. Capital letters are expensive, and `r`, `1` and `5` are
-    /// urgent. `L` has a timeout of zero, and a digit has a timeout of that many ticks. `u` and `v`
-    /// are repeated.
+    /// urgent. `L` has a timeout of zero, and a digit has a timeout of that many ticks. `u`, `v`
+    /// and `w` are repeated, and `w` covers `v`.
     impl Value for char {
         fn weight(&self) -> usize {
             1
@@ -346,7 +359,11 @@ mod tests {
         }
 
         fn is_repeated(&self) -> bool {
-            matches!(self, 'u' | 'v')
+            matches!(self, 'u' | 'v' | 'w')
+        }
+
+        fn covers(&self, other: &char) -> bool {
+            self == other || (*self, *other) == ('w', 'v')
         }
 
         fn take_ticks_left(&mut self) -> Option<u64> {
@@ -402,6 +419,7 @@ mod tests {
     fn only_one_copy_of_a_repeated_command_is_queued() {
         assert_eq!(proposed("uauvau"), "uava");
         assert_eq!(proposed("uu,uu"), "uu");
+        assert_eq!(proposed("vawuv"), "wau");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::command::request_number;
 use super::marks::{decode_upkeep, is_exclusive, is_renewal, marked, split_time_left};
 use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::proposer::mark::Mark;
+use crate::store::upkeep::Upkeep;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -33,6 +34,13 @@ impl Value for Bytes {
         decode_upkeep(self).is_ok()
     }
 
+    fn covers(&self, other: &Bytes) -> bool {
+        match (decode_upkeep(self), decode_upkeep(other)) {
+            (Ok(Upkeep::Compact(own)), Ok(Upkeep::Compact(other))) => own >= other,
+            _ => self == other,
+        }
+    }
+
     fn take_ticks_left(&mut self) -> Option<u64> {
         let (left, command) = split_time_left(self);
         let ticks = left?.as_micros().div_ceil(TICK.as_micros());
@@ -42,5 +50,19 @@ impl Value for Bytes {
 
     fn marked(command: Option<&Bytes>, mark: Mark) -> Option<Bytes> {
         Some(marked(mark, command.map_or(&[], |command| command)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::log::marks::encode_upkeep;
+
+    #[test]
+    fn a_compaction_covers_only_the_compactions_up_to_its_revision() {
+        let [low, high, other] =
+            [Upkeep::Compact(3), Upkeep::Compact(900), Upkeep::RevisionJump(5)].map(encode_upkeep);
+        assert!(high.covers(&low) && high.covers(&high) && other.covers(&other));
+        assert!(!low.covers(&high) && !high.covers(&other) && !other.covers(&low));
     }
 }

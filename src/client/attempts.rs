@@ -561,6 +561,31 @@ mod tests {
         }
     }
 
+    /// A node whose first dial fails after the given time.
+    struct Flaky(std::sync::Mutex<Option<Duration>>, Node);
+
+    impl Opens for Flaky {
+        async fn open(&self, limit: Duration) -> Result<Open, String> {
+            let fails_after = self.0.lock().unwrap().take();
+            let Some(after) = fails_after else { return self.1.open(limit).await };
+            tokio::time::sleep(after.min(limit)).await;
+            Err("unreachable".to_owned())
+        }
+
+        fn name(&self) -> &str {
+            "node"
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_is_dialled_again_while_the_dial_of_another_hangs() {
+        let node = Node { responds: true, requests: watch::Sender::new(1) };
+        let nodes = [Duration::ZERO, Duration::MAX].map(|it| Flaky(Some(it).into(), node.clone()));
+        let renewal = Request::RenewLease(LeaseId(7)).into();
+        let response = Cluster::new(nodes.into()).send(&renewal, Duration::from_secs(5)).await;
+        assert_eq!(response, Ok(lease()));
+    }
+
     #[test]
     fn a_released_node_is_recognised_by_how_it_refuses_a_newer_request() {
         use crate::wire::client_request::Scan;

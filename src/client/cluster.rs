@@ -29,6 +29,10 @@ use tokio::task::JoinSet;
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A node is dialled again only if this much time remains. A shorter attempt would probably time
+/// out, and its error would replace a more useful one.
+const REDIAL_TIME_MIN: Duration = Duration::from_millis(500);
+
 /// A node to which an RPC channel can be opened.
 pub trait Opens: Send + Sync + 'static {
     /// Opens a channel, taking at most `limit`.
@@ -208,7 +212,11 @@ impl Link {
         // On a reconnect, the last node in `order` is the node that just failed, so prefer all
         // the others.
         let preferred = count - usize::from(self.current().generation > 1);
-        let First { opened, closed } = Box::pin(first_preferring(attempts, preferred)).await;
+        let again = |position: usize| {
+            let (node, left) = (&nodes[order[position]], left_until(deadline));
+            (!node.refused_key() && left >= REDIAL_TIME_MIN).then(|| node.open(left))
+        };
+        let First { opened, closed } = Box::pin(first_preferring(attempts, preferred, again)).await;
         let mut current = self.current();
         let Some((position, open)) = opened else {
             current.index = (current.index + 1) % count;

@@ -14,6 +14,7 @@
 
 use crate::transport::client::{NODE_REACHED, SILENCE};
 use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,7 @@ const CONCURRENT_MAX: usize = 5;
 pub struct First<T, E> {
     /// The index of the endpoint that connected, and its connection.
     pub opened: Option<(usize, T)>,
-    /// The index and error of each endpoint that failed, in order of failure.
+    /// The index and latest error of each endpoint that failed, in order of failure.
     pub closed: Vec<(usize, E)>,
 }
 
@@ -45,7 +46,7 @@ pub async fn first<T, E, F>(endpoints: impl IntoIterator<Item = F>) -> First<T, 
 where
     F: Future<Output = Result<T, E>>,
 {
-    first_preferring(endpoints, usize::MAX).await
+    first_preferring(endpoints, usize::MAX, |_| None).await
 }
 
 /// Like `first`, but only the first `preferred` endpoints are believed to be healthy. The remaining
@@ -54,20 +55,26 @@ where
 /// The `SILENCE` signal is ignored if the next endpoint has failed recently. The signal may come
 /// from a healthy endpoint that merely has high latency, and that endpoint is still the better
 /// choice.
+///
+/// One hanging attempt could use up the caller's time, although an endpoint that failed at once has
+/// recovered since. While an endpoint's first attempt is running, the failed endpoints are
+/// therefore tried again every [`NEXT_AFTER`], if `again` returns a new attempt for them.
 pub(super) async fn first_preferring<T, E, F>(
     endpoints: impl IntoIterator<Item = F>,
     preferred: usize,
+    again: impl Fn(usize) -> Option<F>,
 ) -> First<T, E>
 where
     F: Future<Output = Result<T, E>>,
 {
-    let mut waiting = endpoints.into_iter().enumerate().peekable();
+    let mut waiting = VecDeque::from_iter(endpoints.into_iter().enumerate());
+    let count = waiting.len();
     let mut trying = FuturesUnordered::new();
-    let mut closed = Vec::new();
+    let (mut closed, mut idle) = (Vec::new(), Vec::new());
     let (silence, reached) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     loop {
         if trying.len() < CONCURRENT_MAX
-            && let Some((index, endpoint)) = waiting.next()
+            && let Some((index, endpoint)) = waiting.pop_front()
         {
             let endpoint = SILENCE.scope(Arc::clone(&silence), endpoint);
             let endpoint = NODE_REACHED.scope(Arc::clone(&reached), endpoint);
@@ -76,15 +83,23 @@ where
         if trying.is_empty() {
             return First { opened: None, closed };
         }
-        let has_next = waiting.peek().is_some() && trying.len() < CONCURRENT_MAX;
-        let is_preferred = waiting.peek().is_some_and(|(index, _)| *index < preferred);
+        let has_next = !waiting.is_empty() && trying.len() < CONCURRENT_MAX;
+        let is_preferred = waiting.front().is_some_and(|(index, _)| *index < preferred);
+        let may_repeat = waiting.is_empty() && !idle.is_empty() && closed.len() < count;
         tokio::select! {
             Some((index, outcome)) = trying.next() => match outcome {
                 Ok(open) => return First { opened: Some((index, open)), closed },
-                Err(why) => closed.push((index, why)),
+                Err(why) => {
+                    closed.retain(|(other, _)| *other != index);
+                    closed.push((index, why));
+                    idle.push(index);
+                }
             },
             () = silence.notified(), if has_next && is_preferred => {}
             () = no_progress(&reached), if has_next => {}
+            () = no_progress(&reached), if may_repeat => {
+                waiting.extend(idle.drain(..).filter_map(|index| Some((index, again(index)?))));
+            }
         }
     }
 }

@@ -14,10 +14,6 @@ const ENVIRONMENT: &str = "Each setting can also be set in the --config file (ss
     or in the environment (PAXOS_CFG__SSH_CONFIG=FILE). Flags override the environment, which \
     overrides the file.";
 
-/// The only variable that counts as set when it is empty. Its value is then the empty prefix, and
-/// ignoring it would let the sidecar serve requests before the import.
-const AWAIT_IMPORT_VARIABLE: &str = "PAXOS_CFG__ETCD_AWAIT_IMPORT";
-
 /// Builds the argument parser of `paxos sidecar`, with one flag per setting.
 pub fn grammar() -> Command {
     let about = "Connects local applications to the cluster through the CLI, HTTP or etcd's API";
@@ -68,9 +64,8 @@ fn settings(args: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
     if let Some(path) = given.get_one::<String>("config") {
         values.read_file(&PathBuf::from(path))?;
     }
-    let any_import = environment::is_empty(AWAIT_IMPORT_VARIABLE)
-        .then(|| (AWAIT_IMPORT_VARIABLE.to_owned(), String::new()));
-    values.read_environment(environment::all().chain(any_import))?;
+    values.read_environment(environment::all())?;
+    values.read_empty_variables(environment::is_empty);
     for setting in SETTINGS {
         if let Some(all) = given.get_many::<String>(setting.flag) {
             let value = all.cloned().collect::<Vec<_>>().join(",");

@@ -27,6 +27,11 @@ pub const AWAIT_IMPORT: &str = "etcd-await-import";
 /// The flag for trusted networks. Like `etcd-listen`, it can be repeated.
 pub const TRUST_NETWORK: &str = "etcd-trust-network";
 
+/// Settings that keep clients out. An empty value is an error, because the sidecar would admit more
+/// clients than intended if the setting counted as unset.
+const RESTRICTIONS: [&str; 5] =
+    ["access", "etcd-cert", "etcd-client-ca", "etcd-client-crl", "etcd-users"];
+
 /// The definition of a setting.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -242,6 +247,20 @@ impl Values {
         Ok(())
     }
 
+    /// Loads the empty variables that must not count as unset: those whose setting can keep
+    /// clients out. For `etcd_await_import`, the empty string is a valid prefix.
+    #[doc(hidden)] // Internal.
+    pub fn read_empty_variables(&mut self, is_empty: impl Fn(&str) -> bool) {
+        // These are not always used, so their own checks decide whether an empty value is an error.
+        let others = ["etcd-client-cert-auth", "token-file", AWAIT_IMPORT];
+        for flag in RESTRICTIONS.into_iter().chain(others) {
+            let origin = format!("{VARIABLE}{}", flag.replace('-', "_").to_ascii_uppercase());
+            if is_empty(&origin) {
+                self.0.insert(flag, SettingText { text: String::new(), origin });
+            }
+        }
+    }
+
     /// Sets a value, overriding any earlier one. `origin` describes its origin for error messages.
     ///
     /// # Errors
@@ -272,6 +291,12 @@ impl Values {
     /// Like `to_settings`, but leaves the etcd API disabled.
     #[doc(hidden)] // Internal.
     pub fn without_etcd(&self) -> Result<SidecarSettings, Failure> {
+        let mut restrictions = RESTRICTIONS.iter().filter_map(|flag| self.0.get(flag));
+        if let Some(SettingText { origin, .. }) = restrictions.find(|it| it.text.is_empty()) {
+            let hint =
+                "give it a value, or remove it to get the default, which may admit more clients";
+            return Err(Failure::new(Code::BadSettings, format!("{origin} is empty"), hint));
+        }
         let path = |given: &SettingText| Ok(home_path::resolved(&given.text));
         let api_listen = self.optional("api-listen", loopback)?;
         let token_file = self.optional("token-file", path)?;

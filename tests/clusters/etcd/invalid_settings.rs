@@ -77,6 +77,18 @@ fn an_empty_variable_makes_a_sidecar_await_any_import() {
     assert!(error.contains("also set --etcd-listen"), "{error}");
 }
 
+/// Ignoring one of these variables would admit clients that the operator meant to refuse.
+#[test]
+fn an_empty_variable_does_not_turn_off_a_restriction() {
+    for name in ["ACCESS", "ETCD_CERT", "ETCD_CLIENT_CA", "ETCD_CLIENT_CRL", "ETCD_USERS"] {
+        let variable = format!("PAXOS_CFG__{name}");
+        let mut sidecar = Command::new(env!("CARGO_BIN_EXE_paxos"));
+        sidecar.args(["sidecar", "--ssh-config=missing"]).env(&variable, "");
+        let error = run(&mut sidecar, b"").expect(EXIT_BAD_SETTINGS).output();
+        assert!(error.contains(&format!("{variable} is empty")), "{error}");
+    }
+}
+
 #[test]
 fn a_plan_reports_a_plaintext_port_and_rejects_unsafe_variables() {
     let _permit = permit::ordinary();

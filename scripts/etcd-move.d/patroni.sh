@@ -39,9 +39,10 @@ list_postgres() { sql_on_primary 'select n from written'; }
 is_empty_postgres() { false; }
 
 # run_patronictl pause|resume: turns automatic failover off or on. It retries, because write_patroni
-# keeps changing the same configuration key.
+# keeps changing the same configuration key. patronictl exits with 0 even if it loses that race.
 run_patronictl() {
-    await 90 "patronictl $1 succeeds" timeout 60 patronictl -c patroni1.yaml "$1" --wait
+    await 90 "patronictl $1 succeeds" \
+        prints Success: timeout 60 patronictl -c patroni1.yaml "$1" --wait
 }
 
 check_no_demotion() {

@@ -19,6 +19,7 @@
 //! A follower whose lanes to the leader are stalled sends its requests through a peer, its *relay*.
 
 use super::ballot::NodeId;
+use super::effects::StepDown;
 use super::message::{DiskHealth, Value};
 use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
@@ -179,6 +180,8 @@ pub(super) struct Lanes {
     /// How often this node recently stepped down because of its lanes, and the ticks since it last
     /// did.
     step_downs: Option<(u32, u32)>,
+    /// Whether this node was the last leader, and lost its quorum while its messages were overdue.
+    lost_quorum_in_queue: bool,
     /// The transfer rate of the last batch that the network delayed, and the ticks since then.
     slow_batch: Option<(u64, u32)>,
     /// The relay that this node uses when heartbeats arrive but a lane to the leader is stalled.
@@ -224,6 +227,7 @@ impl<V: Value> Replica<V> {
     pub fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
         let older = self.lanes.step_downs.map(|(times, since)| (times, since + 1));
         self.lanes.step_downs = older.filter(|(_, since)| *since < STEP_DOWN_MEMORY_TICKS);
+        self.lanes.lost_quorum_in_queue &= self.election.leader().is_none() && !self.is_leading();
         let election = self.election.timing().election;
         let peers = self.configurations.participants();
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
@@ -392,7 +396,10 @@ impl<V: Value> Replica<V> {
     }
 
     /// Records the step-down that is about to happen, if this node's lanes are the reason for it.
-    pub(super) fn record_step_down(&mut self) {
+    pub(super) fn record_step_down(&mut self, why: StepDown) {
+        let is_delayed = |id| self.has_queue_to(id) && !self.unreachable.contains(&id);
+        self.lanes.lost_quorum_in_queue =
+            why == StepDown::QuorumLost && self.lacks_quorum(|id| !is_delayed(id));
         if self.should_hand_over()
             || self.proposer.as_ref().is_some_and(Proposer::is_transferring_for_lanes)
         {
@@ -422,7 +429,17 @@ impl<V: Value> Replica<V> {
         let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();
-        (self.recently_stepped_down() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
+        (self.recently_stepped_down() || is_cut_off || self.may_have_slow_links())
+            && !planted!(StuckNodeLeadsAgain)
+    }
+
+    /// Returns whether slow links may have cost this node its leadership, and another proposer is
+    /// available. A short partition looks the same, but then the other proposer is just as good.
+    ///
+    /// This node would otherwise win the next election. It has been sending pre-votes since it
+    /// stepped down, while the others were still receiving its delayed heartbeats.
+    fn may_have_slow_links(&self) -> bool {
+        self.lanes.lost_quorum_in_queue && self.log_peers().any(|id| self.may_lead_next(id))
     }
 
     /// Returns a lane to `peer` that the status should report as stalled, together with the

@@ -256,7 +256,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether node `id` is a proposer in the current and all pending configurations.
-    fn may_lead_next(&self, id: NodeId) -> bool {
+    pub(super) fn may_lead_next(&self, id: NodeId) -> bool {
         let proposes = |configuration: &Configuration| {
             configuration.member(id).is_some_and(|member| member.roles.proposer.is_some())
         };

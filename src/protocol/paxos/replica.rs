@@ -416,7 +416,7 @@ impl<V: Value> Replica<V> {
     }
 
     pub(super) fn step_down(&mut self, why: StepDown, effects: &mut Effects<V>) {
-        self.record_step_down();
+        self.record_step_down(why);
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         if let Some(proposer) = &mut self.proposer {
             proposer.stop(Some(why), &mut out);

@@ -86,6 +86,13 @@ pub fn a_leader_without_a_disk_and_a_link_steps_down() {
     }
 }
 
+/// Replays plans in which the leader's links are so slow that it loses its quorum.
+pub fn a_congested_leader_is_not_elected_again() {
+    for seed in [19, 97_804_262_000_119] {
+        assert!(run_seed(seed, false).violations.is_empty());
+    }
+}
+
 /// Replays a plan in which a follower loses 40 % of its packets. Its fetch is slow, and the
 /// response is lost when the connection breaks.
 pub fn a_follower_catches_up_soon_after_packet_loss_ends() {

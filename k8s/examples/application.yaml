@@ -65,6 +65,9 @@ spec:
         # For `kubectl exec deployment/application -c paxos -- paxos get app/greeting`.
         - name: PAXOS_SOCKET
           value: /run/paxos/paxos.sock
+        # Return freed memory after 10 ms instead of a second, to stay within the limit below.
+        - name: MIMALLOC_PURGE_DELAY
+          value: '10'
         ports:
         - name: http
           containerPort: 7023

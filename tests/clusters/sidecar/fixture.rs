@@ -30,6 +30,16 @@ impl Sidecar {
 
     /// Like `start`, but sends the sidecar's log to `log`.
     pub fn start_with_log(cluster: &Cluster, flags: &[&str], log: Stdio) -> Sidecar {
+        Sidecar::spawn(cluster, flags, log, &[])
+    }
+
+    /// Like `start_with_log`, with these additional environment variables.
+    pub fn spawn(
+        cluster: &Cluster,
+        flags: &[&str],
+        log: Stdio,
+        variables: &[(&str, &str)],
+    ) -> Sidecar {
         let folder = cluster.path("sidecar");
         fs::create_dir_all(folder.join("secret")).unwrap();
         let serial = issue_and_mount(cluster);
@@ -38,6 +48,7 @@ impl Sidecar {
         command.arg("--socket").arg(folder.join("paxos.sock")).args(flags);
         // Pass one setting through the environment, as a pod would.
         command.env("PAXOS_CFG__SSH_CONFIG", folder.join("secret/ssh_config"));
+        command.envs(variables.iter().copied());
         command.env_remove("SSH_AUTH_SOCK").stdin(Stdio::null()).stderr(log);
         let process = ChildGuard(command.spawn().unwrap());
         let sidecar = Sidecar { process, folder, serial };

@@ -13,6 +13,15 @@ const MIB: usize = 1 << 20;
 /// The limit in `k8s/examples/application.yaml`, minus an allowance for the binary's code.
 const LIMIT_MIB: usize = 128 - 16;
 
+/// Starts a sidecar with the allocator's setting from the example.
+fn start_as_in_example(cluster: &Cluster) -> Sidecar {
+    const VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
+    let manifest = include_str!("../../../k8s/examples/application.yaml");
+    let (_, rest) = manifest.split_once(VARIABLE).unwrap();
+    let value = rest.split('\'').nth(1).unwrap();
+    Sidecar::spawn(cluster, &[], Stdio::inherit(), &[(VARIABLE, value)])
+}
+
 #[track_caller]
 fn assert_peak_memory_is_within_limit(sidecar: &Sidecar) {
     let status = std::fs::read_to_string(format!("/proc/{}/status", sidecar.process.0.id()));
@@ -57,7 +66,7 @@ fn large_bodies_wait_for_memory_on_both_sockets() {
 fn unread_responses_use_bounded_memory_and_their_clients_are_evicted() {
     let _permit = permit::exclusive();
     let cluster = one_node();
-    let (sidecar, value) = (Sidecar::start(&cluster, &[]), vec![b'v'; MIB]);
+    let (sidecar, value) = (start_as_in_example(&cluster), vec![b'v'; MIB]);
     for key in 0..8 {
         sidecar.request_with(&format!("PUT /v1/kv/large/{key}"), "", &value).expect(200);
     }

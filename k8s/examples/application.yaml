@@ -59,6 +59,7 @@ spec:
         - --http
         - 0.0.0.0:7023
         # etcd's API, for software in this pod: see docs/use/etcd.md. Leave it out if you need none.
+        # If you use it, raise the memory limit below: see docs/reference/limits.md.
         - --etcd-socket
         - /run/paxos/etcd.sock
         env:

@@ -9,8 +9,9 @@
 //! requests in order, even if it rejects them (RFC 4254, section 4). The response, called a
 //! *receipt*, therefore proves that the data arrived. All three lanes use receipts:
 //!
-//! * The *bulk* lane, for large values, requests a receipt after each full SSH packet. On a new or
-//!   idle connection it sends a *probe*, which is a request padded to several full IP packets.
+//! * The *bulk* lane, for large values, requests a receipt after each full SSH packet, and at
+//!   the end of each write. On a new or idle connection it sends a *probe*, which is a request
+//!   padded to several full IP packets.
 //! * The *consensus* lane carries values of up to 64 KiB, which can saturate a slow link. For small
 //!   writes it requests receipts at a limited rate, to keep the overhead low.
 //! * On the *snapshot* lane, receipts show that the connection is alive. An SSH keepalive could
@@ -174,7 +175,9 @@ impl<'a> Writer<'a> {
             written
                 .ok_or_else(|| format!("the peer has not read any data for {}", rounded(limit)))?
                 .map_err(|error| error.to_string())?;
-            if self.is_receipt_due() {
+            // Without a final receipt, the bulk lane would seem idle while the end of a message is
+            // still in transit. On a slow link, the node would then send the whole message again.
+            if self.is_receipt_due() || (self.lane == Lane::Bulk && bytes.is_empty()) {
                 self.request_receipt(&[]);
             }
             if self.lane == Lane::Snapshots && !bytes.is_empty() {

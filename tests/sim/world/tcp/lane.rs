@@ -127,7 +127,7 @@ impl Sender {
             self.outbox_bytes -= bytes;
             self.window_used += bytes;
             self.bytes_since_request += bytes;
-            if self.needs_receipt(lane, now) {
+            if self.needs_receipt(lane, now) || (lane == Lane::Bulk && self.outbox.is_empty()) {
                 self.request_receipt(0, socket, now);
             }
         }

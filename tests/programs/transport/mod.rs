@@ -14,5 +14,6 @@ mod listener;
 mod openssh;
 mod peer_links;
 mod peer_load;
+mod receipts;
 mod revocation;
 mod sessions;

@@ -366,9 +366,14 @@ impl<V: Value> Replica<V> {
     }
 
     pub(super) fn request_pre_votes(&mut self, round: u64, effects: &mut Effects<V>) {
-        let acceptors: BTreeSet<NodeId> = self.governing().acceptors().collect();
+        let mut to: BTreeSet<NodeId> = self.governing().acceptors().collect();
+        if self.proposer.is_some() {
+            // If this node was the leader, the request shows the other proposers that it no longer
+            // is. They would otherwise assume for seconds that its heartbeats are only delayed.
+            to.extend(self.log_peers().filter(|id| self.may_lead_next(*id)));
+        }
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
-        out.broadcast(acceptors, Statement::PreVoteRequest { round });
+        out.broadcast(to, Statement::PreVoteRequest { round });
     }
 
     pub(super) fn start_campaign(&mut self, effects: &mut Effects<V>) {

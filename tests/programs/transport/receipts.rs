@@ -1,5 +1,5 @@
-//! Tests that a node knows whether a large message is still in transit. A node that assumed
-//! delivery too early would send the message again.
+//! Tests the acknowledgements (*receipts*) on the bulk lane, from which a node learns whether large
+//! messages get through.
 
 use crate::fixtures::wait::{spin_until, wait_for};
 use crate::transport::fixtures::node::{TestNode, without_timeouts};
@@ -40,11 +40,11 @@ async fn run_proxy(listener: TcpListener, target: SocketAddr, budget: Arc<Semaph
     }
 }
 
-#[tokio::test]
-async fn the_bulk_lane_is_busy_until_the_end_of_a_message_has_arrived() {
-    let pki = TestPki::new();
-    let node1 = TestNode::start(&pki, 1, without_timeouts()).await;
-    let node2 = TestNode::start(&pki, 2, without_timeouts()).await;
+/// Starts two nodes, of which the first reaches the second through the proxy. Also returns the
+/// proxy's budget.
+async fn start_proxied_pair(pki: &TestPki) -> (TestNode, TestNode, Arc<Semaphore>) {
+    let node1 = TestNode::start(pki, 1, without_timeouts()).await;
+    let node2 = TestNode::start(pki, 2, without_timeouts()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut through_proxy = node2.as_peer();
     through_proxy.address = listener.local_addr().unwrap().to_string();
@@ -53,6 +53,14 @@ async fn the_bulk_lane_is_busy_until_the_end_of_a_message_has_arrived() {
     node2.set_peers(&[&node1]);
     node1.peers.set_members(vec![through_proxy]);
     node1.wait_linked_to(NodeId(2)).await;
+    (node1, node2, budget)
+}
+
+/// A node that assumed delivery too early would send the message again.
+#[tokio::test]
+async fn the_bulk_lane_is_busy_until_the_end_of_a_message_has_arrived() {
+    let pki = TestPki::new();
+    let (node1, node2, budget) = start_proxied_pair(&pki).await;
     let is_busy = || node1.peers.bulk_lane(NodeId(2)).unwrap().is_waiting;
 
     // The messages end at different distances from the preceding multiple of 32 KiB.
@@ -70,4 +78,20 @@ async fn the_bulk_lane_is_busy_until_the_end_of_a_message_has_arrived() {
         budget.add_permits(AMPLE_BYTES);
         wait_for("the message", node2.events.wait_frames(sent + 1)).await;
     }
+}
+
+/// Small messages get through even if the network drops large packets, so they cannot replace the
+/// probe of 4 KiB that is due every five seconds.
+#[tokio::test]
+async fn small_messages_do_not_postpone_the_probe() {
+    let pki = TestPki::new();
+    let (node1, _node2, budget) = start_proxied_pair(&pki).await;
+    spin_until("the first probe", || !node1.peers.bulk_lane(NodeId(2)).unwrap().is_waiting).await;
+    let before = budget.available_permits();
+    for _ in 0..7 {
+        node1.peers.send(NodeId(2), Lane::Bulk, Bytes::from("small"));
+        sleep(Duration::from_secs(1)).await;
+    }
+    let forwarded = before - budget.available_permits();
+    assert!(forwarded >= 4 << 10, "only {forwarded} bytes were sent, so no probe was among them");
 }

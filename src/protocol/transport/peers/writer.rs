@@ -10,7 +10,7 @@
 //! *receipt*, therefore proves that the data arrived. All three lanes use receipts:
 //!
 //! * The *bulk* lane, for large values, requests a receipt after each full SSH packet, and at
-//!   the end of each write. On a new or idle connection it sends a *probe*, which is a request
+//!   the end of a large write. On a new or idle connection it sends a *probe*, which is a request
 //!   padded to several full IP packets.
 //! * The *consensus* lane carries values of up to 64 KiB, which can saturate a slow link. For small
 //!   writes it requests receipts at a limited rate, to keep the overhead low.
@@ -156,10 +156,9 @@ impl<'a> Writer<'a> {
             Lane::Consensus | Lane::Bulk => RECEIPT_AFTER_BYTES,
             Lane::Snapshots => SLICE_BYTES,
         };
+        let is_large_bulk = self.lane == Lane::Bulk && bytes.len() > slice_bytes;
         // Announce a large write on an idle bulk lane with a small first slice.
-        let is_announced =
-            self.lane == Lane::Bulk && self.awaited.is_empty() && bytes.len() > slice_bytes;
-        let mut first = is_announced.then_some(FIRST_BYTES);
+        let mut first = (is_large_bulk && self.awaited.is_empty()).then_some(FIRST_BYTES);
         while !bytes.is_empty() {
             beat.busy(Work::Sending);
             let slice = bytes.split_to(first.take().unwrap_or(slice_bytes).min(bytes.len()));
@@ -177,7 +176,8 @@ impl<'a> Writer<'a> {
                 .map_err(|error| error.to_string())?;
             // Without a final receipt, the bulk lane would seem idle while the end of a message is
             // still in transit. On a slow link, the node would then send the whole message again.
-            if self.is_receipt_due() || (self.lane == Lane::Bulk && bytes.is_empty()) {
+            // A small write gets no such receipt, which would postpone the probe.
+            if self.is_receipt_due() || (is_large_bulk && bytes.is_empty()) {
                 self.request_receipt(&[]);
             }
             if self.lane == Lane::Snapshots && !bytes.is_empty() {

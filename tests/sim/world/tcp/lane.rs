@@ -109,10 +109,9 @@ impl Sender {
         while self.window_used < u64::from(WINDOW_BYTES)
             && let Some((unwritten, frame)) = self.outbox.pop_front()
         {
-            let starts_with_small_packet = lane == Lane::Bulk
-                && self.awaited_receipts.is_empty()
-                && unwritten == frame.bytes
-                && unwritten > RECEIPT_AFTER_BYTES;
+            let is_large_bulk = lane == Lane::Bulk && frame.bytes > RECEIPT_AFTER_BYTES;
+            let starts_with_small_packet =
+                is_large_bulk && self.awaited_receipts.is_empty() && unwritten == frame.bytes;
             let bytes = unwritten.min(if starts_with_small_packet {
                 FIRST_BYTES
             } else {
@@ -127,7 +126,7 @@ impl Sender {
             self.outbox_bytes -= bytes;
             self.window_used += bytes;
             self.bytes_since_request += bytes;
-            if self.needs_receipt(lane, now) || (lane == Lane::Bulk && self.outbox.is_empty()) {
+            if self.needs_receipt(lane, now) || (is_large_bulk && bytes == unwritten) {
                 self.request_receipt(0, socket, now);
             }
         }

@@ -61,6 +61,7 @@ pub fn borderline_outages_are_reported() {
         (30_515, "each leader fails at once, at a cluster version without no-ops"),
         (50_237, "a write times out soon after it was sent, which must not count as a success"),
         (50_510, "the leader's confirmation and its reports of load arrive many seconds late"),
+        (50_844, "the leader loses a third of its packets, and its replication barely moves"),
         (60_999, "large packets are lost between distant sites, where timeouts are long"),
     ];
     for (seed, why) in plans {

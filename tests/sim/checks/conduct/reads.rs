@@ -134,14 +134,13 @@ impl Reads {
                 .insert(*token, WaitingRead { requested_at: now, deadline, index: Slot(u64::MAX) });
         }
         // A leader or candidate handles its own reads, and a node without a leader has nowhere to
-        // send requests.
-        if status.campaigning || status.leading.is_some() || status.leader.is_none() {
+        // send requests. A removed node rejects its reads, even if it is added again later.
+        let newest = step.replica.configurations().newest();
+        let is_removed = newest.member(step.observed.id).is_none();
+        if status.campaigning || status.leading.is_some() || status.leader.is_none() || is_removed {
             self.waiting.clear();
         }
-        // Skip a removed node, because it rejects its reads.
-        if matches!(step.observed.input, Input::Tick)
-            && step.replica.configurations().newest().keeps_store(step.observed.id)
-        {
+        if matches!(step.observed.input, Input::Tick) && newest.keeps_store(step.observed.id) {
             self.waiting.retain(|_, read| now < read.deadline && step.after.applied < read.index);
             let retry_limit =
                 || TICK * step.observed.driver.timing().election * RETRY_WITHIN_ELECTIONS;

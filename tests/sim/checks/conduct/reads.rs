@@ -135,12 +135,12 @@ impl Reads {
         }
         // A leader or candidate handles its own reads, and a node without a leader has nowhere to
         // send requests. A removed node rejects its reads, even if it is added again later.
-        let newest = step.replica.configurations().newest();
-        let is_removed = newest.member(step.observed.id).is_none();
+        let (id, newest) = (step.observed.id, step.replica.configurations().newest());
+        let is_removed = newest.member(id).is_none() && !newest.keeps_store(id);
         if status.campaigning || status.leading.is_some() || status.leader.is_none() || is_removed {
             self.waiting.clear();
         }
-        if matches!(step.observed.input, Input::Tick) && newest.keeps_store(step.observed.id) {
+        if matches!(step.observed.input, Input::Tick) && newest.keeps_store(id) {
             self.waiting.retain(|_, read| now < read.deadline && step.after.applied < read.index);
             let retry_limit =
                 || TICK * step.observed.driver.timing().election * RETRY_WITHIN_ELECTIONS;

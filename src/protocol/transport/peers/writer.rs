@@ -176,7 +176,7 @@ impl<'a> Writer<'a> {
                 .map_err(|error| error.to_string())?;
             // Without a final receipt, the bulk lane would seem idle while the end of a message is
             // still in transit. On a slow link, the node would then send the whole message again.
-            // A small write gets no such receipt, which would postpone the probe.
+            // Skip this receipt after a small write, because requesting it postpones the probe.
             if self.is_receipt_due() || (is_large_bulk && bytes.is_empty()) {
                 self.request_receipt(&[]);
             }

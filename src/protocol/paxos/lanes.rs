@@ -5,7 +5,7 @@
 //! event loop (the driver) reports the state of both lanes at each tick. This file affects only
 //! liveness, never safety.
 //!
-//! A leader hands over leadership in three cases:
+//! A leader hands over leadership in four cases:
 //!
 //! * A batch of proposals is *stuck*: it has waited for a long time, and it needs votes from
 //!   acceptors that do not respond, or whose lanes are stalled. A batch is not stuck while it is
@@ -15,6 +15,9 @@
 //! * The leader is *outpaced*: its links are slow enough to delay requests, and another node could
 //!   replicate much faster. To find such a node, each follower measures its bandwidth to a quorum
 //!   that does not include the leader.
+//! * The leader is *cut off*: large messages from a quorum do not reach it, and its best successor
+//!   has long stopped acknowledging heartbeats. That node's measurement cannot reach the leader
+//!   either, so the leader does not wait for it.
 //!
 //! A follower whose lanes to the leader are stalled sends its requests through a peer, its *relay*.
 
@@ -145,6 +148,9 @@ impl LaneProgress {
 struct PeerLanes {
     consensus: LaneProgress,
     bulk: LaneProgress,
+    /// The progress of the peer's acknowledgements of heartbeat rounds, while this node leads. Only
+    /// a new round counts, because the driver redelivers old acknowledgements for some seconds.
+    heartbeats: LaneProgress,
     /// The highest value of [`BulkLane::received_bytes`] so far. That counter can decrease, when a
     /// partly received message turns out not to be a Paxos message.
     received_bytes: u64,
@@ -157,6 +163,8 @@ struct PeerLanes {
 pub struct PeerReports {
     /// The peers whose large messages do not reach this node.
     pub cut_off: BTreeSet<NodeId>,
+    /// The nodes that some peer's large messages do not reach.
+    pub unreached: BTreeSet<NodeId>,
     /// The peers that have problems which would make them poor leaders.
     pub unhealthy: BTreeSet<NodeId>,
     /// The peers that lag, or that have no working connection to the leader themselves.
@@ -196,9 +204,9 @@ impl Lanes {
         self.peers.get(&peer).map_or(0, |it| it.bulk.waited.max(it.consensus.waited))
     }
 
-    /// Returns the factor by which this node raises its thresholds for being stuck or outpaced. The
-    /// factor doubles with each recent step-down, so that a re-elected leader is slower to step
-    /// down again.
+    /// Returns the factor by which this node raises its thresholds for handing over. The factor
+    /// doubles with each recent step-down, so that a re-elected leader is slower to step down
+    /// again.
     fn threshold_factor(&self) -> u32 {
         1 << self.step_downs.map_or(0, |(times, _)| times.min(STUCK_DOUBLINGS_MAX))
     }
@@ -215,8 +223,8 @@ impl Lanes {
     /// the direct link. A reconnect does not prove that the link works: it also succeeds on a link
     /// that drops large packets.
     pub(super) fn linked(&mut self, peer: NodeId) {
-        if self.detour.is_none() {
-            self.peers.entry(peer).and_modify(|it| (it.bulk.waited, it.consensus.waited) = (0, 0));
+        if let Some(it) = self.peers.get_mut(&peer).filter(|_| self.detour.is_none()) {
+            (it.bulk.waited, it.consensus.waited, it.heartbeats.waited) = (0, 0, 0);
         }
     }
 }
@@ -231,10 +239,16 @@ impl<V: Value> Replica<V> {
         let election = self.election.timing().election;
         let peers = self.configurations.participants();
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
+        let followers = match self.proposer.as_ref().map(|it| &it.phase) {
+            Some(Phase::Leading(leading)) => Some(&leading.followers),
+            _ => None,
+        };
         for (peer, lane) in peers.iter().filter_map(|peer| Some((*peer, lane_of(*peer)?))) {
             let progress = self.lanes.peers.entry(peer).or_default();
             progress.bulk.tick(lane.receipts, lane.is_waiting);
             progress.consensus.tick(lane.consensus_receipts, lane.is_consensus_overdue);
+            let round = followers.and_then(|it| it.get(&peer)).map(|follower| follower.round);
+            progress.heartbeats.tick(round.unwrap_or(0), round.is_some());
             let elections = if lane.is_in_message { MESSAGE_ELECTIONS } else { PACKET_ELECTIONS };
             let arriving = election.saturating_mul(elections);
             progress.arriving = progress.arriving.saturating_sub(1).min(arriving);
@@ -286,6 +300,11 @@ impl<V: Value> Replica<V> {
     /// Returns the ticks without an acknowledgement after which a lane is stalled.
     pub(super) fn stalled_after(&self) -> u32 {
         self.election.timing().election.saturating_mul(STALLED_ELECTIONS)
+    }
+
+    /// Returns the ticks without an acknowledgement after which a node reports a lane as stalled.
+    fn stall_reported_after(&self) -> u32 {
+        self.stalled_after().min(REPORT_STALL_TICKS_MAX)
     }
 
     /// Returns whether this node is the leader and its oldest batch is stuck.
@@ -342,6 +361,21 @@ impl<V: Value> Replica<V> {
         governing.acceptors().filter(|id| counts(*id)).count() < governing.quorums().phase2()
     }
 
+    /// Returns whether this node's lanes to `peer` are connected and not stalled.
+    pub(super) fn delivers_to(&self, peer: NodeId) -> bool {
+        !self.unreachable.contains(&peer) && self.stalled_for(peer).is_none()
+    }
+
+    /// Returns whether a lane to or from `peer` is stalled.
+    pub(super) fn is_cut_off_from(&self, peer: NodeId) -> bool {
+        self.stalled_for(peer).is_some() || self.lanes.reported.cut_off.contains(&peer)
+    }
+
+    /// Returns whether too few acceptors for a quorum have working lanes to and from this node.
+    fn is_cut_off_from_quorum(&self) -> bool {
+        self.lacks_quorum(|id| !self.is_cut_off_from(id))
+    }
+
     /// Returns an upper bound on this leader's bandwidth to a quorum, in bytes per tick. Returns
     /// `None` unless this node is the leader and the network has delayed its writes within the last
     /// election timeout.
@@ -350,9 +384,7 @@ impl<V: Value> Replica<V> {
         if !self.is_leading() {
             return None;
         }
-        let cut_off = &self.lanes.reported.cut_off;
-        if self.lacks_quorum(|id| self.stalled_for(id).is_none() && !cut_off.contains(&id)) {
-            // Large messages do not get through to a quorum at all.
+        if self.is_cut_off_from_quorum() {
             return Some(0);
         }
         self.lanes.slow_batch.map(|(rate, _)| rate).or(self.lanes.reported.own_rate)
@@ -387,12 +419,25 @@ impl<V: Value> Replica<V> {
         self.slow_rate().is_some_and(|own| own.saturating_mul(times) < *rate)
     }
 
-    /// Returns whether this node is the leader and should step down because it is stuck, blocked
-    /// or outpaced.
+    /// Returns whether this leader is cut off, and `peer` may have better links although it cannot
+    /// report them. The silence must be long, so that a brief pause does not cause a transfer.
+    pub(super) fn should_yield_to_silent(&self, peer: NodeId) -> bool {
+        let bound = self.stall_reported_after() * self.lanes.threshold_factor();
+        self.lanes.peers.get(&peer).is_some_and(|it| it.heartbeats.waited >= bound)
+            && self.delivers_to(peer)
+            && !self.lanes.reported.unreached.contains(&peer)
+            && self.is_cut_off_from_quorum()
+    }
+
+    /// Returns whether this node is the leader and should step down because it is stuck, blocked,
+    /// outpaced or cut off.
     pub(super) fn should_hand_over(&self) -> bool {
-        let is_outpaced = || self.successor().is_some_and(|peer| self.is_outpaced_by(peer));
-        let may_be_outpaced = !self.lanes.reported.rates.is_empty() && !planted!(StuckLeaderStays);
-        self.is_stuck() || self.is_blocked_by_disk_and_links() || (may_be_outpaced && is_outpaced())
+        let PeerReports { rates, cut_off, .. } = &self.lanes.reported;
+        let has_reports = !(rates.is_empty() && cut_off.is_empty() || planted!(StuckLeaderStays));
+        let is_better = |peer| self.is_outpaced_by(peer) || self.should_yield_to_silent(peer);
+        self.is_stuck()
+            || self.is_blocked_by_disk_and_links()
+            || (has_reports && self.successor().is_some_and(is_better))
     }
 
     /// Records the step-down that is about to happen, if this node's lanes are the reason for it.
@@ -447,7 +492,7 @@ impl<V: Value> Replica<V> {
     #[doc(hidden)] // Internal.
     pub fn stall_to_report(&self, peer: NodeId) -> Option<(StalledLane, u32)> {
         let PeerLanes { bulk, consensus, .. } = self.lanes.peers.get(&peer)?;
-        let threshold = self.stalled_after().min(REPORT_STALL_TICKS_MAX);
+        let threshold = self.stall_reported_after();
         [(StalledLane::Bulk, bulk.waited), (StalledLane::Consensus, consensus.waited)]
             .into_iter()
             .find(|(_, waited)| *waited >= threshold)

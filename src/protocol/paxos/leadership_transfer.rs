@@ -27,8 +27,10 @@
 //!   take seconds on the leader's saturated links. (Old releases take over without a pre-vote, but
 //!   they do not report bandwidth, so this case never applies to them.)
 //! * The leader cannot commit anything, because both its disk and some of its links have failed. A
-//!   transfer cannot make this worse, and the successor may reach more acceptors. The leader may
-//!   even pick a successor from which it receives nothing.
+//!   transfer cannot make this worse, and the successor may reach more acceptors.
+//!
+//! In the second case, the leader may even pick a successor from which it receives nothing. So may
+//! a leader that is *cut off*, which means that large messages from a quorum do not reach it.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -263,17 +265,16 @@ impl<V: Value> Replica<V> {
         self.configurations.from(self.learner.chosen().next()).all(proposes)
     }
 
-    /// Returns whether this leader cannot commit anything, and its messages still reach node `id`.
+    /// Returns whether this leader is blocked or cut off, and its messages still reach node `id`.
     /// That node may then succeed it even if the node's own messages do not arrive.
     fn is_last_resort(&self, id: NodeId) -> bool {
-        !self.unreachable.contains(&id)
-            && self.stalled_for(id).is_none()
-            && self.is_blocked_by_disk_and_links()
+        (self.delivers_to(id) && self.is_blocked_by_disk_and_links())
+            || self.should_yield_to_silent(id)
     }
 
     /// Returns the best successor among the followers that responded recently. Ranks them by
     /// health, then by how well their location suits a leader, and then by how up to date they are.
-    /// A leader that cannot commit anything also considers silent followers, and ranks them last.
+    /// A leader that is blocked or cut off also considers silent followers, and ranks them last.
     pub fn successor(&self) -> Option<NodeId> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let election = self.election.timing().election;

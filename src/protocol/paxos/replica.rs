@@ -398,11 +398,18 @@ impl<V: Value> Replica<V> {
         let missing_at = proposer.try_lead(chosen, &self.configurations, &mut out);
         if let Some(leading) = proposer.leading_mut() {
             leading.mark_first_noop(self.stamps);
-            // Every acceptor starts as responsive, and has one election timeout to acknowledge.
-            for acceptor in self.configurations.governing(chosen.next()).acceptors() {
-                leading
-                    .followers
-                    .insert(acceptor, Follower { disk_ok: true, ..Follower::default() });
+            // Every acceptor starts as responsive, and has one election timeout to acknowledge. The
+            // other proposers start as silent. They are listed because a silent one may have to
+            // take over.
+            let election = self.election.timing().election;
+            for (id, member) in self.configurations.governing(chosen.next()).members() {
+                let silent = match (member.roles.acceptor, member.roles.proposer) {
+                    (Some(_), _) => 0,
+                    (None, Some(_)) => election,
+                    (None, None) => continue,
+                };
+                let follower = Follower { silent, disk_ok: true, ..Follower::default() };
+                leading.followers.insert(*id, follower);
             }
             self.election.won();
             self.transfer_backoff.on_elected();

@@ -44,10 +44,6 @@ impl<V: Value> Replica<V> {
         self.governing().proposer(self.election.relay()?.1.number.proposer())
     }
 
-    fn is_cut_off_from(&self, peer: NodeId) -> bool {
-        self.stalled_for(peer).is_some() || self.lanes.reported.cut_off.contains(&peer)
-    }
-
     /// Returns whether `peer` has working connections to both this node and the leader.
     pub(in crate::paxos) fn is_good_relay(&self, peer: NodeId) -> bool {
         !self.is_cut_off_from(peer)

@@ -66,7 +66,7 @@ pub(crate) fn reported<'a>(
     leader: Option<NodeId>,
     conditions: impl Iterator<Item = (NodeId, &'a Condition)>,
 ) -> PeerReports {
-    let (mut reported, mut unreached) = (PeerReports::default(), Vec::new());
+    let mut reported = PeerReports::default();
     for (id, it) in conditions {
         let is_slow = it.cpu_wait_percent.is_some() || it.lag_seconds.is_some();
         let is_unhealthy = is_slow || it.has_stepped_down;
@@ -78,13 +78,13 @@ pub(crate) fn reported<'a>(
         reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
         reported.poor_relays.extend(broken().filter(|_| Some(id) == leader));
         reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
-        unreached.extend_from_slice(&it.stalled_lanes);
+        reported.unreached.extend(&it.stalled_lanes);
         let rate = it.link_rate.filter(|_| !is_unhealthy);
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
     // Discard a node's reported bandwidth if a peer has reported that sending to that node stalls.
     // The node's own test may have missed the problem, because older versions measure only outgoing
     // bandwidth.
-    reported.rates.retain(|id, _| !unreached.contains(id));
+    reported.rates.retain(|id, _| !reported.unreached.contains(id));
     reported
 }

@@ -86,6 +86,14 @@ pub fn a_leader_without_a_disk_and_a_link_steps_down() {
     }
 }
 
+/// Replays plans in which large packets to the leader are lost. A write blocks the lane from the
+/// only other proposer, so the leader never learns that this proposer has better links.
+pub fn a_leader_that_hears_no_successor_steps_down() {
+    for seed in [4_707, 12_408, 13_110, 38_982, 267_935_906_000_022] {
+        assert!(run_seed(seed, false).violations.is_empty());
+    }
+}
+
 /// Replays plans in which the leader's links are so slow that it loses its quorum.
 pub fn a_congested_leader_is_not_elected_again() {
     for seed in [19, 97_804_262_000_119] {

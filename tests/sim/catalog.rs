@@ -157,6 +157,7 @@ pub const TESTS: &[Named<fn()>] = named![
     health::generated::a_relayed_node_fetches_what_it_missed,
     health::generated::a_leader_without_a_disk_and_a_link_steps_down,
     health::generated::a_leader_that_hears_no_successor_steps_down,
+    health::generated::a_candidate_does_not_wait_for_slots_that_it_cannot_fetch,
     health::generated::a_congested_leader_is_not_elected_again,
     health::generated::a_follower_catches_up_soon_after_packet_loss_ends,
     health::generated::a_hung_disk_is_reported_without_a_vote,

@@ -265,6 +265,16 @@ impl<V: Value> Replica<V> {
         self.newest_reported = self.newest_reported.max(newest);
     }
 
+    /// Returns whether this node has all slots below `first_unchosen`, or can fetch them from
+    /// `peer`.
+    ///
+    /// A candidate ignores the peer's promise otherwise, which is as safe as losing the message.
+    /// The promise would make it wait for those slots, although a quorum of other acceptors may be
+    /// able to recover them from their votes.
+    pub(super) fn can_catch_up_with(&self, peer: NodeId, first_unchosen: Slot) -> bool {
+        first_unchosen <= self.learner.chosen().next() || !self.is_cut_off_from(peer)
+    }
+
     /// Returns whether a peer has reported a configuration that this node does not know.
     pub fn is_outdated(&self) -> bool {
         self.newest_reported > self.configurations.newest().number

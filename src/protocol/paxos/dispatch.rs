@@ -62,7 +62,8 @@ impl<V: Value> Replica<V> {
                 if votes.iter().any(|vote| vote.slot.0 == 0 || vote.ballot > ballot) {
                     return Err(Offence::Malformed);
                 }
-                if let Some(proposer) = &mut self.proposer {
+                let is_usable = self.can_catch_up_with(from, first_unchosen);
+                if let Some(proposer) = self.proposer.as_mut().filter(|_| is_usable) {
                     let voter = (from, generation);
                     proposer.on_promise(voter, ballot, first_unchosen, votes, (part, parts));
                 }

@@ -94,6 +94,12 @@ pub fn a_leader_that_hears_no_successor_steps_down() {
     }
 }
 
+/// Replays a plan in which large packets to and from the leader are lost. Only that leader knows
+/// that its last slot is chosen, so its successor must recover the slot from the other acceptors.
+pub fn a_candidate_does_not_wait_for_slots_that_it_cannot_fetch() {
+    assert!(run_seed(133_326_252_000_206, false).violations.is_empty());
+}
+
 /// Replays plans in which the leader's links are so slow that it loses its quorum.
 pub fn a_congested_leader_is_not_elected_again() {
     for seed in [19, 97_804_262_000_119] {

@@ -118,6 +118,12 @@ impl Spare {
         Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse: false })
     }
 
+    /// Returns whether the file can still be opened under its name. It may have been deleted, moved
+    /// or replaced since it was created.
+    pub(super) fn is_in_place(&self, storage: &dyn Storage) -> bool {
+        storage.open(&self.path).is_ok_and(|named| named.identity() == self.file.identity())
+    }
+
     /// Turns the spare into a segment of the log. The file is renamed only after the header and the
     /// checkpoint have been written, so a crash cannot leave a segment in which they are
     /// incomplete.

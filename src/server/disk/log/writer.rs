@@ -196,8 +196,8 @@ impl Writer {
             && self.left_damaged.replace(damaged) != Some(damaged)
     }
 
-    /// Starts a new segment early. If the disk is full, the writer continues in the current
-    /// segment.
+    /// Starts a new segment early. If the disk is full or the directory is inaccessible, the writer
+    /// continues in the current segment.
     fn rotate_early(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
         self.spare = self.take_spare().ok();
@@ -217,11 +217,11 @@ impl Writer {
         self.shared.allows_sparse_segments() && sparse::is_worthwhile(records, bytes, header.bytes)
     }
 
-    /// Returns the prepared segment file, or creates one.
+    /// Returns the prepared segment file if it is still in place, or creates one.
     fn take_spare(&mut self) -> io::Result<Spare> {
         let (bytes, is_sparse) = (self.settings.segment_bytes, self.wants_sparse());
         let make = || Spare::make(&self.directory, bytes, is_sparse, &*self.storage);
-        self.spare.take().map_or_else(make, Ok)
+        self.spare.take().filter(|spare| spare.is_in_place(&*self.storage)).map_or_else(make, Ok)
     }
 
     /// Returns whether all records taken from the queue are durable.

@@ -393,13 +393,16 @@ fn a_hung_deletion_does_not_block_writes() {
     assert!(fixture.log.read(Slot(200), Slot(200), 1).is_err(), "slot 200 was truncated");
 }
 
-/// A disk on which opening a file blocks while the barrier is closed.
+/// A disk on which opening a segment blocks while the barrier is closed. The writer is not blocked,
+/// because it opens only the spare.
 #[derive(Default)]
 struct BlockingOpens(Barrier);
 
 impl Faults for BlockingOpens {
     fn open(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
-        self.0.pass();
+        if !path.ends_with("spare") {
+            self.0.pass();
+        }
         Kernel.open(path)
     }
 }
@@ -422,4 +425,62 @@ fn a_segment_deleted_during_a_read_for_a_peer_is_not_counted_as_damage() {
     fixture.log.read_for_peer(LogRead { to, first: Slot(130), chosen, pieces: 1 });
     assert_eq!(fixture.next_peer_read().to, to, "the read of the deleted segment has no result");
     assert_eq!(fixture.metrics.unreadable.get(), 0);
+}
+
+/// Returns a log whose only segment is more than half full. Its next segment gets a checkpoint, and
+/// has already been prepared as the file `spare` if `is_prepared` is true.
+fn half_full_log(directory: &Path, is_prepared: bool) -> SteppedLog {
+    std::fs::create_dir(directory).unwrap();
+    let mut log = SteppedLog::new(directory, SMALL);
+    log.choose(1..=18);
+    log.truncate(2);
+    if is_prepared {
+        let prepare = log.writer.preparation().expect("the next segment is due");
+        log.writer.provide(prepare().unwrap());
+    }
+    log
+}
+
+/// A failed read makes the writer start a new segment early, in order to delete the damaged one.
+/// The writer must keep working if that is impossible, or if its prepared file is gone as well.
+#[test]
+fn a_failed_read_of_deleted_files_does_not_stop_the_writer() {
+    let losses: [fn(&Path) -> io::Result<()>; 4] = [
+        |directory| std::fs::remove_dir_all(directory),
+        |directory| std::fs::rename(directory, directory.with_file_name("moved")),
+        |directory| std::fs::read_dir(directory)?.try_for_each(|f| std::fs::remove_file(f?.path())),
+        // A link to itself makes the directory inaccessible, even for root.
+        |directory| {
+            std::fs::remove_dir_all(directory)?;
+            std::os::unix::fs::symlink(directory, directory)
+        },
+    ];
+    for lose in losses {
+        for is_prepared in [false, true] {
+            let parent = temp_dir();
+            let directory = parent.path().join("log");
+            let mut log = half_full_log(&directory, is_prepared);
+            lose(&directory).unwrap();
+            assert!(log.log.read(Slot(10), Slot(10), 1).is_err());
+            log.choose(19..=20);
+            assert!(log.log.damage().is_some());
+            assert_eq!(log.metrics.segments.get(), if directory.exists() { 2 } else { 1 });
+        }
+    }
+}
+
+#[test]
+fn a_prepared_segment_that_was_deleted_or_replaced_is_created_again() {
+    for is_replaced in [false, true] {
+        let parent = temp_dir();
+        let directory = parent.path().join("log");
+        let mut log = half_full_log(&directory, true);
+        std::fs::remove_file(directory.join("spare")).unwrap();
+        if is_replaced {
+            std::fs::write(directory.join("spare"), "another file").unwrap();
+        }
+        log.choose(19..=40);
+        assert_eq!(segments(&directory).len(), 2);
+        log.reopen(&directory, SMALL);
+    }
 }

@@ -17,6 +17,8 @@ class Prometheus:
             with urllib.request.urlopen(url, timeout=30) as answer:
                 return json.load(answer)["data"]
         except urllib.error.HTTPError as error:
+            if error.code == 503:  # Prometheus is still starting, and the body is not JSON.
+                raise
             raise ValueError(json.load(error).get("error", str(error))) from error
 
     def range(self, expression, start, end):

@@ -68,12 +68,6 @@ pub fn ordinary(seed: u64, trace: &Trace) -> Stats {
     history(seed, Params::for_default_scenario(seed), trace)
 }
 
-/// In this history, the leader refuses a forwarded request's id while its pipeline is full. The
-/// refusal must expire at the client's deadline, which the checks of proposals verify.
-pub fn a_refused_request_id_keeps_its_deadline() {
-    ordinary(24_447_077_003_927, &Trace::off());
-}
-
 /// The default scenario. Each history checks safety and liveness itself. The assertions here check
 /// that the histories together cover enough situations, and that elections are quick.
 pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {

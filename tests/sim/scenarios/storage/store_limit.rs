@@ -13,6 +13,7 @@ use crate::world::params::NodeRoles;
 use crate::world::params::Params;
 use crate::world::requests::{TIMEOUT, put};
 use paxos_ssh::internal::node::RequestError;
+use paxos_ssh::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
 use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
 use std::time::Duration;
@@ -86,6 +87,41 @@ pub fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
         "a retry failed"
     );
     assert!(accepted > 0 && world.write_at(leader, put("key", "value")).is_ok());
+}
+
+/// The leader refuses the id of a forwarded write while its pipeline is full, so the refusal has to
+/// wait for a slot. It must be dropped at the client's deadline, which the checks of each step
+/// verify. A refusal whose client still waits must be delivered.
+pub fn a_refused_request_id_keeps_its_deadline() {
+    const DISKS_HANG: Duration = Duration::from_millis(400);
+    const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
+    let mut params = Params::fault_free(3);
+    params.roles.push(NodeRoles::CLIENT);
+    params.store_limit = Some(STORE_LIMIT);
+    params.checks_each_step = true;
+    let mut world = World::new(0, params, &Trace::off());
+    let leader = world.run_until_version_raised();
+    let client = *world.nodes.keys().last().expect("there are four nodes");
+    // Open the leader's session, and use up the budget for request ids.
+    world.write_at(leader, put("key", "value")).expect("the cluster has no fault");
+    let is_refused = |id| write_with_id(&mut world, client, id) == Ok(Outcome::RequestIdsFull);
+    assert!((0..IDS).any(is_refused), "the ids never reached their budget");
+
+    for machine in world.machines() {
+        world.disk_hangs_until.insert(machine, world.now_micros() + DISKS_HANG.as_micros() as u64);
+    }
+    for _ in 0..BATCHES_IN_FLIGHT_MAX {
+        world.send_write(leader, put("key", "value"), None, TIMEOUT);
+        world.run_for(Duration::from_millis(10));
+    }
+    let mut send = |id: &str, timeout| {
+        world.send_write(client, put("counter", "v"), Some(id.to_owned()), timeout)
+    };
+    let abandoned = send("abandoned", SHORT_TIMEOUT);
+    let awaited = send("awaited", TIMEOUT);
+    assert!(abandoned.wait(&mut world).is_err(), "the refusal did not wait for a slot");
+    assert_eq!(awaited.wait(&mut world), Ok(Outcome::RequestIdsFull));
+    assert_eq!(world.newest_leader(), Some(leader), "another leader got the refusals");
 }
 
 /// A flood of request ids must be rejected at its budget, and must leave space for data.

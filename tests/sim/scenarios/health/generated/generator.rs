@@ -24,13 +24,6 @@ const BEGINS: (u64, u64) = (2_000, 10_000);
 /// The range of lengths of the active and the inactive phase of an intermittent fault.
 const PHASE: (u64, u64) = (STEP, 10_000);
 
-/// Tests and the manual replay these seeds, so their plans must never change. They get *basic*
-/// plans, which have no separate roles, crashes, restarts or gray failures, and are never redrawn.
-const REPLAYED_SEEDS: [u64; 15] = [
-    30_195, 30_302, 30_515, 30_810, 30_881, 31_281, 50_032, 50_237, 50_510, 50_844, 60_295, 60_999,
-    70_487, 71_748, 71_758,
-];
-
 /// A plan that requires service at no node checks only the reports. Most of these plans are drawn
 /// again, and this many in 1,000 are kept.
 const KEPT_WITHOUT_SERVICE_PER_MILLE: u64 = 100;
@@ -71,17 +64,16 @@ impl Plan {
     pub fn draw(seed: u64) -> Plan {
         // The streams of consecutive seeds overlap unless the seed is mixed first.
         let random = &mut Random::new(Random::new(seed).next());
-        let is_basic = REPLAYED_SEEDS.contains(&seed);
         let fault_count = |random: &mut Random| match random.per_mille(100) {
             true => 0,
             false => pick(&[1, 1, 2], random),
         };
-        let mut plan = Plan::draw_with(fault_count, is_basic, random);
-        if is_basic || plan.faults.is_empty() {
+        let mut plan = Plan::draw_with(fault_count, random);
+        if plan.faults.is_empty() {
             return plan;
         }
         while !requires_service(&plan) && !random.per_mille(KEPT_WITHOUT_SERVICE_PER_MILLE) {
-            plan = Plan::draw_with(|random| pick(&[1, 1, 2], random), false, random);
+            plan = Plan::draw_with(|random| pick(&[1, 1, 2], random), random);
         }
         if plan.cluster.size() > 1 && random.per_mille(GRAY_FAILURE_PER_MILLE) {
             plan.make_gray_failure(random);
@@ -111,20 +103,14 @@ impl Plan {
         self.clients = ClientHost::draw(self, random);
     }
 
-    fn draw_with(
-        fault_count: fn(&mut Random) -> usize,
-        is_basic: bool,
-        random: &mut Random,
-    ) -> Plan {
-        let cluster = Topology::draw(is_basic, random);
+    fn draw_with(fault_count: fn(&mut Random) -> usize, random: &mut Random) -> Plan {
+        let cluster = Topology::draw(random);
         let (load, clients) = (Load::draw(&cluster, random), ClientHost::undisturbed(LEADER));
         let mut plan = Plan { cluster, faults: Vec::new(), load, clients };
         let count = fault_count(random);
         while plan.faults.len() < count {
             let mut fault = Fault::draw(&plan.cluster, &plan.load, random);
-            if !is_basic {
-                fault.vary(random);
-            }
+            fault.vary(random);
             plan.faults.push(fault);
             // Draw again if the fault destroys too many logs, or needs a link that does not exist.
             if !plan.keeps_enough_logs()
@@ -147,11 +133,11 @@ impl Plan {
 }
 
 impl Topology {
-    fn draw(is_basic: bool, random: &mut Random) -> Topology {
+    fn draw(random: &mut Random) -> Topology {
         let mut acceptors = pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5], random);
         let mut witnesses = if random.per_mille(400) { random.below(acceptors) } else { 0 };
         let (mut separate_proposers, mut separate_learners) = (0, 0);
-        if !is_basic && random.per_mille(150) {
+        if random.per_mille(150) {
             (acceptors, witnesses) = (3, 3);
             separate_proposers = pick(&[1, 2, 2], random);
             separate_learners = pick(&[1, 2, 2], random);
@@ -216,7 +202,7 @@ impl Kind {
 
 impl Fault {
     /// Sometimes turns the fault into a crash or repeated restarts, or moves its delay close to the
-    /// request timeout. Basic plans skip this step.
+    /// request timeout.
     fn vary(&mut self, random: &mut Random) {
         match random.below(15) {
             0 | 1 => self.kind = Kind::Crash,

@@ -3,7 +3,8 @@
 //! `generator` turns a seed into a `plan`: a cluster, faults and a load. `conditions` derives the
 //! effects of the faults. `run` executes the plan over simulated TCP connections, and records a
 //! `history`. `checker` validates that history, with the help of an `oracle` that knows which
-//! quorums work.
+//! quorums work. `regressions` keeps the plans that have revealed a defect, each as a
+//! `written_plan`.
 //!
 //! `scripts/nemesis --generated` uses the same plans and the same checker on real processes,
 //! through `nemesis`. That script also runs the real clients, among them `rust_client`.
@@ -20,8 +21,10 @@ pub mod nemesis;
 mod oracle;
 mod plan;
 pub mod plan_tests;
+pub mod regressions;
 mod run;
 pub mod rust_client;
+mod written_plan;
 
 use crate::runner::{FailedSeeds, Runner, in_parallel, panic_text};
 use checker::{Findings, Violation, check};
@@ -44,89 +47,11 @@ pub fn generated_faults(runner: &Runner) {
     }
 }
 
-/// Replays plans in which an outage is hard for the nodes to detect. A node judges its health
-/// mainly by *probes*, its own test reads and writes, and in these plans the probes can suggest
-/// that it serves while its clients' requests fail. In each, the node must still report the outage.
-pub fn borderline_outages_are_reported() {
-    // Each seed is listed with what makes its outage hard to detect. Three need some background.
-    // - 30_302: large values are still crossing slow links when a probe finally completes. That
-    //   probe must not count as a recovery.
-    // - 30_515: write probes are no-op writes, which old cluster versions lack. A node must then
-    //   remember the timeouts of its clients' writes, even across leader changes.
-    // - 50_510: a node may stay ready if the leader reports that load explains a delay. If that
-    //   report arrives late, it must not make an unready node ready again.
-    let plans = [
-        (30_195, "the clients' reads take just over the timeout"),
-        (30_302, "a probe completes late, while values are still moving"),
-        (30_515, "each leader fails at once, at a cluster version without no-ops"),
-        (50_237, "a write times out soon after it was sent, which must not count as a success"),
-        (50_510, "the leader's confirmation and its reports of load arrive many seconds late"),
-        (50_844, "the leader loses a third of its packets, and its replication barely moves"),
-        (60_999, "large packets are lost between distant sites, where timeouts are long"),
-    ];
-    for (seed, why) in plans {
-        assert!(run_seed(seed, false).violations.is_empty(), "{why}");
-    }
-}
-
-/// Replays plans in which a node misses a log entry just before it begins to reach the leader
-/// through another node (a relay). The node must fetch that entry.
-pub fn a_relayed_node_fetches_what_it_missed() {
-    for seed in [30_810, 30_881] {
-        assert!(run_seed(seed, false).violations.is_empty());
-    }
-}
-
-/// Replays plans in which the leader's disk hangs, and it cannot get enough other votes. In the
-/// first, its link to one of two followers is cut. In the second, it can send to the other
-/// proposers, but receives nothing from them.
-pub fn a_leader_without_a_disk_and_a_link_steps_down() {
-    for seed in [31_281, 97_804_262_000_365] {
-        assert!(run_seed(seed, false).violations.is_empty());
-    }
-}
-
-/// Replays plans in which large packets to the leader are lost. A write blocks the lane from the
-/// only other proposer, so the leader never learns that this proposer has better links.
-pub fn a_leader_that_hears_no_successor_steps_down() {
-    for seed in [4_707, 12_408, 13_110, 38_982, 267_935_906_000_022] {
-        assert!(run_seed(seed, false).violations.is_empty());
-    }
-}
-
-/// Replays a plan in which large packets to and from the leader are lost. Only that leader knows
-/// that its last slot is chosen, so its successor must recover the slot from the other acceptors.
-pub fn a_candidate_does_not_wait_for_slots_that_it_cannot_fetch() {
-    assert!(run_seed(133_326_252_000_206, false).violations.is_empty());
-}
-
-/// Replays plans in which the leader's links are so slow that it loses its quorum.
-pub fn a_congested_leader_is_not_elected_again() {
-    for seed in [19, 97_804_262_000_119] {
-        assert!(run_seed(seed, false).violations.is_empty());
-    }
-}
-
-/// Replays a plan in which a follower loses 40 % of its packets. Its fetch is slow, and the
-/// response is lost when the connection breaks.
-pub fn a_follower_catches_up_soon_after_packet_loss_ends() {
-    assert!(run_seed(97_804_262_000_369, false).violations.is_empty());
-}
-
-/// Replays plans in which the disk of a node hangs although that node casts no votes.
-pub fn a_hung_disk_is_reported_without_a_vote() {
-    for seed in [820_177, 820_308, 97_804_262_000_019] {
-        assert!(run_seed(seed, false).violations.is_empty());
-    }
-}
-
-/// Runs and checks the plan of one seed, and prints any violations. A replay also prints its
-/// timeline.
-fn run_seed(seed: u64, is_replay: bool) -> Findings {
-    let mut plan = Plan::draw(seed);
-    let (history, findings) = match catch_unwind(AssertUnwindSafe(|| run::run(seed, &mut plan))) {
+/// Runs and checks a plan. A panic counts as a violation.
+fn run_plan(seed: u64, plan: &mut Plan) -> (History, Findings) {
+    match catch_unwind(AssertUnwindSafe(|| run::run(seed, plan))) {
         Ok(history) => {
-            let findings = check(&plan, &history);
+            let findings = check(plan, &history);
             (history, findings)
         }
         Err(panic) => {
@@ -135,7 +60,14 @@ fn run_seed(seed: u64, is_replay: bool) -> Findings {
             let violations = vec![(Violation::Panic, (0, text))];
             (History::default(), Findings { violations, ..Findings::default() })
         }
-    };
+    }
+}
+
+/// Runs and checks the plan of one seed, and prints any violations. A replay also prints its
+/// timeline.
+fn run_seed(seed: u64, is_replay: bool) -> Findings {
+    let mut plan = Plan::draw(seed);
+    let (history, findings) = run_plan(seed, &mut plan);
     if is_replay {
         print_timeline(&plan, &history, &findings);
     }

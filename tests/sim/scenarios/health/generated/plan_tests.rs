@@ -4,7 +4,7 @@
 
 use super::generator::LOAD_BYTES_MAX;
 use super::oracle::{Oracle, Service, requires_service};
-use super::plan::{ClientHost, Direction, END, Fault, Kind, Load, Plan, Site, Target, Topology};
+use super::plan::{ClientHost, END, Fault, Kind, Load, Plan, Site, Target, Topology};
 use super::run::run;
 use crate::world::params::NEWEST_VERSION;
 use crate::world::tcp::links;
@@ -86,21 +86,9 @@ pub fn damage_and_load_stay_within_their_limits() {
 
 /// Returns a plan with one site, majority quorums and constant faults.
 pub fn fixed_plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
-    let (quorum, sites) = (acceptors / 2 + 1, vec![Site::default(); acceptors as usize]);
-    let (phase1, phase2, direction) = (quorum, quorum, Direction::Both);
-    let fault =
-        |&(kind, target)| Fault { kind, target, direction, begins: FAULT_BEGINS, phases: None };
+    let fault = |&(kind, target)| Fault::at(FAULT_BEGINS, kind, target);
     Plan {
-        cluster: Topology {
-            acceptors,
-            witnesses: 0,
-            separate_proposers: 0,
-            separate_learners: 0,
-            phase1,
-            phase2,
-            sites,
-            version: NEWEST_VERSION,
-        },
+        cluster: Topology::of(acceptors),
         faults: faults.iter().map(fault).collect(),
         load: Load { writers: vec![N1], value_bytes: 10_000, interval: 1_000 },
         clients: ClientHost::undisturbed(N1),

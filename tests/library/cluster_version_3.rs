@@ -14,8 +14,6 @@
 //! a peer, and voted again as another voter, alone. It took a snapshot while node4 was being
 //! registered, and accepted one more entry.
 
-use crate::disk_fixture::owner;
-use crate::skip::skip;
 use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, delete, put, with_pattern, without_pattern};
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -26,6 +24,8 @@ use paxos_ssh::disk::snapshots::reader::check;
 use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
 use paxos_ssh::disk::{Log, watched};
+use paxos_ssh::internal::store::{Command, Operation, apply};
+use paxos_ssh::internal::wire::encode_command;
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
 use paxos_ssh::paxos::message::{Entry, Payload, Vote};
@@ -33,14 +33,16 @@ use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::SessionId;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::metrics::LogMetrics;
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::wire::command::encode_command;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use support::disk::owner;
+use support::skip::skip;
 use tempfile::TempDir;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x30);
@@ -135,6 +137,7 @@ fn command(slot: u64) -> Option<Command> {
         sequence: slot,
         acknowledged_below: 1,
         principal: CLIENT.to_owned(),
+        requester: None,
         request_id: Some(format!("operator\nid-{slot}")),
         operation,
     })
@@ -157,7 +160,7 @@ pub(crate) fn ballot(counter: u64) -> Ballot {
 fn store() -> Store<MemoryEngine> {
     let mut store = Store::new(MemoryEngine::new());
     for slot in 1..=TAKEN.0 {
-        store.apply(Slot(slot), entry(slot).stamp, command(slot).as_ref());
+        apply(&mut store, Slot(slot), entry(slot).stamp, command(slot));
     }
     store
 }
@@ -261,7 +264,7 @@ fn directories() -> [TempDir; 2] {
 }
 
 #[test]
-#[ignore = "it writes the sample of a new format"]
+#[ignore = "not in CI: it writes the sample of a new format"]
 fn a_sample_is_written_once() {
     if std::env::var_os("WRITE_SAMPLES").is_none() {
         return skip("WRITE_SAMPLES is not set");
@@ -320,8 +323,9 @@ fn a_snapshot_is_read_whole_and_written_the_same() {
         let loaded = opened.unwrap().0.load_newest(TAKEN).unwrap().unwrap();
         let store = loaded.store.expect("it has rows");
         assert_eq!(store.session_of(CLIENT, NONCE), Some(SESSION));
-        let outcome = |sequence| store.outcome(CLIENT, SESSION, sequence);
-        assert_eq!(outcome(42), Some(Outcome::Put { revision: 3 }));
+        let outcome =
+            |sequence| store.kept_outcome(CLIENT, SESSION, sequence).map(|code| code.read(None));
+        assert_eq!(outcome(42), Some(Outcome::Written { revision: 3 }));
         assert_eq!(outcome(43), Some(Outcome::Deleted { revision: 4 }));
         let bundles = [(1, "the first bundle"), (2, "the second bundle")];
         assert_eq!(store.bundles(), bundles.map(|(epoch, signed)| (epoch, signed.into())));
@@ -347,19 +351,19 @@ fn a_node_goes_on_from_a_snapshot_and_the_log_behind_it() {
         assert_eq!(keys(&node), [row("app/config", "v2", 3), row("counter", "2", 6)]);
         // Retries of what the snapshot holds, and of what the log holds behind it.
         let known = [
-            ("id-42", put("app/config", "v2"), Outcome::Put { revision: 3 }),
+            ("id-42", put("app/config", "v2"), Outcome::Written { revision: 3 }),
             ("id-43", delete("app/old"), Outcome::Deleted { revision: 4 }),
             ("id-49", delete("app/nothing"), Outcome::NotFound),
             ("id-48", put("counter", "3"), Outcome::RequestIdReused),
             // It was accepted; this node is all there is to a quorum, so it was chosen.
-            ("id-51", put("app/accepted", "1"), Outcome::Put { revision: 7 }),
+            ("id-51", put("app/accepted", "1"), Outcome::Written { revision: 7 }),
         ];
         for (id, operation, outcome) in known {
             assert_eq!(node.write(Some(id), operation), outcome, "{id}");
         }
         // Past the slot from which the next configuration governs.
         for revision in 8..20 {
-            assert_eq!(node.write(None, put("counter", "3")), Outcome::Put { revision });
+            assert_eq!(node.write(None, put("counter", "3")), Outcome::Written { revision });
         }
         let replica = node.driver.replica().unwrap();
         assert_eq!(replica.governing(), &next().1);

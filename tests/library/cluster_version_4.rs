@@ -6,29 +6,31 @@
 //! functions below. The version is released, so the sample is never written again.
 
 use crate::cluster_version_3::{CLUSTER, Stepped, ballot, files, members};
-use crate::disk_fixture::owner;
 use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, put, with_pattern};
 use bytes::Bytes;
 use paxos_ssh::client::{Attach, Compare, Event, KeyRange, LeaseId, Op, Txn};
 use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
+use paxos_ssh::internal::store::{Command, Operation};
+use paxos_ssh::internal::wire::encode_command;
 use paxos_ssh::paxos::ballot::{ClusterTime, Slot, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, Genesis};
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::paxos::proposer::mark::{Leadership, Mark};
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
-use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::SessionId;
 use paxos_ssh::store::import::Imported;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::store::upkeep::Upkeep;
-use paxos_ssh::wire::command::encode_command;
 use paxos_ssh::wire::log::marks::{encode_upkeep, marked, revision_jump};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use support::disk::owner;
 
 /// The last slot of the snapshot, and of the log.
 const TAKEN: u64 = 10;
@@ -46,11 +48,15 @@ fn configuration() -> Configuration {
 
 fn entry(slot: u64) -> Arc<Entry<Bytes>> {
     let command = |operation| {
-        let (session, principal) = (SessionId(slot.min(2) - 1), "alice".to_owned());
-        let (sequence, acknowledged_below, request_id) = (slot, 1, None);
-        let command =
-            Command { session, sequence, acknowledged_below, principal, request_id, operation };
-        encode_command(&command)
+        encode_command(&Command {
+            session: SessionId(slot.min(2) - 1),
+            sequence: slot,
+            acknowledged_below: 1,
+            principal: "alice".to_owned(),
+            requester: None,
+            request_id: None,
+            operation,
+        })
     };
     let of_leader = |counter, command: &[u8]| {
         let leadership =
@@ -137,7 +143,7 @@ fn a_node_skips_void_entries_and_continues_at_the_raised_revision() {
             rows.map(|(key, found)| (key, found.value, found.mod_revision)).collect();
         assert_eq!(rows, [("k".into(), "second".into(), JUMP + 1)]);
         assert_eq!(view.time(), ClusterTime(CHOSEN));
-        assert_eq!(node.write(None, put("k", "third")), Outcome::Put { revision: JUMP + 2 });
+        assert_eq!(node.write(None, put("k", "third")), Outcome::Written { revision: JUMP + 2 });
     }
 }
 

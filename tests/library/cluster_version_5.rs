@@ -5,16 +5,16 @@
 //! Version 0.3.0 wrote `cluster_version_5/`. It must never be written again.
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
-use crate::disk_fixture::owner;
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
 use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op, Txn};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::history::lookback::Lookback;
 use paxos_ssh::store::import::ImportStep;
 use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
+use support::disk::owner;
 
 const LEASE: LeaseId = LeaseId(7);
 const NOTE: &str = "backup, pid 7 on web1";

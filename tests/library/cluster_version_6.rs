@@ -5,17 +5,17 @@
 //! `cluster_version_6/` is what version 0.4.0 writes. It must never be written again.
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
-use crate::disk_fixture::owner;
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
 use bytes::Bytes;
 use paxos_ssh::client::LeaseId;
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::{decode_peer, encode_peer};
 use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::import::ImportStep;
 use paxos_ssh::store::locks::Contender;
 use paxos_ssh::store::request::{Request, Response};
-use paxos_ssh::wire::peer::body::{decode_peer, encode_peer};
 use std::path::Path;
+use support::disk::owner;
 
 fn contend() -> Request {
     Request::contend(Contender::among(b"lock", LeaseId(77), 2), 900, "a note")

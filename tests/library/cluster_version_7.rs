@@ -19,7 +19,6 @@ use paxos_ssh::internal::transport::Bundle;
 use paxos_ssh::store::events::{Poll, Position};
 use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::transport::client::ChannelEvent;
-use paxos_ssh::transport::pki::bundle::{self as released, BundleError};
 use paxos_ssh::transport::pki::certify::{Certificate, PublicKey};
 use paxos_ssh::transport::pki::identity::{Refusal, Trust};
 use std::net::Ipv4Addr;
@@ -27,7 +26,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
-fn sample(file: &str) -> String {
+pub(crate) fn sample(file: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_7");
     std::fs::read_to_string(folder.join(file)).unwrap()
 }
@@ -55,18 +54,6 @@ fn check_revoked_name(folder: &str) {
             matches!((&verdict, is_revoked), (Err(Refusal::Revoked(_)), true) | (Ok(_), false));
         assert!(is_expected, "{folder}/{name}: {verdict:?}");
     }
-}
-
-#[test]
-fn the_released_types_never_hold_a_revoked_name() {
-    let root = PublicKey::from_openssh(sample("root.pub").trim()).unwrap();
-    let refused = released::Bundle::verify(&sample("bundle"), &root);
-    assert!(matches!(refused, Err(BundleError::Malformed { line: 9, .. })), "{refused:?}");
-    let trust = Trust::from_bundle(Bundle::verify(&sample("bundle"), &root).unwrap(), Vec::new());
-    let mut bundle = trust.bundle().clone();
-    assert_eq!((bundle.epoch, bundle.revocations.len()), (3, 0));
-    bundle.revocations.push(released::Revocation::KeyId("alice before-epoch 2".to_owned()));
-    assert!(bundle.signed_by(&[]).is_err());
 }
 
 #[tokio::test]

@@ -4,11 +4,15 @@
 //! `first_release/list` is what that program answered to `paxos list -o json` at the end.
 
 use crate::stored_node::{LOG, StoredNode, delete, put, with_pattern};
-use paxos_ssh::store::command::{Operation, Outcome};
+use bytes::Bytes;
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::render_response;
+use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh::store::range::Detail;
+use paxos_ssh::store::request::{Request, Response, Scan};
 use paxos_ssh::store::sessions::TIMED_IDS_VERSION;
-use paxos_ssh::wire::answer::Answer;
 use paxos_ssh::wire::show::answer::{Page, Record};
-use paxos_ssh::wire::words::request::Format;
+use paxos_ssh::wire::words::verb::Format;
 use std::fs;
 
 const SEGMENT: &[u8] = include_bytes!("first_release/log");
@@ -25,7 +29,9 @@ fn list(node: &StoredNode) -> String {
     let found = view.list(b"", None, usize::MAX).into_iter();
     let items = found.map(|(key, found)| Record::new(key, found)).collect();
     let page = Page { revision: view.revision(), items, more: false };
-    String::from_utf8(Answer::Listed(page).render(Format::Json).to_vec()).unwrap()
+    let request = Request::List(Scan::new(Bytes::new(), None, None, Detail::Values));
+    let json = render_response(request, Response::Listed(page), Format::Json);
+    String::from_utf8(json.to_vec()).unwrap()
 }
 
 #[test]
@@ -41,10 +47,10 @@ fn a_log_of_the_first_release_opens_whole_and_can_be_continued() {
     // Retries of what was asked then, before and after the cluster version is raised.
     let retries = |node: &mut StoredNode| {
         let known = [
-            ("release-1", put("app/config", "v1"), Outcome::Put { revision: 1 }),
+            ("release-1", put("app/config", "v1"), Outcome::Written { revision: 1 }),
             ("remove-3", delete("app/node3"), Outcome::Deleted { revision: 15 }),
             ("nothing-1", delete("app/nothing"), Outcome::NotFound),
-            ("count-6", put("counter", "6"), Outcome::Put { revision: 26 }),
+            ("count-6", put("counter", "6"), Outcome::Written { revision: 26 }),
             ("release-1", put("app/config", "v4"), Outcome::RequestIdReused),
         ];
         for (id, operation, outcome) in known {
@@ -56,7 +62,7 @@ fn a_log_of_the_first_release_opens_whole_and_can_be_continued() {
     let raise = Operation::RaiseVersion { to: TIMED_IDS_VERSION };
     assert_eq!(node.write(None, raise), Outcome::ClusterVersion(TIMED_IDS_VERSION));
     retries(&mut node);
-    let next = Outcome::Put { revision: revision + 1 };
+    let next = Outcome::Written { revision: revision + 1 };
     assert_eq!(node.write(Some("new-1"), put("app/config", "v4")), next);
     let (after, digest) = (list(&node), node.driver.store().unwrap().digest());
 

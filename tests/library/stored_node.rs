@@ -4,7 +4,6 @@
 //! A segment's file is full of a pattern behind its last block. The pattern follows from a seed in
 //! the header, so samples leave it out.
 
-use crate::disk_fixture::SMALL;
 use crate::fakes::{FakePeers, FakeWorld};
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Kernel;
@@ -12,14 +11,14 @@ use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, open_stepped};
 use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::{LogEvent, LogOwner, watched};
+use paxos_ssh::internal::node::{Asked, CallResult, Event, Reply, RequestError, Write, caller};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::node::state::event::Answered;
-use paxos_ssh::node::state::event::{Asked, Reply, RequestError};
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
@@ -27,6 +26,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use support::disk::SMALL;
 
 /// The directories of a node's log and of its snapshots.
 pub(crate) const LOG: &str = "log";
@@ -84,7 +84,12 @@ pub(crate) struct StoredNode {
 impl StoredNode {
     /// Starts over what the directory holds: `log/`, and perhaps `store/`.
     pub(crate) fn start(directory: &Path, cluster: &str) -> StoredNode {
-        let owner = LogOwner { cluster_name: cluster.to_owned(), node: NodeId(1) };
+        StoredNode::start_as(directory, cluster, NodeId(1))
+    }
+
+    /// Like `start`, for any member of a larger cluster. Without its peers, it cannot write.
+    pub(crate) fn start_as(directory: &Path, cluster: &str, id: NodeId) -> StoredNode {
+        let owner = LogOwner { cluster_name: cluster.to_owned(), node: id };
         let (beat, kernel) = (Watchdog::default().watch(watched()), Arc::new(Kernel));
         let (log, metrics) = (directory.join(LOG), LogMetrics::default());
         let opened = open_stepped(&log, owner, SMALL, kernel.clone(), metrics, beat);
@@ -92,12 +97,13 @@ impl StoredNode {
         let cluster_id = recovered.genesis.as_ref().expect("every log has a genesis").cluster;
         let store = directory.join(SNAPSHOTS);
         fs::create_dir_all(&store).unwrap();
-        let opened = thread::open_stepped(&store, cluster_id, true, kernel);
+        let keeps_store = recovered.members().is_some_and(|members| members.keeps_store(id));
+        let opened = thread::open_stepped(&store, cluster_id, keeps_store, kernel);
         let (snapshots, _worker) = opened.expect("the snapshots can be read");
         let loaded = snapshots.load_newest(recovered.chosen).expect("the snapshot is in order");
         let clock = FakeWorld::default();
         let parts = Parts {
-            id: NodeId(1),
+            id,
             cluster: cluster.to_owned(),
             log,
             recovered,
@@ -123,7 +129,7 @@ impl StoredNode {
     /// Time passes, and the disk does what it was asked to.
     fn tick(&mut self) {
         self.clock.advance(TICK);
-        self.driver.handle(Event::Tick);
+        self.driver.step(Event::Tick);
         self.driver.finish();
         loop {
             let step = self.writer.step().expect("the disk is in order");
@@ -134,7 +140,7 @@ impl StoredNode {
             self.writer.report(step, Duration::ZERO, &mut |event| events.push(event));
             for event in events {
                 if let LogEvent::Durable { position, took } = event {
-                    self.driver.handle(Event::Persisted(position, took));
+                    self.driver.step(Event::Persisted(position, took));
                     self.driver.finish();
                 }
             }
@@ -144,8 +150,8 @@ impl StoredNode {
     /// The principal `operator` writes.
     pub(crate) fn write(&mut self, request_id: Option<&str>, operation: Operation) -> Outcome {
         let (answer, reply) = mailbox();
-        self.driver.handle(Event::Write(Write {
-            principal: "operator".to_owned(),
+        self.driver.step(Event::Write(Write {
+            caller: caller("operator"),
             operation,
             request_id: request_id.map(str::to_owned),
             deadline: self.driver.now() + TICK * TICKS_MAX,
@@ -164,9 +170,9 @@ impl StoredNode {
         caller: &Caller,
         request: Request,
         id: Option<&str>,
-    ) -> Answered {
+    ) -> CallResult {
         let ((answer, reply), deadline) = (mailbox(), self.driver.now() + TICK * TICKS_MAX);
-        self.driver.take_in(paxos_ssh::node::state::event::Event::Ask(Asked {
+        self.driver.step(Event::Request(Asked {
             caller: caller.clone(),
             request,
             request_id: id.map(str::to_owned),
@@ -196,9 +202,9 @@ fn mailbox<T: Send + 'static>() -> (Mailbox<T>, Reply<T>) {
 }
 
 pub(crate) fn put(key: &'static str, value: &'static str) -> Operation {
-    Operation::Put { key: key.into(), value: value.into(), condition: Condition::Always }
+    Operation::put(key.into(), value.into(), Condition::Always)
 }
 
 pub(crate) fn delete(key: &'static str) -> Operation {
-    Operation::Delete { key: key.into(), condition: Condition::Always }
+    Operation::delete(key.into(), Condition::Always)
 }

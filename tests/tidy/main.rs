@@ -219,10 +219,6 @@ const MAY_USE_RELEASED: &[&str] = &[
     // The errors of the Rust client hold the released `Failure`.
     "src/client/error.rs",
     "tests/library/released_",
-    // The tests of what earlier releases stored, which are never edited, and their fixture.
-    "tests/library/cluster_version_",
-    "tests/library/first_release.rs",
-    "tests/library/stored_node.rs",
 ];
 
 /// Compatibility methods that can be called without mentioning a frozen type, grouped by the usual

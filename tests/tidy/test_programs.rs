@@ -4,8 +4,7 @@
 use crate::project::project_files;
 use crate::source::Source;
 use crate::{
-    IGNORE_REASONS, MAY_USE_PATH_ATTRIBUTE, MAY_USE_RELEASED, Violation, assert_no_violations,
-    violation_lines,
+    IGNORE_REASONS, MAY_USE_PATH_ATTRIBUTE, Violation, assert_no_violations, violation_lines,
 };
 
 /// Finds files without a `mod` declaration. They are never compiled, so their tests never run.
@@ -112,10 +111,7 @@ fn a_path_attribute_is_detected() {
 fn ignored_tests_not_in_ci(files: &[Source]) -> Vec<Violation> {
     let script = files.iter().find(|file| file.path == ".ci/run").map_or("", |file| &file.text);
     let mut violations = Vec::new();
-    // The tests of what earlier releases stored are never edited.
-    let is_frozen =
-        |file: &Source| MAY_USE_RELEASED.iter().any(|start| file.path.starts_with(start));
-    for file in files.iter().filter(|file| !is_frozen(file)) {
+    for file in files {
         let program = file.path.strip_prefix("tests/").and_then(|path| path.split('/').next());
         for (index, token) in file.tokens.iter().enumerate().skip(1) {
             if !file.is(index, "ignore") || !(file.is(index - 1, "[") || file.is(index + 1, "=")) {

@@ -23,6 +23,7 @@ mod keys;
 mod kubernetes;
 mod monitoring;
 mod node;
+mod release_0_6;
 mod released_adapters;
 mod released_client;
 mod released_paths;

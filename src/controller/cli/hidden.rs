@@ -27,7 +27,7 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
         SURVEY => Some(survey::run(rest, survey::remains)),
         SURVEY_VERSION => Some(survey::run(rest, survey::cluster_version)),
         TUNNEL => Some(become_tunnel(rest)),
-        guard::GUARD => Some(guard::run(rest)),
+        guard::GUARD => Some(guard::run()),
         gate::GATE => Some(gate::run(rest)),
         monitor::MONITOR => Some(monitor::run()),
         _ => None,

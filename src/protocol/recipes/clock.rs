@@ -54,18 +54,6 @@ impl Moment {
         Moment([0, 1].map(|clock| self.0[clock].min(other.0[clock])))
     }
 
-    /// Serializes both clock values as microseconds, for sending to another local process.
-    pub fn encode(self) -> String {
-        let [raw, boot] = self.0.map(|time| time.as_micros());
-        format!("{raw} {boot}")
-    }
-
-    /// Parses the output of [`Moment::encode`].
-    pub fn parse(text: &str) -> Option<Moment> {
-        let (raw, boot) = text.split_once(' ')?;
-        Some(Moment([raw.parse().ok()?, boot.parse().ok()?].map(Duration::from_micros)))
-    }
-
     /// Sleeps until the time returned by `moment`. The function is called repeatedly, so the
     /// deadline can be extended during the sleep.
     pub async fn sleep_until(moment: impl Fn() -> Moment) {

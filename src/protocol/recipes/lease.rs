@@ -133,7 +133,7 @@ impl HeldLease {
 
     /// Keeps renewing the lease, retrying through outages. Returns only when the cluster rejects a
     /// renewal.
-    pub(crate) async fn renew(&self, cluster: &dyn KvClient) -> Failure {
+    pub async fn renew(&self, cluster: &dyn KvClient) -> Failure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::sleep_until(|| self.next_renewal()).await;

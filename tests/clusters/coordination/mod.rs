@@ -6,6 +6,7 @@
 mod client_libraries;
 mod commands;
 mod contention;
+mod descendants;
 mod flock;
 mod haproxy;
 mod lock_holders;

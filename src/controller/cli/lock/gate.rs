@@ -1,10 +1,10 @@
 //! The *gate* is the helper process that executes the command of `paxos lock NAME -- COMMAND`.
 //!
-//! Another helper, the *guard*, kills the command before the lock expires. The gate ensures that
-//! the command cannot start before the guard is ready:
+//! Another helper, the *guard*, starts the gate, and kills the command before the lock expires. The
+//! gate ensures that the command cannot start before the guard and the terminal are ready:
 //!
 //! 1. The gate suspends itself.
-//! 2. `paxos` sends the gate's process group ID to the guard.
+//! 2. `paxos` sends the first deadline to the guard, and gives the terminal to the gate's group.
 //! 3. `paxos` resumes the gate, which calls `exec`.
 
 use crate::cli::exit::{NOT_FOUND, NOT_RUNNABLE};
@@ -22,7 +22,7 @@ pub(crate) const GATE: &str = "__lock-gate";
 /// in a shell.
 pub(crate) fn run(command: &[OsString]) -> u8 {
     let Some((program, arguments)) = command.split_first() else { return NOT_FOUND };
-    // If `paxos` dies while the gate is suspended, the kernel wakes the gate with SIGHUP and
+    // If the guard dies while the gate is suspended, the kernel may wake the gate with SIGHUP and
     // SIGCONT. It sends these signals whenever a process group with a stopped member becomes
     // orphaned.
     let parent = rustix::process::getppid();

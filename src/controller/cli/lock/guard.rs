@@ -1,24 +1,27 @@
-//! The *guard* is a helper process of `paxos lock NAME -- COMMAND`. It ensures that the command
-//! does not outlive the lock, even if `paxos` hangs or dies.
+//! The *guard* is a helper process of `paxos lock NAME -- COMMAND`. It ensures that neither the
+//! command nor its descendants outlive the lock, even if `paxos` hangs or dies.
 //!
-//! `paxos` sends the guard the command's process group ID, and a new deadline after each lease
-//! renewal. The guard kills the group at the deadline. If `paxos` dies, the guard starts
-//! terminating the group immediately.
+//! The guard is the command's parent, and adopts its orphaned descendants. `paxos` sends the guard
+//! a new deadline after each lease renewal, and the guard kills all descendants at that deadline.
+//! If `paxos` dies, the guard starts terminating them immediately.
 //!
-//! The command may itself run `paxos lock`, which creates an *inner* lock with its own group and
-//! guard. When the command's group and all inner groups have exited, the guard confirms this to
-//! `paxos` and exits.
+//! The guard exits with status 0 when no process that the lock covers is left.
 
-use super::leftovers;
-use super::nesting::{InnerGuards, OuterGuard};
-use super::spawn::{self, ACK};
-use crate::cli::process_group::is_gone;
+use super::descendants::{self, Descendants, POLL_INTERVAL, Scope};
+use super::gate::GATE;
+use super::processes::{Birth, Process};
+use super::spawn;
+use crate::cli::paxos::child::{Child, Reaper};
+use crate::cli::paxos::signals::Signals;
 use crate::recipes::clock::Moment;
-use futures::future::OptionFuture;
-use nix::sys::signal::SigSet;
-use rustix::process::{Pid, Signal, kill_process_group};
-use std::ffi::{OsStr, OsString};
-use std::io;
+use nix::sys::signal::{SIGCHLD, SigSet};
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
@@ -26,188 +29,277 @@ use tokio::net::UnixStream;
 /// The internal subcommand that starts the guard.
 pub(crate) const GUARD: &str = "__lock-guard";
 
-/// The polling interval while waiting for a process group to exit.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// How long to wait for a group to disappear after SIGKILL. The wait is limited because a process
-/// may hang in the kernel or remain a zombie.
-pub(super) const KILLED_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// The message with which `paxos` tells the guard that the command's process group has exited. The
-/// guard then sends no more signals, because the kernel may give the group ID to unrelated
-/// processes.
-const GONE: &str = "gone";
+/// What the guard has to do about the command's processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// Let them run until the deadline.
+    Running,
+    /// The command has exited. Let them run until the deadline, and exit when they are gone.
+    Lingering(Scope),
+    /// Terminate them now, kill them at the deadline, and exit when they are gone.
+    Stopping(Scope),
+}
 
 /// The instructions that `paxos` sends to the guard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Orders {
-    pub(super) group: Pid,
-    /// The time at which the guard kills the group.
+    pub(super) stage: Stage,
+    #[serde(with = "MomentFields")]
     pub(super) deadline: Moment,
     /// The maximum time between SIGTERM and SIGKILL.
     pub(super) grace: Duration,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Moment")]
+struct MomentFields([Duration; 2]);
+
 impl Orders {
-    fn to_line(self) -> String {
-        let (group, grace) = (self.group.as_raw_pid(), self.grace.as_micros());
-        format!("{group} {grace} {}", self.deadline.encode())
+    /// Returns the orders to stop the processes of `scope`. The new deadline is the earlier of the
+    /// current deadline and `now + grace`.
+    pub(super) fn stopping(self, scope: Scope) -> Orders {
+        let deadline = self.deadline.earlier(Moment::now().plus(self.grace));
+        Orders { stage: Stage::Stopping(scope), deadline, ..self }
+    }
+}
+
+/// The guard's first report: the gate is waiting to execute the command.
+#[derive(Serialize, Deserialize)]
+struct Started {
+    command: i32,
+    guard: Option<Birth>,
+}
+
+/// The socket between `paxos` and the guard. Each message is a line of JSON.
+///
+/// `paxos` sends the command, and then any number of [`Orders`]. The guard sends the result of the
+/// start, and then the command's exit status.
+struct Link(Lines<BufReader<UnixStream>>);
+
+impl Link {
+    fn new(stream: UnixStream) -> Link {
+        Link(BufReader::new(stream).lines())
     }
 
-    fn parse(line: &str) -> Option<Orders> {
-        let mut fields = line.splitn(3, ' ');
-        let group = Pid::from_raw(fields.next()?.parse().ok().filter(|group| *group > 1)?)?;
-        let grace = Duration::from_micros(fields.next()?.parse().ok()?);
-        Some(Orders { group, grace, deadline: Moment::parse(fields.next()?)? })
+    async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
+        self.0.get_mut().write_all(&to_line(message)).await
     }
 
-    /// Returns the orders that apply once the command is being terminated. The new deadline is the
-    /// earlier of the current deadline and `now + grace`.
-    pub(super) fn ending(self) -> Orders {
-        Orders { deadline: self.deadline.earlier(Moment::now().plus(self.grace)), ..self }
+    /// Returns `None` if the other process has exited. Cancel safe.
+    async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
+        serde_json::from_str(&self.0.next_line().await.ok()??).ok()
     }
+}
 
-    fn terminate(self) {
-        for signal in [Signal::TERM, Signal::CONT] {
-            let _may_be_gone = kill_process_group(self.group, signal);
-        }
-    }
-
-    pub(super) fn kill(self) {
-        let _may_be_gone = kill_process_group(self.group, Signal::KILL);
-    }
+fn to_line(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).expect("messages contain no maps");
+    line.push(b'\n');
+    line
 }
 
 /// The handle through which `paxos` controls the guard.
 pub(super) struct Guard {
-    link: UnixStream,
-    /// The name of the socket on which the guard accepts connections from inner guards.
-    pub(super) name: String,
-    /// Whether the guard confirmed that all groups have exited. `None` while the guard is running.
+    process: Child,
+    link: Link,
+    /// The command's exit status, once the guard has reported it.
+    pub(super) command_status: Option<u8>,
+    /// Whether the covered processes were gone when the guard exited. `None` while it is running.
     pub(super) all_exited: Option<bool>,
 }
 
 impl Guard {
-    /// Starts the guard and waits until it has blocked all signals.
-    pub(super) async fn start() -> io::Result<Guard> {
-        let name = format!("paxos-lock-{:032x}", rand::random::<u128>());
-        let mut command = spawn::command(GUARD)?;
-        command.arg(&name);
-        Ok(Guard { link: spawn::start(command).await?, name, all_exited: None })
+    /// Starts the guard, which starts the gate of `command`. The gate is left suspended.
+    pub(super) async fn start(
+        command: &[Vec<u8>],
+        variables: &[(&str, &OsStr)],
+        reaper: &Reaper,
+    ) -> io::Result<(Guard, Descendants)> {
+        let mut guard = spawn::command(GUARD)?;
+        guard.envs(variables.iter().copied());
+        let (process, stream) = spawn::start(guard, reaper).await?;
+        spawn::send_standard_streams(&stream)?;
+        let mut link = Link::new(stream);
+        // The command is not among the guard's arguments, where `pkill -f COMMAND` would match it.
+        link.send(&command).await?;
+        let reply = tokio::time::timeout(spawn::HELPER_TIMEOUT, link.receive()).await?;
+        let reply: Result<Started, String> = reply.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let started = reply.map_err(io::Error::other)?;
+        let group = Pid::from_raw(started.command).ok_or(io::ErrorKind::InvalidData)?;
+        let guard = Guard { process, link, command_status: None, all_exited: None };
+        Ok((guard, Descendants::new(group, started.guard)))
     }
 
-    pub(super) fn send_orders(&self, orders: Orders) -> io::Result<()> {
-        self.send(&orders.to_line())
-    }
-
-    pub(super) fn report_gone(&self) {
-        let _may_have_ended = self.send(GONE);
-    }
-
-    /// Sends a line without blocking. Fails if the socket's buffer is full, which happens only if
-    /// the guard has stopped reading.
-    fn send(&self, line: &str) -> io::Result<()> {
-        rustix::io::write(&self.link, format!("{line}\n").as_bytes())?;
+    /// Sends orders without blocking. Fails if the guard has exited or has stopped reading.
+    pub(super) fn send(&mut self, orders: Orders) -> io::Result<()> {
+        rustix::io::write(self.link.0.get_ref().get_ref(), &to_line(&orders))?;
         Ok(())
     }
 
-    /// Waits for the guard to exit. If an earlier call has already seen the exit, this call never
-    /// completes. Cancel safe.
-    pub(super) async fn ended(&mut self) {
+    /// Resumes the guard, in case someone has suspended it.
+    pub(super) fn resume(&self) {
+        self.process.signal(Signal::CONT);
+    }
+
+    /// Waits until `command_status` or `all_exited` is set. Cancel safe.
+    pub(super) async fn changed(&mut self) {
         if self.all_exited.is_some() {
             return std::future::pending().await;
         }
-        self.all_exited = Some(spawn::read_ack(&mut self.link).await);
-    }
-}
-
-/// Runs the guard process. The only argument is the name of the socket for inner guards.
-pub(crate) fn run(args: &[OsString]) -> u8 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (Ok(runtime), [name]) = (runtime, args) else { return 1 };
-    u8::from(runtime.block_on(serve(name)).is_err())
-}
-
-async fn serve(name: &OsStr) -> io::Result<()> {
-    // Block all signals, so that the guard survives a signal sent to all of the job's processes.
-    SigSet::all().thread_block()?;
-    let (inners, outer) = (InnerGuards::listen(name)?, OuterGuard::join().await?);
-    let lines = BufReader::new(spawn::for_runtime(spawn::ready()?)?).lines();
-    let mut state = GuardState { lines, outer, inners };
-    let first = state.lines.next_line().await.ok().flatten().and_then(|it| Orders::parse(&it));
-    // If `paxos` sent no orders, it never let the command start.
-    let is_all_gone = match first {
-        Some(orders) => state.enforce_deadline(orders).await,
-        None => true,
-    };
-    if is_all_gone {
-        if let Some(outer) = &mut state.outer {
-            outer.report_gone().await;
+        match self.link.receive().await {
+            Some(status) => self.command_status = Some(status),
+            None => self.all_exited = Some(self.process.wait().await == 0),
         }
-        state.lines.get_mut().write_all(ACK).await?;
     }
+}
+
+/// Runs the guard process and returns its exit status.
+pub(crate) fn run() -> u8 {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    u8::from(runtime.and_then(|runtime| runtime.block_on(serve())).is_err())
+}
+
+async fn serve() -> io::Result<()> {
+    let socket = spawn::ready()?;
+    let [stdin, stdout, stderr] = spawn::receive_standard_streams(&socket)?;
+    let mut link = Link::new(spawn::for_runtime(socket)?);
+    let words: Vec<Vec<u8>> = link.receive().await.ok_or(io::ErrorKind::UnexpectedEof)?;
+    let reaper = Reaper::start().map_err(|it| io::Error::other(it.message))?;
+    let exits = Signals::of(&[Signal::CHILD]).map_err(|it| io::Error::other(it.message))?;
+    let adopts = descendants::adopt_orphans();
+
+    let mut gate = spawn::command(GATE)?;
+    gate.args(words.iter().map(|word| OsStr::from_bytes(word)));
+    gate.stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);
+    let command = match start_gate(gate, &reaper) {
+        Ok(command) => command,
+        Err(error) => return link.send(&Err::<Started, _>(error.to_string())).await,
+    };
+    let birth = Process::current().map(|process| process.birth);
+    let started = Started { command: command.pid.as_raw_pid(), guard: birth };
+    let _paxos_may_be_gone = link.send(&Ok::<_, String>(started)).await;
+    // If `paxos` sends no orders, it never lets the command start.
+    let Some(orders) = link.receive().await else {
+        command.signal(Signal::KILL);
+        return Ok(());
+    };
+    let descendants = Descendants::new(command.pid, birth);
+    let state = GuardState {
+        link: Some(link),
+        stderr: Some(stderr.into()),
+        command: Some(command),
+        descendants,
+        reaper,
+        exits,
+        adopts,
+    };
+    state.enforce(orders).await;
     Ok(())
 }
 
+/// Starts the gate, and waits until it has suspended itself.
+fn start_gate(mut gate: std::process::Command, reaper: &Reaper) -> io::Result<Child> {
+    let command = reaper.spawn(&mut gate)?;
+    // Block signals, so that the guard survives a signal sent to all of the job's processes. Do so
+    // only now, because the command would inherit the mask.
+    let mut blocked = SigSet::all();
+    blocked.remove(SIGCHLD);
+    blocked.thread_block()?;
+    if !waitpid(Some(command.pid), WaitOptions::UNTRACED)?.is_some_and(|(_, it)| it.stopped()) {
+        return Err(io::Error::other("its process exited during startup"));
+    }
+    Ok(command)
+}
+
 struct GuardState {
-    /// The messages from `paxos`.
-    lines: Lines<BufReader<UnixStream>>,
-    /// The connection to the guard of the enclosing `paxos lock`, if there is one.
-    outer: Option<OuterGuard>,
-    inners: InnerGuards,
+    /// `None` once `paxos` has died.
+    link: Option<Link>,
+    /// The standard error of `paxos`. `None` once the guard has used it to report survivors.
+    stderr: Option<File>,
+    /// `None` once the command has exited.
+    command: Option<Child>,
+    descendants: Descendants,
+    reaper: Reaper,
+    exits: Signals,
+    /// Whether the guard adopts orphans. It then has a child for as long as it has any descendant.
+    adopts: bool,
 }
 
 impl GuardState {
-    /// Enforces the deadline, and returns whether the group and all inner groups have exited.
-    async fn enforce_deadline(&mut self, mut orders: Orders) -> bool {
-        // `is_orphan`: the connection from `paxos` has closed. `was_killed`: SIGKILL was sent to
-        // the command's process group. `has_gone`: that group has exited.
-        let (mut is_orphan, mut was_killed, mut has_gone) = (false, false, false);
+    /// Follows the orders of `paxos` until the covered processes have exited.
+    async fn enforce(mut self, mut orders: Orders) {
         loop {
-            let outer = self.outer.as_ref().map_or(orders.deadline, |outer| outer.deadline);
-            let deadline = orders.deadline.earlier(outer);
-            self.inners.set_deadline(deadline);
-            has_gone |= is_orphan && is_gone(orders.group);
-            if has_gone && self.inners.is_empty() {
-                return !self.inners.has_lost_one;
-            } else if deadline.left().is_zero() && !was_killed && !has_gone {
-                orders.kill();
-                was_killed = true;
-            } else if is_orphan && deadline.plus(KILLED_WAIT_MAX).left().is_zero() {
-                let is_dead = has_gone || leftovers::are_all_dead(orders.group);
-                return is_dead && self.inners.are_gone().await;
+            let is_due = orders.deadline.left().is_zero();
+            if is_due && !matches!(orders.stage, Stage::Stopping(_)) {
+                orders = orders.stopping(Scope::All);
             }
+            if self.is_over(orders.stage).await {
+                return;
+            }
+            let pause = match orders.stage {
+                Stage::Running => Duration::MAX,
+                Stage::Lingering(_) => POLL_INTERVAL,
+                Stage::Stopping(scope) => {
+                    self.descendants.stop(scope, orders.deadline);
+                    self.report_survivors(orders.deadline);
+                    descendants::stop_interval(orders.deadline)
+                }
+            };
+            let deadline = orders.deadline;
             tokio::select! {
-                line = self.lines.next_line(), if !is_orphan => match line.ok().flatten() {
-                    Some(line) if line == GONE => has_gone = true,
-                    Some(line) => orders = Orders::parse(&line).unwrap_or(orders),
-                    None => {
-                        (is_orphan, orders) = (true, orders.ending());
-                        if !has_gone {
-                            orders.terminate();
-                        }
-                    }
+                biased;
+                next = next_orders(&mut self.link) => orders = match next {
+                    // A renewal that arrives after the deadline cannot revive the command.
+                    Some(_) if orders.stage == Stage::Stopping(Scope::All) => orders,
+                    Some(next) => next,
+                    None => orders.stopping(Scope::All),
                 },
-                Some(()) = OptionFuture::from(self.outer.as_mut().map(OuterGuard::changed)) => {}
-                () = self.inners.changed() => {}
-                () = Moment::sleep_until(|| deadline), if !was_killed && !has_gone => {}
-                () = tokio::time::sleep(POLL_INTERVAL), if is_orphan => {}
+                _ = self.exits.next() => {}
+                () = Moment::sleep_until(|| deadline), if !is_due => {}
+                () = tokio::time::sleep(pause) => {}
             }
+        }
+    }
+
+    /// Reaps, reports the command's exit, and returns whether the covered processes are gone.
+    async fn is_over(&mut self, stage: Stage) -> bool {
+        self.reaper.reap();
+        if let Some(command) = &self.command {
+            let Some(status) = command.status() else { return false };
+            self.command = None;
+            if let Some(link) = &mut self.link {
+                let _paxos_may_be_gone = link.send(&status).await;
+            }
+        }
+        match stage {
+            _ if self.adopts && !self.reaper.has_children() => true,
+            Stage::Running => false,
+            Stage::Lingering(Scope::All) | Stage::Stopping(Scope::All) if self.adopts => false,
+            Stage::Lingering(scope) | Stage::Stopping(scope) => self.descendants.are_gone(scope),
+        }
+    }
+
+    /// Reports processes that have survived SIGKILL, if `paxos` is no longer there to do so.
+    fn report_survivors(&mut self, deadline: Moment) {
+        if self.link.is_none()
+            && descendants::is_overdue(deadline)
+            && let Some(mut stderr) = self.stderr.take()
+        {
+            let note = format!(
+                "paxos: cannot stop {}, and the lock expires because paxos was killed; stop \
+                 them as root\n",
+                self.descendants.describe(Scope::All)
+            );
+            let _unreportable = stderr.write_all(note.as_bytes());
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn orders_round_trip_and_reject_unsafe_group_ids() {
-        let deadline = Moment([Duration::from_secs(7), Duration::from_secs(9)]);
-        let orders = Orders { group: Pid::from_raw(42).unwrap(), deadline, grace: POLL_INTERVAL };
-        assert_eq!(Orders::parse(&orders.to_line()), Some(orders));
-        for line in ["1 7 9 1", "0 7 9 1", "-1 7 9 1", "42 7 9"] {
-            assert_eq!(Orders::parse(line), None, "{line}");
-        }
+/// Returns the next orders, or `None` once, when `paxos` has died. Cancel safe.
+async fn next_orders(link: &mut Option<Link>) -> Option<Orders> {
+    let Some(open) = link else { return std::future::pending().await };
+    let orders = open.receive().await;
+    if orders.is_none() {
+        *link = None;
     }
+    orders
 }

@@ -1,40 +1,39 @@
-//! `paxos lock NAME -- COMMAND`: runs a command while holding a lock, and terminates the command's
-//! whole process group before another client can acquire the lock.
+//! `paxos lock NAME -- COMMAND`: runs a command while holding a lock, and stops the command and its
+//! descendants before another client can acquire the lock.
 //!
 //! [`job`] supervises the command. It uses three helper processes, which [`spawn`] starts from the
 //! same binary:
 //!
-//! * The [`guard`] kills the process group if the lock's lease is about to expire. It does so even
-//!   if the main `paxos` process has died.
-//! * The [`gate`] executes the command. It first waits until the process group ID has been sent to
-//!   the guard, so that the command never runs unguarded.
+//! * The [`guard`] is the command's parent. It kills the command's [`descendants`] if the lock's
+//!   lease is about to expire. It does so even if the main `paxos` process has died.
+//! * The [`gate`] executes the command. It first waits until the guard has a deadline, so that the
+//!   command never runs unguarded.
 //! * The [`monitor`] joins the command's process group to observe signals from the terminal.
 //!
-//! The command may itself run `paxos lock`, which creates a second process group with its own
-//! guard. [`nesting`] forwards the outer lock's deadline to that inner guard.
+//! A nested `paxos lock` and its command are descendants like any others.
 //!
-//! Invariant: `paxos lock` never releases the lock while a process is still running in the
-//! command's group or in the group of a nested lock. If a process survives SIGKILL, the lock is
-//! left to expire.
+//! Invariant: `paxos lock` renews the lease, and does not release the lock, for as long as a
+//! covered process is running. All descendants are covered, with one exception: if the command
+//! exits by itself, those that have left its Unix session may keep running.
 
+mod descendants;
 pub(super) mod gate;
 pub(super) mod guard;
 mod job;
-mod leftovers;
 pub(super) mod monitor;
-mod nesting;
+mod processes;
 mod spawn;
 mod terminal;
 
 use super::paxos::child::Reaper;
-use super::paxos::signals::{RELOADING, Sender, Signals, TERMINATING};
+use super::paxos::signals::{RELOADING, Signals};
 use super::{exit, output};
 use crate::recipes::KvClient;
 use crate::recipes::lease::own_note;
 use crate::recipes::lock::HeldLock;
 use crate::wire::error::Failure;
 use crate::wire::words::recipe::HoldPlan;
-use job::Job;
+use job::{Job, asks_to_stop};
 use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -52,11 +51,14 @@ pub(super) async fn run(client: &dyn KvClient, plan: &HoldPlan) -> Result<u8, Fa
     let (ended, at_least) = match Job::start(&holder, plan, reaper, signals).await {
         Ok(mut job) => {
             let ended = supervise(client, &mut holder, &mut job).await;
-            if !job.stop().await {
-                let note = "paxos: the command's processes may have survived SIGKILL; the lock \
-                    will expire after its TTL\n";
-                output::stderr(note.as_bytes());
-                return ended;
+            let renewing = async {
+                holder.lease.renew(client).await;
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                () = job.stop(ended.is_err()) => {}
+                () = renewing => {}
             }
             (ended, plan.at_least)
         }
@@ -79,11 +81,8 @@ pub(super) async fn run(client: &dyn KvClient, plan: &HoldPlan) -> Result<u8, Fa
 async fn cancel_signal(signals: &mut Signals, plan: &HoldPlan) -> Signal {
     loop {
         match signals.next_with_sender().await {
-            // With `ignores_reload`, SIGHUP counts as a request to reload, unless the terminal has
-            // hung up.
-            (Signal::HUP, sender) if plan.ignores_reload && sender != Sender::Terminal => {}
+            (signal, sender) if asks_to_stop(signal, sender, plan.ignores_reload) => return signal,
             (signal, _) if RELOADING.contains(&signal) && !plan.ignores_reload => return signal,
-            (signal, _) if TERMINATING.contains(&signal) => return signal,
             _ => {}
         }
     }

@@ -11,6 +11,7 @@
 
 use super::spawn::{self, ACK, HELPER_TIMEOUT};
 use super::terminal::FOREGROUND_REQUEST;
+use crate::cli::paxos::child::Reaper;
 use crate::ctrl_c::Interrupts;
 use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{self, Pid, getppid, kill_current_process_group, kill_process};
@@ -27,10 +28,11 @@ pub(crate) const MONITOR: &str = "__lock-ear";
 pub(super) struct SignalMonitor(UnixStream);
 
 impl SignalMonitor {
-    pub(super) async fn start(group: Pid) -> io::Result<SignalMonitor> {
+    pub(super) async fn start(group: Pid, reaper: &Reaper) -> io::Result<SignalMonitor> {
         let mut command = spawn::command(MONITOR)?;
         command.process_group(group.as_raw_pid());
-        spawn::start(command).await.map(SignalMonitor)
+        let (_process, link) = spawn::start(command, reaper).await?;
+        Ok(SignalMonitor(link))
     }
 
     /// Tells the monitor to exit, and returns whether it observed Ctrl-C.

@@ -2,10 +2,14 @@
 //! an internal subcommand.
 //!
 //! A helper's standard input is a socket that carries messages in both directions. The parent
-//! process stops a helper through this socket, and never with a signal. If the helper had already
-//! exited and been reaped, a signal could hit an unrelated process with the same PID.
+//! process stops a helper through this socket, and never with a signal.
 
-use std::io::{self, Write};
+use crate::cli::paxos::child::{Child, Reaper};
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use std::io::{self, IoSlice, IoSliceMut, Write};
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net;
 use std::os::unix::process::CommandExt;
@@ -17,9 +21,8 @@ use tokio::net::UnixStream;
 /// The timeout for a helper to start or respond. It allows for a heavily loaded machine.
 pub(super) const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The only message that helpers send. Every helper sends it once to report that it is ready. A
-/// helper may send it again later to report an event that is specific to its job, such as having
-/// received an interrupt.
+/// Every helper sends this message once to report that it is ready. The monitor sends it again to
+/// report that it has received an interrupt.
 pub(super) const ACK: &[u8] = b"y";
 
 /// Builds the command that starts a helper in a new process group.
@@ -33,15 +36,19 @@ pub(super) fn command(subcommand: &str) -> io::Result<Command> {
 }
 
 /// Starts a helper, and waits until it is ready.
-pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
+pub(super) async fn start(
+    mut command: Command,
+    reaper: &Reaper,
+) -> io::Result<(Child, UnixStream)> {
     let (near, far) = net::UnixStream::pair()?;
-    command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null());
+    let helper = reaper.spawn(&mut command)?;
     // `command` still holds `far`, the helper's end of the socket. Close it in this process, so
     // that reads from `near` return end-of-file when the helper exits.
     drop(command);
     let mut link = for_runtime(near)?;
     match tokio::time::timeout(HELPER_TIMEOUT, read_ack(&mut link)).await {
-        Ok(true) => Ok(link),
+        Ok(true) => Ok((helper, link)),
         _ => Err(io::Error::other("a helper process did not start")),
     }
 }
@@ -63,4 +70,29 @@ pub(super) fn ready() -> io::Result<net::UnixStream> {
     let mut link = net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     link.write_all(ACK)?;
     Ok(link)
+}
+
+/// Passes the standard input, output and error of this process to a helper.
+pub(super) fn send_standard_streams(link: &UnixStream) -> io::Result<()> {
+    let streams = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&streams));
+    sendmsg(link, &[IoSlice::new(ACK)], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+/// Runs in a helper process, and returns the streams from [`send_standard_streams`].
+pub(super) fn receive_standard_streams(link: &net::UnixStream) -> io::Result<[OwnedFd; 3]> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(link, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
+    let streams: Vec<OwnedFd> = match control.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(streams)) => streams.collect(),
+        _ => Vec::new(),
+    };
+    for stream in &streams {
+        fcntl_setfd(stream, FdFlags::CLOEXEC)?;
+    }
+    streams.try_into().map_err(|_| io::Error::other("the standard streams did not arrive"))
 }

@@ -9,7 +9,9 @@ use crate::cli::{exit, output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use nix::sys::signal::{SIGCHLD, SigSet};
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, wait};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus};
+use rustix::process::{getpid, kill_process, wait, waitid};
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
@@ -61,6 +63,12 @@ impl Reaper {
             }
         }
     }
+
+    /// Returns whether this process has a child, whether it is running or has not been reaped yet.
+    pub(in crate::cli) fn has_children(&self) -> bool {
+        let only_peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        !matches!(waitid(WaitId::All, only_peek), Err(Errno::CHILD))
+    }
 }
 
 /// Returns the exit code, or 128 plus the signal number if the process was killed.
@@ -83,7 +91,7 @@ impl Child {
     }
 
     /// Waits for the child to exit, and returns its status. Cancel safe.
-    pub(super) async fn wait(&self) -> u8 {
+    pub(in crate::cli) async fn wait(&self) -> u8 {
         let _reaper_is_alive = self.status.clone().wait_for(Option::is_some).await.is_ok();
         self.status().unwrap_or(Code::Internal.exit())
     }

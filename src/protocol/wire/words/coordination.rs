@@ -166,7 +166,7 @@ pub(super) const LOCK: VerbSpec = VerbSpec {
     ],
     operands: (1, usize::MAX),
     details: "COMMAND runs on this machine, never on a node, with the fencing token in\n\
-              PAXOS_LOCK_TOKEN. Its process group is stopped before another client can\n\
+              PAXOS_LOCK_TOKEN. Its processes are stopped before another client can\n\
               acquire the lock. Without COMMAND, the token is printed. To limit the wait for\n\
               the lock, use --wait, not --timeout.\n\
               Exit status: that of COMMAND; 3 if the lock was not acquired; 69 if the cluster\n\

@@ -269,7 +269,9 @@ impl<'a, N: Opens> Attempts<'a, N> {
         let (Attempts { task, timeout, results }, mut backoff) = (self, Backoff::default());
         let (task, mut least) = (&*task, Duration::ZERO);
         loop {
-            let ended = match results.race(task, pin!(task.attempt(least))).await {
+            let step = results.race(task, pin!(task.attempt(least))).await;
+            let lacks_channel = matches!(step, Ok(Step::NoChannel(_)));
+            let ended = match step {
                 Ok(step) => results.after(task, step),
                 Err(outcome) => Some(outcome),
             };
@@ -287,7 +289,8 @@ impl<'a, N: Opens> Attempts<'a, N> {
             if results.refusal.is_some() || Instant::now() + wait + reserve >= task.deadline {
                 return poll_fn(|context| results.poll_last(task, context)).await;
             }
-            if let Err(outcome) = results.race(task, pin!(tokio::time::sleep(wait))).await {
+            let mut pause = Box::pin(task.cluster.link.pause(wait, lacks_channel));
+            if let Err(outcome) = results.race(task, pause.as_mut()).await {
                 return outcome;
             }
         }

@@ -7,6 +7,7 @@
 //! that has too much data in flight, and that backpressure must not cause a lease to expire.
 
 use super::attempts::{Attempts, Hedging};
+use super::backoff::DialBackoff;
 use super::dialling::{LoginError, dial};
 use super::endpoint::AskError;
 use super::first::{First, first_preferring};
@@ -24,6 +25,7 @@ use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
@@ -124,7 +126,18 @@ pub struct Cluster<N> {
 pub(super) struct Link {
     current: Mutex<Current>,
     /// Ensures that only one task connects at a time.
-    connecting: tokio::sync::Mutex<()>,
+    connecting: tokio::sync::Mutex<Dials>,
+    /// Wakes the requests that pause after a failed dial.
+    connected: Notify,
+}
+
+/// The state that the waiting requests share, so that their number does not affect the dial rate.
+#[derive(Default)]
+struct Dials {
+    backoff: DialBackoff,
+    /// When the latest dial began, and why it failed. `None` if it succeeded, or if it only ran out
+    /// of its caller's time.
+    failure: Option<(Instant, String)>,
 }
 
 #[derive(Default)]
@@ -183,14 +196,26 @@ impl Link {
         tokio::time::timeout(limit, opening).await.ok()?
     }
 
-    /// Acquires the connect lock and connects, unless another task has connected in the meantime.
+    /// Sleeps before a retry. If there is no connection, wakes up as soon as another request has
+    /// established one.
+    pub(super) async fn pause(&self, wait: Duration, lacks_channel: bool) {
+        let connected = self.connected.notified();
+        if !lacks_channel {
+            tokio::time::sleep(wait).await;
+        } else if self.open().is_none() {
+            let _still_unconnected = tokio::time::timeout(wait, connected).await;
+        }
+    }
+
+    /// Acquires the connect lock and connects, unless another task has dialled in the meantime.
     async fn connect<N: Opens>(
         self: Arc<Link>,
         nodes: Arc<Vec<Arc<N>>>,
         deadline: Instant,
         least: Duration,
     ) -> Result<Channel, NoChannel> {
-        let Ok(_guard) = tokio::time::timeout_at(deadline.into(), self.connecting.lock()).await
+        let arrived = Instant::now();
+        let Ok(mut dials) = tokio::time::timeout_at(deadline.into(), self.connecting.lock()).await
         else {
             let reason = "timed out waiting for another request to connect".to_owned();
             return Err(NoChannel::Failed(reason));
@@ -198,10 +223,31 @@ impl Link {
         if let Some(channel) = self.open() {
             return Ok(channel);
         }
-        let (left, count) = (left_until(deadline), nodes.len());
-        if left < least {
-            return Err(NoChannel::NoTime);
+        let due = dials.backoff.next_dial(Instant::now());
+        let has_time = due + least < deadline;
+        match &dials.failure {
+            Some((began, reason)) if *began >= arrived || !has_time => {
+                return Err(NoChannel::Failed(reason.clone()));
+            }
+            _ if !has_time => return Err(NoChannel::NoTime),
+            _ => {}
         }
+        if !left_until(due).is_zero() {
+            tokio::time::sleep_until(due.into()).await;
+        }
+        let began = Instant::now();
+        dials.backoff.record_dial(began);
+        let dialled = self.dial(&nodes, deadline).await;
+        dials.failure = match &dialled {
+            Err(reason) if Instant::now() < deadline => Some((began, reason.clone())),
+            _ => None,
+        };
+        dialled.inspect(|_| self.connected.notify_waiters()).map_err(NoChannel::Failed)
+    }
+
+    /// Connects to the first reachable node.
+    async fn dial<N: Opens>(&self, nodes: &[Arc<N>], deadline: Instant) -> Result<Channel, String> {
+        let (left, count) = (left_until(deadline), nodes.len());
         let order: Vec<usize> = {
             let mut current = self.current();
             current.generation += 1;
@@ -224,7 +270,7 @@ impl Link {
                 format!("{}: {why}", nodes[order[position]].name())
             };
             let why: Vec<String> = closed.into_iter().map(why).collect();
-            return Err(NoChannel::Failed(node_errors::combine(&why)));
+            return Err(node_errors::combine(&why));
         };
         current.index = order[position];
         let (client, connection) = (open.client.clone(), open.connection.clone());
@@ -300,7 +346,8 @@ impl<N: Opens> Cluster<N> {
     }
 
     /// Returns the current channel, or connects to the next node. Only one caller connects at a
-    /// time. The others wait in a queue, each until its own `deadline` at most.
+    /// time. The others wait in a queue, each until its own `deadline` at most, and share the
+    /// result of the next dial.
     ///
     /// A caller does not start to connect unless `least` or more remains until its deadline. The
     /// caller at the front of the queue has waited longest, so it is often almost out of time.
@@ -337,4 +384,39 @@ impl<N: Opens> Cluster<N> {
 
 pub(super) fn left_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::client_request::Request;
+    use crate::wire::error::Code;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    /// A node that refuses every connection, and counts them.
+    struct Down(Arc<AtomicU32>);
+
+    impl Opens for Down {
+        async fn open(&self, _limit: Duration) -> Result<Open, String> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Err("connection refused".to_owned())
+        }
+
+        fn name(&self) -> &str {
+            "node"
+        }
+    }
+
+    #[tokio::test]
+    async fn waiting_requests_share_their_dials() {
+        let dials = Arc::new(AtomicU32::new(0));
+        let cluster = Cluster::new(vec![Down(Arc::clone(&dials))]);
+        let call = Request::ListLeases.into();
+        let requests = (0..200).map(|_| cluster.send(&call, Duration::from_secs(1)));
+        for result in futures::future::join_all(requests).await {
+            assert_eq!(result.unwrap_err().code, Code::NoQuorum);
+        }
+        // The backoff allows nine dials in a second. A busy machine only lowers the number.
+        assert!((1..=10).contains(&dials.load(Ordering::Relaxed)), "{dials:?}");
+    }
 }

@@ -2,8 +2,14 @@
 //! local (non-linearizable) read must not return older data after a failover to a lagging node. The
 //! sidecar therefore tracks the highest revision that it has returned, called the floor, and
 //! requires at least that revision for local reads.
+//!
+//! Some responses show the state of keys without giving a revision, such as "not found" and a
+//! failed condition. The sidecar finds out a revision with a second request before it returns such
+//! a response. If that request fails, the floor is *incomplete*, and the next local read must first
+//! complete it.
 
 use crate::wire::client_request::{At, Consistency, Request, Response};
+use crate::wire::error::{Code, Failure};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -11,6 +17,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub(super) struct Floor {
     revision: AtomicU64,
+    /// The number of responses whose revision the sidecar could not find out at the time.
+    gaps: AtomicU64,
+    /// How many of those responses `revision` is known to cover.
+    closed_gaps: AtomicU64,
     /// The cluster's id, once a node has reported it.
     pub(super) cluster: OnceLock<String>,
     /// Whether the nodes support reads with a minimum revision, which requires cluster version 4.
@@ -41,8 +51,59 @@ impl Floor {
         };
     }
 
-    /// Raises the floor to the revision that `response` shows.
-    pub(super) fn raise(&self, response: &Response) {
+    /// Records that the sidecar returns a response whose revision may be above the floor.
+    pub(super) fn add_gap(&self) {
+        self.gaps.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn gaps(&self) -> u64 {
+        self.gaps.load(Ordering::SeqCst)
+    }
+
+    /// Records a linearizable revision. `gaps` is the number of gaps before it was requested.
+    pub(super) fn close_gaps(&self, gaps: u64, revision: u64) {
+        self.raise_to(revision);
+        self.closed_gaps.fetch_max(gaps, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.closed_gaps.load(Ordering::SeqCst) < self.gaps()
+    }
+
+    /// Raises the floor to the revision that the outcome of `request` shows. Returns false if the
+    /// outcome shows the state of keys at a revision that it does not give.
+    pub(super) fn record(&self, request: &Request, outcome: &Result<Response, Failure>) -> bool {
+        let failure = match outcome {
+            Ok(response) => {
+                self.raise(request, response);
+                // The keys of a lease, or its absence from a list, show which keys exist.
+                return !matches!(request, Request::ShowLease { keys: true, .. })
+                    && !matches!(response, Response::Leases { .. });
+            }
+            Err(failure) => failure,
+        };
+        let revision = match (failure.code, request) {
+            (Code::NotFound, Request::Get { at: At::Revision(revision), .. }) => *revision,
+            (Code::FutureRevision, _) => failure.revision.unwrap_or(0),
+            // The history may start with the next revision, which does not exist yet.
+            (Code::Compacted, _) => failure.revision.unwrap_or(0).saturating_sub(1),
+            // With a reason, the error is about the cluster's version, and not about its keys.
+            (Code::NotFound | Code::ConditionFailed | Code::NoLease, _) => {
+                return failure.reason.is_some();
+            }
+            _ => 0,
+        };
+        self.raise_to(revision);
+        true
+    }
+
+    fn raise(&self, request: &Request, response: &Response) {
+        // A poll may start at a future revision, so only a position that has advanced is proof.
+        if let (Request::Watch(poll), Response::Events(page)) = (request, response)
+            && page.next.revision > poll.from.revision
+        {
+            self.raise_to(page.next.revision - 1);
+        }
         #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
         let revision = match response {
             Response::Written { revision }
@@ -84,10 +145,25 @@ mod tests {
             floor.apply_to(&mut request);
             request
         };
-        [9, 7].iter().for_each(|revision| floor.raise(&Response::Written { revision: *revision }));
+        for revision in [9, 7] {
+            floor.raise(&Request::Begin, &Response::Written { revision });
+        }
         assert_eq!(sent(At::Newest), get(At::Newest));
         floor.is_supported.store(true, Ordering::Relaxed);
         assert_eq!(sent(At::Newest), get(At::AtLeast(9)));
         assert_eq!(sent(At::Revision(3)), get(At::Revision(3)));
+    }
+
+    #[test]
+    fn a_revision_closes_only_the_gaps_from_before_it_was_requested() {
+        let floor = Floor::default();
+        floor.add_gap();
+        let gaps = floor.gaps();
+        floor.add_gap();
+        floor.close_gaps(gaps, 7);
+        assert!(floor.is_incomplete());
+        floor.close_gaps(floor.gaps(), 8);
+        assert!(!floor.is_incomplete());
+        assert_eq!(floor.revision(), 8);
     }
 }

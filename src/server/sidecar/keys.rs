@@ -3,20 +3,29 @@
 
 use super::cluster::Cluster;
 use super::delegate::Delegate;
+use super::floor::Floor;
 use super::metrics::Metrics;
 use crate::client::{Client, TIMEOUT_MAX};
 use crate::recipes::{KvClient, PendingResponse};
+use crate::store::view::KeyValue;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
-use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
+use crate::wire::client_request::{
+    At, ClientRequest, Consistency, Item, KeyRange, Op, OpResult, RangeRead, Request, Response, Txn,
+};
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::ClusterId;
+use crate::wire::rpc::{ClusterId, mismatch};
+use crate::wire::show::answer::not_found;
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::verb::Verb;
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
+
+/// How long a definite response may be delayed to find out its revision.
+const COVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a command from the sidecar's Unix socket can run as a single RPC call. Two kinds
 /// of data commands cannot:
@@ -52,6 +61,94 @@ pub(super) async fn send_as(
     timeout: Duration,
 ) -> Result<Response, Failure> {
     let floor = cluster.floor();
+    let started = Instant::now();
+    let left = || timeout.saturating_sub(started.elapsed());
+    let is_supported = floor.is_supported.load(Ordering::Relaxed);
+    if is_supported && floor.is_incomplete() && is_local_read(&request.request) {
+        Box::pin(complete_floor(cluster, &floor, timeout)).await?;
+    }
+    let outcome = send_above(cluster, &floor, user, request, left()).await;
+    if floor.record(&request.request, &outcome) {
+        return outcome;
+    }
+    if is_supported && let Request::Get { key, consistency, at } = &request.request {
+        if let At::AtLeast(reached) = at {
+            floor.raise_to(*reached);
+        }
+        return Box::pin(get_with_revision(cluster, &floor, user, key, *consistency, left())).await;
+    }
+    Box::pin(cover_response(cluster, &floor)).await;
+    outcome
+}
+
+/// Returns whether a request may read the newest keys of a node that lags.
+fn is_local_read(request: &Request) -> bool {
+    let consistency = match request {
+        Request::Get { at: At::Revision(_), .. } => return false,
+        Request::List(scan) if matches!(scan.at, At::Revision(_)) => return false,
+        Request::Get { consistency, .. } | Request::Txn { consistency, .. } => consistency,
+        Request::List(scan) => &scan.consistency,
+        _ => return false,
+    };
+    *consistency == Consistency::Local
+}
+
+/// Reads a key in a transaction, whose result has a revision even if the key does not exist. A
+/// separate request for the revision could reach another node, or would need a quorum.
+async fn get_with_revision(
+    cluster: &Cluster,
+    floor: &Floor,
+    user: Option<&Delegate>,
+    key: &Bytes,
+    consistency: Consistency,
+    timeout: Duration,
+) -> Result<Response, Failure> {
+    let txn = Txn::of(vec![Op::Get(RangeRead::new(KeyRange::Key(key.clone())))]).into();
+    let request = &mut Request::Txn { txn, consistency }.into();
+    let Response::Txn(result) = send_above(cluster, floor, user, request, timeout).await? else {
+        return Err(mismatch());
+    };
+    floor.raise_to(result.revision);
+    let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
+        return Err(mismatch());
+    };
+    let Item { value, revision, create_revision, version, .. } =
+        found.items.pop().ok_or_else(|| not_found(key))?;
+    Ok(Response::Value(KeyValue { value, create_revision, mod_revision: revision, version }))
+}
+
+/// Makes later local reads at least as new as a response that had no revision. The response stands
+/// even if the cluster does not respond now.
+pub(super) async fn cover_response(cluster: &Cluster, floor: &Floor) {
+    let is_supported = floor.is_supported.load(Ordering::Relaxed);
+    if !is_supported || complete_floor(cluster, floor, COVER_TIMEOUT).await.is_err() {
+        floor.add_gap();
+    }
+}
+
+/// Raises the floor to the cluster's current revision, which needs a quorum.
+async fn complete_floor(
+    cluster: &Cluster,
+    floor: &Floor,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let gaps = floor.gaps();
+    let nothing = &mut Request::txn(Txn::default()).into();
+    let Response::Txn(result) = cluster.request(None, nothing, timeout).await? else {
+        return Err(mismatch());
+    };
+    floor.close_gaps(gaps, result.revision);
+    Ok(())
+}
+
+/// Sends a request, and makes sure that a local read is not older than the floor.
+async fn send_above(
+    cluster: &Cluster,
+    floor: &Floor,
+    user: Option<&Delegate>,
+    request: &mut ClientRequest,
+    timeout: Duration,
+) -> Result<Response, Failure> {
     let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut request.request);
     let mut outcome = cluster.request(user, request, timeout).await;
@@ -66,7 +163,7 @@ pub(super) async fn send_as(
         *level = Consistency::Linearizable;
         outcome = cluster.request(user, request, timeout.saturating_sub(started.elapsed())).await;
     }
-    outcome.inspect(|response| floor.raise(response))
+    outcome
 }
 
 /// Sends a request in a task of its own, which continues if this future is dropped. The release of

@@ -43,6 +43,7 @@ use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::recipe::ExitBehavior;
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
+use futures::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -282,15 +283,24 @@ impl Verbs {
             Ok(command) => {
                 let exit =
                     relay_command(command, stdin, output, &self.limiter.budget.relayed).await;
-                if shows_keys && exit.is_some() {
-                    let _best_effort =
-                        keys::sync_revision_floor(&self.cluster, FLOOR_SYNC_TIMEOUT).await;
+                if shows_keys {
+                    let has_client_left = output.gone().now_or_never().is_some();
+                    self.cover_output(exit.is_none() && !has_client_left).await;
                 }
                 Ok(exit)
             }
             // The node may have received the command, so the outcome is unknown.
             Err(AskError::Broken(_)) => Ok(None),
             Err(error) => Err(command_failure(error)),
+        }
+    }
+
+    /// Makes later local reads at least as new as the output of a forwarded command. If its node
+    /// has failed, the revision of the next node is not enough, because that node may lag.
+    async fn cover_output(&self, node_failed: bool) {
+        let cluster = &self.cluster;
+        if node_failed || keys::sync_revision_floor(cluster, FLOOR_SYNC_TIMEOUT).await.is_err() {
+            keys::cover_response(cluster, &cluster.floor()).await;
         }
     }
 

@@ -185,7 +185,9 @@ class Clients:
 
     def _record_stream(self, lines: Iterable[bytes], repeated: int) -> None:
         """Records each complete line, except for the first `repeated` ones."""
-        for number, line in enumerate(lines):
+        # A watch reports an outage with progress lines, which are not events.
+        changes = (line for line in lines if not line.startswith(b'{"type":"progress"'))
+        for number, line in enumerate(changes):
             if number >= repeated and line.endswith(b"\n"):
                 self._record_event("http", json.loads(line))
 

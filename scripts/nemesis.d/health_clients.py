@@ -177,7 +177,12 @@ class Http(LeaseHolder):
     def watch(self, revision: int) -> Iterator[int | str]:
         path = f"/v1/watch/{WATCHED_KEY}?from_revision={revision}"
         with self._sidecar.request("GET", path, timeout=None) as lines:
-            yield from (json.loads(line).get("revision", line.decode()) for line in lines)
+            for line in lines:
+                fields = json.loads(line)
+                if fields.get("type") != "progress":
+                    yield fields.get("revision", line.decode())
+                elif "warning" in fields:
+                    yield fields["warning"]
 
     def renew(self, lease: str) -> None:
         self._sidecar.call("PUT", f"/v1/lease/{lease}")

@@ -67,6 +67,12 @@ pub trait Console: Sync {
     fn is_disconnected(&self) -> bool {
         false
     }
+
+    /// Waits until an outage begins or ends, for a console that must report outages within the
+    /// output of a stream. Returns the cause of an outage that has begun. Cancel safe.
+    fn outage_changed(&self, _is_in_outage: bool) -> BoxFuture<'_, Option<String>> {
+        Box::pin(std::future::pending())
+    }
 }
 
 impl Style {
@@ -253,8 +259,20 @@ async fn watch(
     // Include the cluster ID in the first line. A client that later resumes the watch can compare
     // IDs to detect that the cluster was replaced, for example by a restore.
     let mut cluster_id = cluster.cluster_id().filter(|_| plan.progress).map(|id| id.to_string());
+    let mut outage = None;
+    let mut delivered = None;
     while left > 0 {
-        let Batch { events, reached } = watching.next(cluster).await?;
+        let report = |warning: Option<&str>| {
+            let mut out = Vec::new();
+            if let Some(revision) = delivered {
+                write_progress(&mut out, style, revision, None, warning);
+            }
+            out
+        };
+        let next = watching.next(cluster);
+        let Batch { events, reached } =
+            reporting_outages(next, console, &mut outage, report).await?;
+        delivered = reached;
         let mut out = Vec::new();
         for (at, event) in (0..left).zip(&events) {
             let next = events.get(at as usize + 1).map(|next| next.revision);
@@ -278,14 +296,7 @@ async fn watch(
         // A progress line is needed only if no event of this batch carried a revision to resume at.
         let is_news = events.is_empty() || is_initial;
         if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
-            let fields = || {
-                Fields::default()
-                    .with("type", "progress")
-                    .with("revision", revision)
-                    .with_some("cluster_id", cluster_id.take())
-            };
-            style
-                .write(&mut out, "progress", reached, fields, || format!("progress\t{revision}\n"));
+            write_progress(&mut out, style, revision, cluster_id.take(), outage.as_deref());
         }
         is_initial &= reached.is_none();
         if !console.print(out.into()).await {
@@ -293,6 +304,45 @@ async fn watch(
         }
     }
     Ok(())
+}
+
+fn write_progress(
+    out: &mut Vec<u8>,
+    style: Style,
+    revision: u64,
+    cluster_id: Option<String>,
+    warning: Option<&str>,
+) {
+    let fields = || {
+        Fields::default()
+            .with("type", "progress")
+            .with("revision", revision)
+            .with_some("cluster_id", cluster_id)
+            .with_some("warning", warning.map(str::to_owned))
+    };
+    style.write(out, "progress", Some(revision), fields, || format!("progress\t{revision}\n"));
+}
+
+/// Waits for the `next` item of a stream. Whenever an outage begins or ends in the meantime,
+/// updates `outage`, and prints the line that `report` renders from it.
+async fn reporting_outages<T>(
+    next: impl Future<Output = T>,
+    console: &dyn Console,
+    outage: &mut Option<String>,
+    report: impl Fn(Option<&str>) -> Vec<u8>,
+) -> T {
+    let mut next = std::pin::pin!(next);
+    loop {
+        *outage = tokio::select! {
+            biased;
+            changed = console.outage_changed(outage.is_some()) => changed,
+            item = &mut next => return item,
+        };
+        let line = report(outage.as_deref());
+        if !line.is_empty() {
+            console.print(line.into()).await;
+        }
+    }
 }
 
 /// Prints each new leader of the election `name`. With `vacancies`, also prints a line whenever
@@ -306,12 +356,28 @@ async fn observe(
     console: &dyn Console,
 ) -> Result<(), Failure> {
     let (mut observer, mut left) = (Observer::new(name.clone()), limit.unwrap_or(u64::MAX));
+    let mut outage = None;
+    // The name and the fields of the latest event. An outage is reported by repeating that event.
+    let mut latest: Option<(&str, Fields)> = None;
     while left > 0 {
+        let report = |warning: Option<&str>| {
+            let mut out = Vec::new();
+            if let Some((event, fields)) = &latest {
+                let fields = || fields.clone().with_some("warning", warning.map(str::to_owned));
+                style.write(&mut out, event, None, fields, String::new);
+            }
+            out
+        };
+        let next = observer.next_or_vacancy(cluster);
+        let change = reporting_outages(next, console, &mut outage, report).await?;
         let mut out = Vec::new();
-        let change = observer.next_or_vacancy(cluster).await?;
+        if change == Some(None) {
+            latest = None;
+        }
         if vacancies && change == Some(None) {
             let fields = || Fields::default().with("vacant", true);
             style.write(&mut out, "vacant", None, fields, || "\n".to_owned());
+            latest = Some(("vacant", fields()));
             left -= 1;
         } else if let Some(leader) = change.flatten() {
             if let Some(text) = stray_key_warning(name, &leader) {
@@ -322,6 +388,7 @@ async fn observe(
                 named.with("value", leader.value.clone()).with("token", leader.create_revision)
             };
             style.write(&mut out, "leader", None, fields, || visible_value(&leader.value) + "\n");
+            latest = Some(("leader", fields()));
             left -= 1;
         }
         if !console.print(out.into()).await {

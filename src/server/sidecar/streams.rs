@@ -30,6 +30,11 @@ use tokio::sync::{mpsc, oneshot};
 /// A client that reads nothing from its stream for this long is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
+/// How often an idle HTTP stream checks whether the sidecar is ready, and how many checks in a row
+/// must fail before it reports an outage. Readiness takes up to 2 s to return after an outage.
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const OUTAGE_POLLS: u32 = 3;
+
 /// The resources that a recipe needs.
 pub(super) struct Context {
     pub(super) cluster: Arc<Cluster>,
@@ -167,6 +172,28 @@ impl Console for HttpConsole<'_> {
 
     fn stopped(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.output.closed())
+    }
+
+    /// An HTTP response has no standard error, so the stream itself must carry the warning.
+    fn outage_changed(&self, is_in_outage: bool) -> BoxFuture<'_, Option<String>> {
+        let trouble = || self.requests.context.cluster.state().trouble;
+        Box::pin(async move {
+            if is_in_outage {
+                while trouble().is_some() {
+                    tokio::time::sleep(OUTAGE_POLL_INTERVAL).await;
+                }
+                return None;
+            }
+            let mut failed_polls = 0;
+            loop {
+                tokio::time::sleep(OUTAGE_POLL_INTERVAL).await;
+                let cause = trouble();
+                failed_polls = if cause.is_some() { failed_polls + 1 } else { 0 };
+                if failed_polls == OUTAGE_POLLS {
+                    return cause;
+                }
+            }
+        })
     }
 }
 

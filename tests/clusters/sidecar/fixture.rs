@@ -43,6 +43,30 @@ impl Sidecar {
         let folder = cluster.path("sidecar");
         fs::create_dir_all(folder.join("secret")).unwrap();
         let serial = issue_and_mount(cluster);
+        Sidecar::spawn_in(folder, serial, flags, log, variables)
+    }
+
+    /// Starts `count` sidecars that share one certificate.
+    pub fn start_several(cluster: &Cluster, count: usize) -> Vec<Sidecar> {
+        let mut sidecars = vec![Sidecar::start(cluster, &[])];
+        for number in 1..count {
+            let folder = cluster.path(&format!("sidecar{number}"));
+            fs::create_dir(&folder).unwrap();
+            std::os::unix::fs::symlink(sidecars[0].folder.join("secret"), folder.join("secret"))
+                .unwrap();
+            let serial = sidecars[0].serial.clone();
+            sidecars.push(Sidecar::spawn_in(folder, serial, &[], Stdio::inherit(), &[]));
+        }
+        sidecars
+    }
+
+    fn spawn_in(
+        folder: PathBuf,
+        serial: String,
+        flags: &[&str],
+        log: Stdio,
+        variables: &[(&str, &str)],
+    ) -> Sidecar {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.args(["sidecar", "--api-socket"]).arg(folder.join("http.sock"));
         command.arg("--socket").arg(folder.join("paxos.sock")).args(flags);

@@ -17,6 +17,7 @@ mod documented_examples;
 mod failover;
 mod http_protocol;
 mod memory;
+mod outages;
 mod renewals;
 
 pub use fixture::Sidecar;

@@ -39,9 +39,9 @@ import time
 import traceback
 import types
 import weakref
-from typing import (Any, Awaitable, Callable, Coroutine, Dict, Generic, IO, ItemsView, Iterator,
-                    KeysView, List, Mapping, NamedTuple, Optional, Protocol, Sequence, TypeVar,
-                    Union, ValuesView, overload)
+from typing import (Any, Awaitable, Callable, Coroutine, Dict, Generic, IO, ItemsView, Iterable,
+                    Iterator, KeysView, List, Mapping, NamedTuple, Optional, Protocol, Sequence,
+                    TypeVar, Union, ValuesView, overload)
 
 # ---- _errors.py ----
 # The client's exceptions, and the mapping from a node's error codes to them.
@@ -75,6 +75,8 @@ class Error(Exception):
     code = "internal"
     # A special case of the code, such as "rate_limited", if the node has named one.
     reason: str | None = None
+    # Whether the call made several attempts, so that an earlier one may have caused the error.
+    _follows_attempt = False
 
     def __init__(self, message: str, hint: str = "see docs/use/python.md",
                  revision: int | None = None) -> None:
@@ -140,7 +142,7 @@ class Cancelled(NotAcquired):
 
 
 class Lost(Error):
-    """The lease expired or was revoked while the client was waiting for a lock."""
+    """A lock was lost or released before or during its `with` block, or during the wait for it."""
     code = "lost"
 
 
@@ -922,6 +924,62 @@ def file_stamp(path: str) -> object:
     return status.st_ino, status.st_size, status.st_ctime_ns
 
 
+# ---- _dials.py ----
+# Limits how often a client connects during an outage, however many requests are waiting.
+
+# The interval between two attempts of a lane during an outage. It equals the pause of a single
+# call, so it limits many requests without slowing down one.
+DIAL_SECONDS = 0.1
+# How often a waiting request checks whether it may make an attempt.
+DIAL_POLL_SECONDS = 0.05
+# An outage is over if nothing has failed for this long. A stream can succeed without any output.
+OUTAGE_SECONDS = 3
+
+
+class DialLimit:
+    """Tracks outages. An outage begins when every node has failed, and ends with any response.
+
+    It takes no lock, because signal handlers may make calls. A race only permits an extra attempt.
+    """
+
+    def __init__(self) -> None:
+        self._failed_nodes: set[str] = set()
+        self._failed_at = 0.0
+        self._error: tuple[type[Error], str] = (NoQuorum, "")
+        self._next_dials: dict[str | None, float] = {}
+
+    def responded(self) -> None:
+        self._failed_nodes.clear()
+
+    def record(self, node: str, error: Error) -> None:
+        """Records a failed attempt. Errors that waiting cannot fix must reach every caller soon."""
+        is_outage = isinstance(error, (NoQuorum, UnknownOutcome, NoListener))
+        if not is_outage or isinstance(error, SessionExpired):
+            self.responded()
+            return
+        now = time.monotonic()
+        if now > self._failed_at + OUTAGE_SECONDS:
+            self._failed_nodes.clear()
+        self._failed_nodes.add(node)
+        self._failed_at = now
+        self._error = NoListener if isinstance(error, NoListener) else NoQuorum, str(error)
+
+    def try_dial(self, lane: str | None, nodes: Iterable[str]) -> bool:
+        """Returns whether a request may make an attempt now. Streams have the lane None."""
+        now = time.monotonic()
+        if now > self._failed_at + OUTAGE_SECONDS or not self._failed_nodes.issuperset(list(nodes)):
+            return True
+        if now < self._next_dials.get(lane, 0):
+            return False
+        self._next_dials[lane] = now + DIAL_SECONDS
+        return True
+
+    def error(self) -> Error:
+        """Returns the exception for a call that has timed out before its first attempt."""
+        kind, cause = self._error
+        return kind(f"every node has failed: {cause}", "this call was not sent")
+
+
 # ---- _certificate.py ----
 # Checks a certificate's validity period after a failed login, because ssh does not report it.
 
@@ -1699,6 +1757,7 @@ class BaseClient(ProcessBound):
         self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
         self._session = Session()
         self._failed: set[str] = set()
+        self._dials = DialLimit()
         self._probes: dict[str, Probe] = {}
         self._banners: dict[str, Probe] = {}
         self._chosen: str | None = None
@@ -1945,19 +2004,23 @@ class StreamFailover(Failover):
         super().__init__(client)
         self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
         self._was_served = self._has_warned = False
+        self._may_dial = True
         # When the stream began to fail, if it has not been served since.
         self._failing_since: float | None = None
 
     def served(self) -> None:
         self._was_served, self._failing_since = True, None
+        self._client._dials.responded()
 
     def lasted(self, started: float) -> None:
         """A stream without output counts as served if it lasted longer than any failing attempt."""
         if time.monotonic() > started + self._client.timeout + GRACE_SECONDS:
-            self.served()
+            self._was_served, self._failing_since = True, None
 
     def leave(self, node: str, error: Error) -> bool:
         """Also returns False if the stream has been refused as busy from its start."""
+        self._client._dials.record(node, error)
+        self._may_dial = False
         now, pause = time.monotonic(), RECONNECT_SECONDS
         if now > self._retry_at + STABLE_SECONDS:
             self._failures, self._pause, self._has_warned = 0, RECONNECT_SECONDS, False
@@ -1979,10 +2042,16 @@ class StreamFailover(Failover):
 
     async def pauses(self, waiting: Waiting, deadline: float) -> bool:
         """Sleeps briefly and returns True, unless the next attempt or `deadline` is due."""
-        left = min(self._retry_at, deadline) - time.monotonic()
-        if left <= 0 or self._client._closed:
+        client, now = self._client, time.monotonic()
+        if now >= deadline or client._closed:
             return False
-        await waiting.sleep(min(left, FLAG_SECONDS))
+        pause = self._retry_at - now
+        if pause <= 0:
+            self._may_dial = self._may_dial or client._dials.try_dial(None, client.nodes)
+            if self._may_dial:
+                return False
+            pause = DIAL_POLL_SECONDS
+        await waiting.sleep(min(pause, deadline - now, FLAG_SECONDS))
         return True
 
 
@@ -2163,6 +2232,8 @@ class Call:
         if late and not self._may_hedge(late):
             self._due = now + RETRY_PAUSE_SECONDS
             return
+        if not self._alive and not self._may_dial(now):
+            return
         if late:
             client._fail_over(late.node)
         node, self._current = "", None
@@ -2177,6 +2248,17 @@ class Call:
         self._current, self._due = attempt, attempt.started + client._seconds_per_node()
         if isinstance(attempt, CommandAttempt) and client._is_indirect(node):
             self._due += INDIRECT_SECONDS_MIN
+
+    def _may_dial(self, now: float) -> bool:
+        """During an outage, the calls take turns. If it is not this call's turn, postpones it."""
+        client = self._client
+        if client._closed or client._dials.try_dial(self._lane, client.nodes):
+            return True
+        self._due = now + DIAL_POLL_SECONDS
+        if self._due >= self._deadline:
+            self._due = math.inf
+            self._error = self._error or client._dials.error()
+        return False
 
     def _may_hedge(self, late: Attempt) -> bool:
         """Hedges are limited, unless the node is silent, or serves nothing while another does."""
@@ -2206,6 +2288,7 @@ class Call:
             if response is not None:
                 client._hedge_debt = max(client._hedge_debt - 1, 0)
                 client._responding = attempt.node
+                client._dials.responded()
                 return response
         return None
 
@@ -2218,11 +2301,13 @@ class Call:
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
+        self._client._dials.record(node, error)
         is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
         # A read's caller may need the remaining time for a request that the cluster supports.
         is_too_new = isinstance(error, Deploying) or error.reason == "version"
         is_refusal |= error.code == "no_space" or (is_too_new and self._lost is UnknownOutcome)
         if not (isinstance(error, RETRIED) or is_refusal):
+            error._follows_attempt = bool(self._alive or self._error)
             raise error
         self._error = error
         if isinstance(error, UnknownOutcome):
@@ -2945,6 +3030,10 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._client, self._sent = client, clocks()
         self._is_ours = True
         self._ended = self._released = self._is_reported = False
+        # Whether the program has been told of the loss, and whether a `with` block is running.
+        self._is_loss_seen = self._is_entered = False
+        # Whether the release found that the lease was gone, which no renewal may have noticed yet.
+        self._was_already_revoked = False
         self._listeners: list[Callable[[], object]] = []
         self._mutex = threading.RLock()
         self._changed = threading.Event()
@@ -2957,14 +3046,21 @@ class BaseLease(HasLeaseId, ProcessBound):
         As a safety margin, this becomes true before the lease can expire in the cluster. The margin
         is a fifth of the TTL (at most 5 seconds), plus 1% of the TTL.
         """
-        with self._mutex:
-            return self._ended or self._seconds_left() < 0
+        is_lost = self._has_lapsed()
+        if is_lost:
+            self._is_loss_seen = True
+        return is_lost
 
     def is_held(self) -> Fields:
         """Returns a transaction condition that is true only while this lock is held."""
         if self.key is None or self.token is None:
             raise ValueError("this lease holds no lock")
         return Compare.create_revision(self.key, "=", self.token)
+
+    def _has_lapsed(self) -> bool:
+        """Like `is_lost`, but the program does not learn the result."""
+        with self._mutex:
+            return self._ended or self._seconds_left() < 0
 
     def _age(self) -> float:
         return max(now - then for now, then in zip(clocks(), self._sent))
@@ -2984,22 +3080,49 @@ class BaseLease(HasLeaseId, ProcessBound):
             self._listeners.append(listener)
             is_late = self._is_reported and not self._released
         if is_late:
+            self._is_loss_seen = True
             listener()
 
     def _report(self) -> None:
         with self._mutex:
-            is_lost = self.is_lost()
+            is_lost = self._has_lapsed()
             if is_lost == self._is_reported:
                 return
             self._is_reported = is_lost
             self._show_lost(is_lost)
             listeners = list(self._listeners) if is_lost and not self._released else []
+            self._is_loss_seen |= bool(listeners)
         for listener in listeners:
             listener()
 
     def _end(self) -> None:
         self._ended = True
         self._changed.set()
+
+    async def _enter(self, calls: Calls) -> None:
+        """Begins a `with` block, or raises if the block would run without the lock."""
+        with self._mutex:
+            if self._released:
+                raise Lost("this lock or lease has been released",
+                           "call lock(), elect() or lease() again for each `with` block")
+            # Leaving either block would release the lock while the other block is still running.
+            if self.key and self._is_entered:
+                raise failure("usage", "another `with` block is using this lock",
+                              "call lock() or elect() for each `with` block")
+            self._is_entered = True
+            is_lost = self.key and self._has_lapsed()
+        if is_lost:
+            await self._release(calls)
+            raise Lost("the lock was lost before the `with` block", "acquire the lock again")
+
+    async def _leave(self, calls: Calls, may_raise: bool) -> None:
+        """Ends a `with` block. Raises `Lost` if the program is unaware that it lost the lock."""
+        is_unaware = self.key and self._is_ours and not (self._released or self._is_loss_seen)
+        has_lapsed = self._has_lapsed()
+        await self._release(calls)
+        if may_raise and is_unaware and (has_lapsed or self._was_already_revoked):
+            raise Lost("the lock was lost during the `with` block",
+                       "another client may have held it meanwhile, so check the block's work")
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
         flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
@@ -3065,6 +3188,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             if calls and self._is_ours:
                 await calls.call(Request("lease", ["revoke", self.id]))
         except Error as error:
+            self._was_already_revoked = isinstance(error, NotFound) and not error._follows_attempt
             return isinstance(error, (NotFound, Denied))
         except GeneratorExit:
             raise
@@ -3102,13 +3226,13 @@ class BaseLease(HasLeaseId, ProcessBound):
             if joined:
                 # After a slow response, the lease may already count as lost. Querying the lock
                 # again then gives the first renewal time to complete.
-                held = joined if "token" in joined and not self.is_lost() else None
+                held = joined if "token" in joined and not self._has_lapsed() else None
             else:
                 held = await take_free_lock(calls, verb, operands, flags, holders or 1)
             held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
-                if self.is_lost():
+                if self._has_lapsed():
                     raise Lost("the lease was not renewed in time", "acquire the lock again")
         except GeneratorExit:
             self._end()
@@ -3128,7 +3252,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             with self._mutex:
                 # A lost lock stays lost, because its holder may already have stopped. A plain lease
                 # can recover if a later renewal succeeds.
-                if self._ended or (self.key and self.is_lost()):
+                if self._ended or (self.key and self._has_lapsed()):
                     break
             self._report()
             due = max(self.ttl / 3 - self._age(), self._retry_at - time.monotonic())
@@ -3143,6 +3267,9 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._report()
 
     def _start_renewal(self) -> None:
+        if not self._client._dials.try_dial(RENEWALS, self._client.nodes):
+            self._retry_at = time.monotonic() + DIAL_POLL_SECONDS
+            return
         self._retry_at = time.monotonic() + min(max(self.ttl / 8, 0.4), 2)
         if self._renewal_node:
             self._client._fail_over(self._renewal_node)
@@ -3169,6 +3296,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             self._end()
             return
         except Error as error:
+            self._client._dials.record(node, error)
             if self._renewal_node == node:
                 if not isinstance(error, RETRIED):
                     self._renewal_node = None
@@ -3177,9 +3305,10 @@ class BaseLease(HasLeaseId, ProcessBound):
                     self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
                 self._changed.set()
             return
+        self._client._dials.responded()
         with self._mutex:
             # Count the TTL from when the renewal was sent, not from when the response arrived.
-            if not (self.key and self.is_lost()):
+            if not (self.key and self._has_lapsed()):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
             self._renewal_node, self._retry_at = None, 0.0
         self._changed.set()
@@ -3708,11 +3837,32 @@ class Registration(BaseRegistration):
         self.release()
 
 
+class _LostEvent(threading.Event):
+    """An event that records whether the program has found it set."""
+
+    was_seen = False
+
+    def is_set(self) -> bool:
+        is_set = super().is_set()
+        if is_set:
+            self.was_seen = True
+        return is_set
+
+    def wait(self, timeout: float | None = None) -> bool:
+        is_set = super().wait(timeout)
+        if is_set:
+            self.was_seen = True
+        return is_set
+
+
 class Lease(BaseLease):
     """A lease that a background thread renews until `release` is called or its `with` block exits.
 
     If the lease holds a lock, `token` is the fencing token and `key` is the lock's key.
     `lost_event` is set when the lease is lost or released.
+
+    A lock serves one `with` block. Leaving the block raises `Lost` if the lock was lost without the
+    program having seen it.
     """
 
     def __init__(self, client: Client, ttl: float) -> None:
@@ -3722,7 +3872,7 @@ class Lease(BaseLease):
     def _prepare(self, client: Client) -> None:
         super().__init__(client)
         self.client = client
-        self.lost_event = threading.Event()
+        self.lost_event = _LostEvent()
 
     def lost(self, timeout: float | None = None) -> bool:
         """Waits until the lease is lost or released. Returns False after `timeout` seconds."""
@@ -3758,10 +3908,12 @@ class Lease(BaseLease):
         run_blocking(self._release(self.client._calls))
 
     def __enter__(self) -> Lease:
+        run_blocking(self._enter(self.client._calls))
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self.release()
+        may_raise = not any(_error) and not self.lost_event.was_seen
+        run_blocking(self._leave(self.client._calls, may_raise))
 
     def _notifying(self, callback: Callable[[Lease], object] | None) -> Lease:
         if callback:
@@ -3775,7 +3927,7 @@ class Lease(BaseLease):
         super()._after_fork()
         # The child has no renewal thread and cannot see the parent's renewals, so nothing would
         # update the inherited event.
-        self.lost_event = threading.Event()
+        self.lost_event = _LostEvent()
 
 
 # ---- __init__.py ----

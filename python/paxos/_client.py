@@ -261,11 +261,32 @@ class Registration(BaseRegistration):
         self.release()
 
 
+class _LostEvent(threading.Event):
+    """An event that records whether the program has found it set."""
+
+    was_seen = False
+
+    def is_set(self) -> bool:
+        is_set = super().is_set()
+        if is_set:
+            self.was_seen = True
+        return is_set
+
+    def wait(self, timeout: float | None = None) -> bool:
+        is_set = super().wait(timeout)
+        if is_set:
+            self.was_seen = True
+        return is_set
+
+
 class Lease(BaseLease):
     """A lease that a background thread renews until `release` is called or its `with` block exits.
 
     If the lease holds a lock, `token` is the fencing token and `key` is the lock's key.
     `lost_event` is set when the lease is lost or released.
+
+    A lock serves one `with` block. Leaving the block raises `Lost` if the lock was lost without the
+    program having seen it.
     """
 
     def __init__(self, client: Client, ttl: float) -> None:
@@ -275,7 +296,7 @@ class Lease(BaseLease):
     def _prepare(self, client: Client) -> None:
         super().__init__(client)
         self.client = client
-        self.lost_event = threading.Event()
+        self.lost_event = _LostEvent()
 
     def lost(self, timeout: float | None = None) -> bool:
         """Waits until the lease is lost or released. Returns False after `timeout` seconds."""
@@ -311,10 +332,12 @@ class Lease(BaseLease):
         run_blocking(self._release(self.client._calls))
 
     def __enter__(self) -> Lease:
+        run_blocking(self._enter(self.client._calls))
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self.release()
+        may_raise = not any(_error) and not self.lost_event.was_seen
+        run_blocking(self._leave(self.client._calls, may_raise))
 
     def _notifying(self, callback: Callable[[Lease], object] | None) -> Lease:
         if callback:
@@ -328,4 +351,4 @@ class Lease(BaseLease):
         super()._after_fork()
         # The child has no renewal thread and cannot see the parent's renewals, so nothing would
         # update the inherited event.
-        self.lost_event = threading.Event()
+        self.lost_event = _LostEvent()

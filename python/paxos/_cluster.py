@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Callable, Union
 
 from ._channel import LOGIN_SECONDS_MAX, Channel, SocketChannel, SshChannel
 from ._config import SshConfig
+from ._dials import DialLimit
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
 from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_SECONDS_MAX,
@@ -90,6 +91,7 @@ class BaseClient(ProcessBound):
         self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
         self._session = Session()
         self._failed: set[str] = set()
+        self._dials = DialLimit()
         self._probes: dict[str, Probe] = {}
         self._banners: dict[str, Probe] = {}
         self._chosen: str | None = None

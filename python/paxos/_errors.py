@@ -34,6 +34,8 @@ class Error(Exception):
     code = "internal"
     # A special case of the code, such as "rate_limited", if the node has named one.
     reason: str | None = None
+    # Whether the call made several attempts, so that an earlier one may have caused the error.
+    _follows_attempt = False
 
     def __init__(self, message: str, hint: str = "see docs/use/python.md",
                  revision: int | None = None) -> None:
@@ -99,7 +101,7 @@ class Cancelled(NotAcquired):
 
 
 class Lost(Error):
-    """The lease expired or was revoked while the client was waiting for a lock."""
+    """A lock was lost or released before or during its `with` block, or during the wait for it."""
     code = "lost"
 
 

@@ -13,8 +13,9 @@ from typing import Callable, Sequence, TypeVar
 
 from ._calls import Calls
 from ._cluster import RENEWALS, BaseClient
+from ._dials import DIAL_POLL_SECONDS
 from ._errors import (Closed, Denied, Deploying, Error, LocalError, Lost, NoQuorum, NotAcquired,
-                      NotFound, SshError, UnknownOutcome)
+                      NotFound, SshError, UnknownOutcome, failure)
 from ._process import ProcessBound
 from ._requests import RETRIED, Request, StreamFailover
 from ._txn import Compare
@@ -77,6 +78,10 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._client, self._sent = client, clocks()
         self._is_ours = True
         self._ended = self._released = self._is_reported = False
+        # Whether the program has been told of the loss, and whether a `with` block is running.
+        self._is_loss_seen = self._is_entered = False
+        # Whether the release found that the lease was gone, which no renewal may have noticed yet.
+        self._was_already_revoked = False
         self._listeners: list[Callable[[], object]] = []
         self._mutex = threading.RLock()
         self._changed = threading.Event()
@@ -89,14 +94,21 @@ class BaseLease(HasLeaseId, ProcessBound):
         As a safety margin, this becomes true before the lease can expire in the cluster. The margin
         is a fifth of the TTL (at most 5 seconds), plus 1% of the TTL.
         """
-        with self._mutex:
-            return self._ended or self._seconds_left() < 0
+        is_lost = self._has_lapsed()
+        if is_lost:
+            self._is_loss_seen = True
+        return is_lost
 
     def is_held(self) -> Fields:
         """Returns a transaction condition that is true only while this lock is held."""
         if self.key is None or self.token is None:
             raise ValueError("this lease holds no lock")
         return Compare.create_revision(self.key, "=", self.token)
+
+    def _has_lapsed(self) -> bool:
+        """Like `is_lost`, but the program does not learn the result."""
+        with self._mutex:
+            return self._ended or self._seconds_left() < 0
 
     def _age(self) -> float:
         return max(now - then for now, then in zip(clocks(), self._sent))
@@ -116,22 +128,49 @@ class BaseLease(HasLeaseId, ProcessBound):
             self._listeners.append(listener)
             is_late = self._is_reported and not self._released
         if is_late:
+            self._is_loss_seen = True
             listener()
 
     def _report(self) -> None:
         with self._mutex:
-            is_lost = self.is_lost()
+            is_lost = self._has_lapsed()
             if is_lost == self._is_reported:
                 return
             self._is_reported = is_lost
             self._show_lost(is_lost)
             listeners = list(self._listeners) if is_lost and not self._released else []
+            self._is_loss_seen |= bool(listeners)
         for listener in listeners:
             listener()
 
     def _end(self) -> None:
         self._ended = True
         self._changed.set()
+
+    async def _enter(self, calls: Calls) -> None:
+        """Begins a `with` block, or raises if the block would run without the lock."""
+        with self._mutex:
+            if self._released:
+                raise Lost("this lock or lease has been released",
+                           "call lock(), elect() or lease() again for each `with` block")
+            # Leaving either block would release the lock while the other block is still running.
+            if self.key and self._is_entered:
+                raise failure("usage", "another `with` block is using this lock",
+                              "call lock() or elect() for each `with` block")
+            self._is_entered = True
+            is_lost = self.key and self._has_lapsed()
+        if is_lost:
+            await self._release(calls)
+            raise Lost("the lock was lost before the `with` block", "acquire the lock again")
+
+    async def _leave(self, calls: Calls, may_raise: bool) -> None:
+        """Ends a `with` block. Raises `Lost` if the program is unaware that it lost the lock."""
+        is_unaware = self.key and self._is_ours and not (self._released or self._is_loss_seen)
+        has_lapsed = self._has_lapsed()
+        await self._release(calls)
+        if may_raise and is_unaware and (has_lapsed or self._was_already_revoked):
+            raise Lost("the lock was lost during the `with` block",
+                       "another client may have held it meanwhile, so check the block's work")
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
         flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
@@ -197,6 +236,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             if calls and self._is_ours:
                 await calls.call(Request("lease", ["revoke", self.id]))
         except Error as error:
+            self._was_already_revoked = isinstance(error, NotFound) and not error._follows_attempt
             return isinstance(error, (NotFound, Denied))
         except GeneratorExit:
             raise
@@ -234,13 +274,13 @@ class BaseLease(HasLeaseId, ProcessBound):
             if joined:
                 # After a slow response, the lease may already count as lost. Querying the lock
                 # again then gives the first renewal time to complete.
-                held = joined if "token" in joined and not self.is_lost() else None
+                held = joined if "token" in joined and not self._has_lapsed() else None
             else:
                 held = await take_free_lock(calls, verb, operands, flags, holders or 1)
             held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
-                if self.is_lost():
+                if self._has_lapsed():
                     raise Lost("the lease was not renewed in time", "acquire the lock again")
         except GeneratorExit:
             self._end()
@@ -260,7 +300,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             with self._mutex:
                 # A lost lock stays lost, because its holder may already have stopped. A plain lease
                 # can recover if a later renewal succeeds.
-                if self._ended or (self.key and self.is_lost()):
+                if self._ended or (self.key and self._has_lapsed()):
                     break
             self._report()
             due = max(self.ttl / 3 - self._age(), self._retry_at - time.monotonic())
@@ -275,6 +315,9 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._report()
 
     def _start_renewal(self) -> None:
+        if not self._client._dials.try_dial(RENEWALS, self._client.nodes):
+            self._retry_at = time.monotonic() + DIAL_POLL_SECONDS
+            return
         self._retry_at = time.monotonic() + min(max(self.ttl / 8, 0.4), 2)
         if self._renewal_node:
             self._client._fail_over(self._renewal_node)
@@ -301,6 +344,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             self._end()
             return
         except Error as error:
+            self._client._dials.record(node, error)
             if self._renewal_node == node:
                 if not isinstance(error, RETRIED):
                     self._renewal_node = None
@@ -309,9 +353,10 @@ class BaseLease(HasLeaseId, ProcessBound):
                     self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
                 self._changed.set()
             return
+        self._client._dials.responded()
         with self._mutex:
             # Count the TTL from when the renewal was sent, not from when the response arrived.
-            if not (self.key and self.is_lost()):
+            if not (self.key and self._has_lapsed()):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
             self._renewal_node, self._retry_at = None, 0.0
         self._changed.set()

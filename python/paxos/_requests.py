@@ -20,6 +20,7 @@ from typing import Sequence
 from ._attempt import GRACE_SECONDS, Attempt, CommandAttempt
 from ._channel import Channel
 from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
+from ._dials import DIAL_POLL_SECONDS
 from ._errors import (Busy, Closed, ConditionFailed, Denied, Deploying, Error, LocalError, NoHost,
                       NoListener, NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
 from ._link import BATCH_LINE_MAX, Link, LinkAttempt
@@ -100,19 +101,23 @@ class StreamFailover(Failover):
         super().__init__(client)
         self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
         self._was_served = self._has_warned = False
+        self._may_dial = True
         # When the stream began to fail, if it has not been served since.
         self._failing_since: float | None = None
 
     def served(self) -> None:
         self._was_served, self._failing_since = True, None
+        self._client._dials.responded()
 
     def lasted(self, started: float) -> None:
         """A stream without output counts as served if it lasted longer than any failing attempt."""
         if time.monotonic() > started + self._client.timeout + GRACE_SECONDS:
-            self.served()
+            self._was_served, self._failing_since = True, None
 
     def leave(self, node: str, error: Error) -> bool:
         """Also returns False if the stream has been refused as busy from its start."""
+        self._client._dials.record(node, error)
+        self._may_dial = False
         now, pause = time.monotonic(), RECONNECT_SECONDS
         if now > self._retry_at + STABLE_SECONDS:
             self._failures, self._pause, self._has_warned = 0, RECONNECT_SECONDS, False
@@ -134,10 +139,16 @@ class StreamFailover(Failover):
 
     async def pauses(self, waiting: Waiting, deadline: float) -> bool:
         """Sleeps briefly and returns True, unless the next attempt or `deadline` is due."""
-        left = min(self._retry_at, deadline) - time.monotonic()
-        if left <= 0 or self._client._closed:
+        client, now = self._client, time.monotonic()
+        if now >= deadline or client._closed:
             return False
-        await waiting.sleep(min(left, FLAG_SECONDS))
+        pause = self._retry_at - now
+        if pause <= 0:
+            self._may_dial = self._may_dial or client._dials.try_dial(None, client.nodes)
+            if self._may_dial:
+                return False
+            pause = DIAL_POLL_SECONDS
+        await waiting.sleep(min(pause, deadline - now, FLAG_SECONDS))
         return True
 
 
@@ -318,6 +329,8 @@ class Call:
         if late and not self._may_hedge(late):
             self._due = now + RETRY_PAUSE_SECONDS
             return
+        if not self._alive and not self._may_dial(now):
+            return
         if late:
             client._fail_over(late.node)
         node, self._current = "", None
@@ -332,6 +345,17 @@ class Call:
         self._current, self._due = attempt, attempt.started + client._seconds_per_node()
         if isinstance(attempt, CommandAttempt) and client._is_indirect(node):
             self._due += INDIRECT_SECONDS_MIN
+
+    def _may_dial(self, now: float) -> bool:
+        """During an outage, the calls take turns. If it is not this call's turn, postpones it."""
+        client = self._client
+        if client._closed or client._dials.try_dial(self._lane, client.nodes):
+            return True
+        self._due = now + DIAL_POLL_SECONDS
+        if self._due >= self._deadline:
+            self._due = math.inf
+            self._error = self._error or client._dials.error()
+        return False
 
     def _may_hedge(self, late: Attempt) -> bool:
         """Hedges are limited, unless the node is silent, or serves nothing while another does."""
@@ -361,6 +385,7 @@ class Call:
             if response is not None:
                 client._hedge_debt = max(client._hedge_debt - 1, 0)
                 client._responding = attempt.node
+                client._dials.responded()
                 return response
         return None
 
@@ -373,11 +398,13 @@ class Call:
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
+        self._client._dials.record(node, error)
         is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
         # A read's caller may need the remaining time for a request that the cluster supports.
         is_too_new = isinstance(error, Deploying) or error.reason == "version"
         is_refusal |= error.code == "no_space" or (is_too_new and self._lost is UnknownOutcome)
         if not (isinstance(error, RETRIED) or is_refusal):
+            error._follows_attempt = bool(self._alive or self._error)
             raise error
         self._error = error
         if isinstance(error, UnknownOutcome):

@@ -12,7 +12,7 @@ import inspect
 import socket
 import weakref
 from typing import (Any, AsyncContextManager, AsyncIterator, Callable, Coroutine, Generator, List,
-                    Sequence, TypeVar, overload)
+                    Literal, Sequence, TypeVar, overload)
 
 from ._calls import Calls
 from ._cluster import BaseClient
@@ -117,10 +117,11 @@ class Opening(Coroutine[Any, Any, Resource]):
 
     async def __aenter__(self) -> Resource:
         self._resource = await self._call
+        await self._resource.__aenter__()
         return self._resource
 
-    async def __aexit__(self, *_error: object) -> None:
-        await self._resource.__aexit__(None, None, None)
+    async def __aexit__(self, *_error: Any) -> None:
+        await self._resource.__aexit__(*_error)
 
 
 class Client(BaseClient):
@@ -398,18 +399,38 @@ class Registration(BaseRegistration):
         await self.release()
 
 
+class _LostEvent(asyncio.Event):
+    """An event that records whether the program has found it set."""
+
+    was_seen = False
+
+    def is_set(self) -> bool:
+        is_set = super().is_set()
+        if is_set:
+            self.was_seen = True
+        return is_set
+
+    async def wait(self) -> Literal[True]:
+        await super().wait()
+        self.was_seen = True
+        return True
+
+
 class Lease(BaseLease):
     """A lease returned by `Client.lease`, `lock` or `elect`.
 
     A background thread renews the lease, even while the event loop is busy. If the lease holds a
     lock, `token` is the fencing token and `key` is the lock's key. `lost_event` is set when the
     lease is lost or released.
+
+    A lock serves one `async with` block. Leaving the block raises `Lost` if the lock was lost
+    without the program having seen it.
     """
 
     def __init__(self, client: Client) -> None:
         super().__init__(client)
         self.client = client
-        self.lost_event = asyncio.Event()
+        self.lost_event = _LostEvent()
         self._loop = asyncio.get_running_loop()
 
     async def lost(self, timeout: float | None = None) -> bool:
@@ -440,10 +461,12 @@ class Lease(BaseLease):
         await self._release(self.client._calls)
 
     async def __aenter__(self) -> Lease:
+        await self._enter(self.client._calls)
         return self
 
     async def __aexit__(self, *_error: object) -> None:
-        await self.release()
+        may_raise = not any(_error) and not self.lost_event.was_seen
+        await self._leave(self.client._calls, may_raise)
 
     def _show_lost(self, is_lost: bool) -> None:
         if self._is_ours:

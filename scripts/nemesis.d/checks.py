@@ -10,7 +10,7 @@ from itertools import groupby, zip_longest
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from bank import TOTAL
-from records import Event, LedgerLine, Transfer
+from records import Event, Hold, LedgerLine, Refusal, Transfer
 
 
 def same_events(source: str, events: Sequence[Event], history: Sequence[Event]) -> Iterator[str]:
@@ -77,6 +77,23 @@ def exclusion(ledger: Sequence[LedgerLine]) -> Iterator[str]:
     for before, after in zip(ledger, ledger[1:]):
         if after != before and after.token <= before.token:
             yield f"holders overlap: {after} after {before}"
+
+
+def one_holder(holds: Iterable[Hold]) -> Iterator[str]:
+    """Checks that no lock was granted to an impatient client while another one held it."""
+    last: dict[str, Hold] = {}  # for each lock, the hold that ends last among those seen so far
+    for hold in sorted(holds, key=lambda hold: hold.span):
+        before = last.setdefault(hold.lock, hold)
+        if before is not hold and hold.span.start < before.span.end:
+            yield (f"two holders: {hold.key} got the lock "
+                   f"{before.span.end - hold.span.start:.2f} s before {before.key} released it")
+        last[hold.lock] = max(before, hold, key=lambda hold: hold.span.end)
+
+
+def refusals_leave_nothing(refusals: Iterable[Refusal]) -> Iterator[str]:
+    for refusal in refusals:
+        if refusal.is_queued:
+            yield f"{refusal.key} stayed in the queue after the error {refusal.error}"
 
 
 def stalled(before: Mapping[str, int], after: Mapping[str, int]) -> list[str]:

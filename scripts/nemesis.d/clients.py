@@ -6,7 +6,8 @@ which no fault affects:
 - c1, c2 and c3 compete for one lock with `paxos lock`.
 - c1 and the hub run `paxos watch`. Their watchers are named "local" and "hub".
 - c2 runs the Python client, for a watch, the lock, bank transfers and leases.
-- c3 runs a sidecar, whose HTTP API is used for a watch, bank transfers and leases.
+- c3 runs a sidecar, whose HTTP API is used for a watch, bank transfers and leases. The impatient
+  clients lock through its HTTP and etcd APIs.
 - The hub runs a second sidecar, which is used to observe leases that are never renewed.
 """
 
@@ -25,6 +26,7 @@ from subprocess import Popen
 from typing import Any, Callable, Iterable
 
 import bank
+import impatient
 import probes
 from network import CLIENT_HOSTS, HUB
 from processes import log_event, now, spawn, start_thread
@@ -57,7 +59,7 @@ class Clients:
         self._workers: list[threading.Thread] = []
         self._processes: dict[str, Popen[str]] = {}
         self.lockers: dict[str, Popen[str]] = {}  # the latest `paxos lock` on each host
-        self.sidecar = Sidecar("sidecar", "c3")
+        self.sidecar = Sidecar("sidecar", "c3", serves_etcd=True)
         self._hub_sidecar = Sidecar("hub-sidecar", HUB)
 
     def start(self) -> None:
@@ -77,7 +79,11 @@ class Clients:
 
         monitor = probes.LeaseMonitor(self._hub_sidecar, observed, self._plant == "renewal")
         transfers, leases = observed.transfers["python"], observed.renewed["python"]
+        workload = impatient.Workload(self.sidecar, self._hub_sidecar, observed, self._seed,
+                                      self._stop)
+        workload.set_up()
         self._workers = [
+            *(start_thread(partial(workload.run, client)) for client in workload.clients),
             *(start_thread(partial(self._compete_for_lock, host)) for host in CLIENT_HOSTS),
             start_thread(self._transfer_over_http),
             *(start_thread(partial(self._renew_over_http, n)) for n in range(HTTP_LEASE_CLIENTS)),
@@ -118,6 +124,7 @@ class Clients:
             **self.frequent_progress(),
             **{f"leases of {name}": len(leases) for name, leases in observed.renewed.items()},
             **{f"lock of {name}": times_held[name] for name in [*CLIENT_HOSTS, "python"]},
+            "locks of impatient clients": len(observed.holds),
             "fenced writes": sum(event.key == "w/fence" for event, _time in observed.events["hub"]),
             "expired unrenewed leases": sum(lease.has_expired() for lease in observed.unrenewed),
         }

@@ -97,6 +97,8 @@ class FinalChecker:
         yield from checks.transfers(chain.from_iterable(observed.transfers.values()), history)
         yield from checks.fencing(history)
         yield from checks.exclusion(self.ledger)
+        yield from checks.one_holder(observed.holds)
+        yield from checks.refusals_leave_nothing(observed.refusals)
         for renewed in self.renewed:
             yield from lease_checks.ends_in_time(renewed, self.deletions, self.excused)
         for lease in observed.unrenewed:
@@ -111,6 +113,11 @@ class FinalChecker:
         for key, what in (("w/last", "transfer"), ("w/fence", "fenced write")):
             if not self._writes_to(key):
                 yield f"no progress: no {what} was applied"
+        for count, what in ((len(self.observed.holds), "held a lock"),
+                            (len(self.observed.refusals), "was refused a lock"),
+                            (self.observed.abandoned, "gave up on a request")):
+            if not count:
+                yield f"no progress: no impatient client {what}"
         if not any(lease.has_expired() for lease in self.observed.unrenewed):
             yield "no progress: no unrenewed lease was read until it expired"
 
@@ -146,6 +153,9 @@ class FinalChecker:
         return {
             "holders": len(set(self.ledger)),
             "lock_exits": ",".join(f"{status}:{count}" for status, count in exits),
+            "impatient_holds": len(observed.holds),
+            "refusals": len(observed.refusals),
+            "abandoned": observed.abandoned,
             "transfers": self._writes_to("w/last"),
             "late_transfers": f"{sum(transfer.is_late for transfer in transfers)}/{len(transfers)}",
             "events": len(self.history),

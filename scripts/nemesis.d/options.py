@@ -21,6 +21,9 @@ Each holder of the lock appends its token to one file ten times a second. About 
 commands under paxos lock ignore SIGTERM. A transfer moves an amount between two of five
 accounts, and is retried with the same request id.
 
+Impatient clients use further locks and elections, over a sidecar's HTTP and etcd APIs. They give
+up on requests at random, repeat them, and lock again with the same lease.
+
 Injected faults:
 
 A fault lasts 1, 3, 6 or 9 seconds. A membership change lasts until paxos-ctl deploy has finished.
@@ -50,6 +53,8 @@ Checks of a history:
 
 - Lock. No holder writes after the next one has begun. The tokens of fenced writes never
   decrease.
+- Impatient clients. No two of them hold a lock at once. If a lock request fails with an error
+  that implies that nothing was changed, its key is not in the queue afterwards.
 - Transfers. The total is the same at every revision and in every read. No transfer is applied
   twice, and each response agrees with the history.
 - Watches. All watchers receive the same events, once and in order. The history that each node
@@ -96,7 +101,7 @@ Limits:
 - The Python client does not discover new members. The script opens a new client with the current
   ssh_config when only one of the nodes that the client knows is left.
 - pause-holder and kill-holder act on paxos lock only. The Python client is not run through a
-  socket or with asyncio, and etcd's API is not used.
+  socket or with asyncio. etcd's API is used only for locks, and only as JSON.
 
 Exit status: 0 passed, 1 failed, 64 invalid arguments, 69 cannot run here.
 """

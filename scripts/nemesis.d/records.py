@@ -63,6 +63,22 @@ class LedgerLine(NamedTuple):
         return "c2" if self.holder == "python" else self.holder
 
 
+class Hold(NamedTuple):
+    """A time in which an impatient client held a lock: from the grant until its first release."""
+
+    lock: str
+    key: str
+    span: Span
+
+
+class Refusal(NamedTuple):
+    """A lock request that failed with an error which implies that it has left no key behind."""
+
+    key: str
+    error: str
+    is_queued: bool  # whether the key existed afterwards
+
+
 @dataclass
 class RenewedLease:
     """A lease with one key. Its client renews it a few times, and then stops."""
@@ -103,4 +119,7 @@ class Observations:
     faults: list[Span] = field(default_factory=list)  # when each injected fault was in effect
     blackouts: list[Span] = field(default_factory=list)  # faults during which no quorum exists
     lock_exits: list[int] = field(default_factory=list)  # the exit statuses of `paxos lock`
+    holds: list[Hold] = field(default_factory=list)
+    refusals: list[Refusal] = field(default_factory=list)
+    abandoned: int = 0  # the requests to which an impatient client got no response
     wrong: list[str] = field(default_factory=list)  # a message for each violation found

@@ -13,7 +13,8 @@ from typing import Callable
 
 import checks
 import lease_checks
-from records import Event, LedgerLine, Reading, RenewedLease, Span, Transfer, UnrenewedLease
+from records import (Event, Hold, LedgerLine, Reading, Refusal, RenewedLease, Span, Transfer,
+                     UnrenewedLease)
 
 TTL = 20
 OUTAGE = Span(5, 14)
@@ -133,6 +134,20 @@ class OtherChecks(unittest.TestCase):
         self.assertFalse(list(checks.exclusion([first, first, second])))
         self.assertTrue(list(checks.exclusion([first, second, first])))
         self.assertTrue(list(checks.exclusion([first, LedgerLine(1, "c2")])))
+
+    def test_impatient_clients_that_hold_a_lock_together(self) -> None:
+        valid = [Hold("a", "a/2", Span(5, 6)), Hold("a", "a/1", Span(1, 4)),
+                 Hold("b", "b/3", Span(2, 9))]
+        self.assertFalse(list(checks.one_holder(valid)))
+        # The extra hold begins before another one, lies within it, and ends after it.
+        for span in (Span(0, 2), Span(2, 3), Span(5.5, 7)):
+            self.assertEqual(len(list(checks.one_holder([*valid, Hold("a", "a/4", span)]))), 1)
+        self.assertEqual(len(list(checks.one_holder([*valid, Hold("a", "a/4", Span(0, 9))]))), 2)
+
+    def test_a_refused_lock_request_that_stays_in_the_queue(self) -> None:
+        for is_queued in (False, True):
+            violations = checks.refusals_leave_nothing([Refusal("a/1", "no_quorum", is_queued)])
+            self.assertEqual(bool(list(violations)), is_queued)
 
     def test_a_client_that_makes_no_progress(self) -> None:
         self.assertEqual(checks.stalled({"a": 3, "b": 5}, {"a": 4, "b": 5}), ["b"])

@@ -19,8 +19,8 @@ from final_checks import FinalChecker
 from fixtures.cluster import Failure
 from options import FAILED, PASSED
 from processes import start_thread
-from records import (Arrival, Event, Json, LedgerLine, Observations, Reading, RenewedLease, Span,
-                     Transfer, UnrenewedLease)
+from records import (Arrival, Event, Hold, Json, LedgerLine, Observations, Reading, Refusal,
+                     RenewedLease, Span, Transfer, UnrenewedLease)
 from run import Run, perform_and_report
 from self_test import HISTORY, put
 
@@ -46,6 +46,8 @@ class FinalChecks(unittest.TestCase):
             transfers={"python": [Transfer("a", "yes", 3, 500)]},
             renewed={"python": [RenewedLease(LEASE_EXPIRY.key, 3, safe_until=13, last_call=10)]},
             unrenewed=[unrenewed(4, (0.5, 3), (2.5, 1), (4.5, None))],
+            holds=[Hold("a", "a/1", Span(1, 3))], refusals=[Refusal("a/2", "busy", False)],
+            abandoned=1,
             heartbeats=[at(tenth / 10) for tenth in range(400)])
         self.set_history([*HISTORY, LEASE_EXPIRY])
 
@@ -94,6 +96,12 @@ class FinalChecks(unittest.TestCase):
         self.ledger.append(self.ledger[0])
         self.assertIn("holders overlap", self.violations())
 
+    def test_impatient_clients(self) -> None:
+        self.observed.holds.append(Hold("a", "a/2", Span(2, 4)))
+        self.observed.refusals.append(Refusal("a/2", "no_quorum", True))
+        self.assertIn("two holders: a/2", self.violations())
+        self.assertIn("a/2 stayed in the queue", self.violations())
+
     def test_a_renewed_lease(self) -> None:
         # The lease is due to expire at 13 s.
         for time, message in ((12, "expired 1.00 s early"), (19, "expired 6.0 s late")):
@@ -121,7 +129,8 @@ class FinalChecks(unittest.TestCase):
     def test_workloads_that_did_nothing(self) -> None:
         self.set_history(HISTORY[:2])
         self.observed.unrenewed = []
-        for what in ("transfer", "fenced write", "unrenewed lease"):
+        self.observed.holds = []
+        for what in ("transfer", "fenced write", "unrenewed lease", "impatient client held"):
             self.assertIn(f"no progress: no {what}", self.violations())
 
 

@@ -27,22 +27,24 @@ CALL_ERRORS = (RequestFailed, OSError, http.client.HTTPException)
 class Sidecar:
     """A running sidecar. `name` names its log and sockets, and `host` is its network namespace."""
 
-    def __init__(self, name: str, host: str, *flags: str) -> None:
+    def __init__(self, name: str, host: str, *flags: str, serves_etcd: bool = False) -> None:
         self.name, self.host, self._flags = name, host, flags
         self.socket = os.path.abspath(f"{name}.sock")  # for `paxos` and the Python client
         self._api_socket = os.path.abspath(f"{name}-http.sock")
+        self.etcd_socket = os.path.abspath(f"{name}-etcd.sock") if serves_etcd else None
         self.start()
 
     def start(self) -> None:
+        etcd = ["--etcd-socket", self.etcd_socket] if self.etcd_socket else []
         self.process = Daemon.start(
             self.name, self.host, "bin/paxos", "sidecar",
             "--ssh-config", os.path.abspath("ssh_config"),
-            "--socket", self.socket, "--api-socket", self._api_socket, *self._flags)
+            "--socket", self.socket, "--api-socket", self._api_socket, *etcd, *self._flags)
 
     def request(self, method: str, path: str, body: str | None = None,
-                request_id: str | None = None,
-                timeout: float | None = 8) -> http.client.HTTPResponse:
-        """Sends a request over a new connection to the API's Unix socket."""
+                request_id: str | None = None, timeout: float | None = 8,
+                path_of_socket: str | None = None) -> http.client.HTTPResponse:
+        """Sends a request over a new connection, by default to the HTTP API's Unix socket."""
         headers = {"Connection": "close"}
         if request_id:
             headers["Idempotency-Key"] = request_id
@@ -50,7 +52,7 @@ class Sidecar:
         connection.sock = socket.socket(socket.AF_UNIX)
         try:
             connection.sock.settimeout(timeout)
-            connection.sock.connect(self._api_socket)
+            connection.sock.connect(path_of_socket or self._api_socket)
             connection.request(method, path, body, headers)
             return connection.getresponse()
         except BaseException:
@@ -58,9 +60,9 @@ class Sidecar:
             raise
 
     def call(self, method: str, path: str, body: str | None = None,
-             request_id: str | None = None) -> Any:
+             request_id: str | None = None, timeout: float = 8) -> Any:
         """Sends a request, and returns the decoded JSON. An error raises `RequestFailed`."""
-        with self.request(method, path, body, request_id) as response:
+        with self.request(method, path, body, request_id, timeout) as response:
             text = response.read()
         if not text:
             raise ConnectionError("the sidecar closed the connection before the response body")

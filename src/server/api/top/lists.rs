@@ -11,7 +11,7 @@ use crate::node::state::events::RequestError;
 use crate::store::events::Position;
 use crate::store::history::lookback::Lookback;
 use crate::store::leases::LeaseInfo;
-use crate::store::locks::{lock_of, lock_prefix};
+use crate::store::locks::lock_of;
 use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::{Request, Response};
 use crate::top::report::{
@@ -44,14 +44,6 @@ const EXAMINED_MAX: usize = 30_000;
 
 /// How many keys are shown per lease.
 const LEASE_KEYS_MAX: usize = 8;
-
-/// How many contenders (holders and waiters) of one lock are read to determine their order.
-const CONTENDERS_MAX: usize = 4096;
-
-/// The limit on keys read for all locks together. A lock's keys are found by a prefix scan, so
-/// nested lock names cause repeated reads. For example, the scan for lock `a` also reads the keys
-/// of lock `a/b`.
-const CONTENDERS_IN_ALL_MAX: usize = 16 * CONTENDERS_MAX;
 
 fn overdue() -> RequestError {
     RequestError::NoQuorum("the node did not respond in time".to_owned())
@@ -194,63 +186,56 @@ pub(super) async fn locks<B: Backend>(
 fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
     // `left` is how many more leases and keys may be examined.
     let (mut names, mut leases, mut left) = (BTreeSet::new(), Vec::new(), EXAMINED_MAX);
-    let mut lease_of = BTreeMap::new();
+    // The candidates of each lock, with their leases.
+    let mut queues: BTreeMap<Vec<u8>, Vec<(Bytes, LeaseId)>> = BTreeMap::new();
     for (lease, keys) in store.leases_with_keys() {
         let Some(for_keys) = left.checked_sub(1) else { break };
         let mut keys: Vec<Bytes> = keys.take(for_keys).collect();
         left = for_keys - keys.len();
-        keys.retain(|key| key.starts_with(prefix) && access.may_read(key));
+        let is_shown = |key: &Bytes| key.starts_with(prefix) && access.may_read(key);
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
+            queues.entry(name.to_vec()).or_default().push((key.clone(), lease.id));
             // A lock's key has a lease ID in its name, and is normally attached to that lease. The
             // exception is `paxos lock --at-least`, which attaches the key to a new lease without
             // renaming it.
-            if id == lease.id || store.is_carried_over(lease.id) {
+            if is_shown(key) && (id == lease.id || store.is_carried_over(lease.id)) {
                 names.insert(name.to_vec());
-                lease_of.insert(key.clone(), lease.id);
             }
         }
+        keys.retain(is_shown);
         if leases.len() <= ROWS_MAX && (prefix.is_empty() || !keys.is_empty()) {
             leases.push(lease_row(store, access, &lease, &keys));
         }
     }
-    let mut read = 0;
-    let all = names.iter().map_while(|name| {
-        (read < CONTENDERS_IN_ALL_MAX)
-            .then(|| contenders(store, access, name, &lease_of, &mut read))
-    });
-    let all = all.flatten();
+    let all = names.iter().flat_map(|name| contenders(store, access, name, &queues[name]));
     let mut contenders: Vec<Contender> = all.take(ROWS_MAX + 1).collect();
     let lease_count = store.leases().count;
-    let more =
-        contenders.len().max(leases.len()) > ROWS_MAX || left == 0 || read >= CONTENDERS_IN_ALL_MAX;
+    let more = contenders.len().max(leases.len()) > ROWS_MAX || left == 0;
     contenders.truncate(ROWS_MAX);
     leases.truncate(ROWS_MAX);
     Locks { contenders, leases, lease_count, more }
 }
 
-/// Returns a lock's holders and waiters in queue order. Adds the number of keys read to `read`.
+/// Returns a lock's holders and waiters in queue order.
 fn contenders(
     store: &StoreView,
     access: &Access,
     name: &[u8],
-    lease_of: &BTreeMap<Bytes, LeaseId>,
-    read: &mut usize,
+    candidates: &[(Bytes, LeaseId)],
 ) -> Vec<Contender> {
-    let mut keys = store.list(&lock_prefix(name), None, CONTENDERS_MAX);
-    *read += keys.len();
-    keys.sort_by_key(|(_, stored)| stored.create_revision);
-    let readable = keys.iter().enumerate().filter(|(_, (key, _))| access.may_read(key));
-    let contenders = readable.filter_map(|(position, (key, stored))| {
-        let (_, id) = lock_of(key).filter(|(of, _)| *of == name)?;
-        let id = lease_of.get(key).copied().unwrap_or(id);
+    let mut queue: Vec<_> =
+        candidates.iter().filter_map(|(key, id)| Some((key, store.get(key)?, *id))).collect();
+    queue.sort_by_key(|(key, stored, _)| (stored.create_revision, *key));
+    let readable = queue.iter().enumerate().filter(|(_, (key, ..))| access.may_read(key));
+    let contenders = readable.filter_map(|(position, (_, stored, id))| {
         Some(Contender {
             lock: truncated(name, visible),
             place: position,
             token: stored.create_revision,
             lease: id.to_string(),
-            remaining_seconds: store.lease(id)?.remaining_seconds,
+            remaining_seconds: store.lease(*id)?.remaining_seconds,
             value: truncated(&stored.value, visible_value),
-            holder: holder(store, access, id),
+            holder: holder(store, access, *id),
         })
     });
     contenders.take(ROWS_MAX + 1).collect()

@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use super::kv::{Client, copy};
-use crate::recipes::lock::Observer;
+use crate::recipes::observer::Observer;
 use crate::recipes::watch::Watching;
 use crate::wire::client_request::{Event, Item, KeyRange};
 use crate::wire::words::recipe::WatchPlan;

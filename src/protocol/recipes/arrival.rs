@@ -25,11 +25,13 @@ pub(super) struct JoinAttempts<'a> {
     /// the queue, so retries reuse the ID. With a new lease, the contender could end up waiting
     /// behind its own earlier key.
     pending_lease: Option<LeaseId>,
+    /// The last lease that the contender has given up, but could not revoke.
+    unrevoked: Option<LeaseId>,
 }
 
 impl<'a> JoinAttempts<'a> {
     pub(super) fn new(plan: &'a LockPlan, ttl_seconds: u64, note: &'a str) -> JoinAttempts<'a> {
-        JoinAttempts { plan, ttl_seconds, note, pending_lease: None }
+        JoinAttempts { plan, ttl_seconds, note, pending_lease: None, unrevoked: None }
     }
 
     /// Creates the lease. Also returns the result of joining the queue, if the same command did
@@ -74,15 +76,24 @@ impl<'a> JoinAttempts<'a> {
         HeldLease::grant(cluster, self.ttl_seconds, self.note).await
     }
 
+    /// Revokes the lease of a wait that has ended without the lock.
+    pub(super) async fn revoke(&mut self, cluster: &dyn KvClient, lease: &HeldLease) {
+        if lease.revoke(cluster).await.is_err() {
+            self.unrevoked = Some(lease.id);
+        }
+    }
+
     /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from
-    /// the queue.
-    pub(super) async fn withdraw(self, cluster: &dyn KvClient) {
-        if let Some(id) = self.pending_lease {
-            // The request that creates the lease may still be queued on the node. The revocation
-            // must not time out on the node before that request does, so it gets the full request
-            // timeout. This client, however, waits only briefly for the response.
-            let revoked = cluster.send(Request::RevokeLease(id), cluster.timeout());
-            let _ends_by_its_ttl = tokio::time::timeout(CLEANUP_TIMEOUT, revoked).await;
+    /// the queue. Returns a lease whose key may stay in the queue until the lease expires.
+    pub(super) async fn withdraw(self, cluster: &dyn KvClient) -> Option<LeaseId> {
+        let Some(id) = self.pending_lease else { return self.unrevoked };
+        // The request that creates the lease may still be queued on the node. The revocation must
+        // not time out on the node before that request does, so it gets the full request timeout.
+        // This client, however, waits only briefly for the response.
+        let revoked = cluster.send(Request::RevokeLease(id), cluster.timeout());
+        match tokio::time::timeout(CLEANUP_TIMEOUT, revoked).await {
+            Ok(Ok(_)) => self.unrevoked,
+            _ => Some(id),
         }
     }
 }

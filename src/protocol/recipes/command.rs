@@ -2,9 +2,10 @@
 //! command with standard input and output.
 
 use super::lease::HeldLease;
-use super::lock::{HeldLock, Observer, QueueEntry};
+use super::lock::{HeldLock, QueueEntry};
+use super::observer::Observer;
 use super::prune::prune;
-use super::queue::{Queue, explained, stray_key_warning};
+use super::queue::{Queue, explained};
 use super::transfer::no_match_hint;
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
@@ -380,9 +381,6 @@ async fn observe(
             latest = Some(("vacant", fields()));
             left -= 1;
         } else if let Some(leader) = change.flatten() {
-            if let Some(text) = stray_key_warning(name, &leader) {
-                cluster.warn(&text).await;
-            }
             let fields = || {
                 let named = Fields::default().with("key", leader.key.clone());
                 named.with("value", leader.value.clone()).with("token", leader.create_revision)

@@ -1,23 +1,20 @@
-//! Acquires and holds locks, and observes the leader of an election.
+//! Acquires and holds locks.
 //!
 //! A lock is a queue of keys ordered by create revision. Each *contender* adds a key with a lease,
 //! and holds the lock when that key reaches the front. [`Contender`] defines the key layout and the
 //! rules. A `LockPlan` holds the options of a lock request, such as the name and the time limit.
 
 use super::arrival::{CLEANUP_TIMEOUT, JoinAttempts};
+use super::candidates::{self, Selection};
 use super::clock::Moment;
 use super::deployment::{DeploymentWait, Origin};
 use super::lease::{HeldLease, lost};
-use super::queue::{explained, stray_key_warning};
+use super::queue::explained;
 use super::watch::WatchCursor;
-use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
+use super::{KvClient, Retrying, is_transient, pause, txn};
 use crate::advice::rounded;
-use crate::wire::client_request::{
-    Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
-    first_of, lock_prefix,
-};
+use crate::wire::client_request::{Contender, Event, KeyRange, LeaseId, Standing, TxnResult};
 use crate::wire::error::{Code, Failure, Reason};
-use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
@@ -27,19 +24,16 @@ use bytes::Bytes;
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// How long each long-poll request of a watch waits for a change. If the polled node hangs, a
 /// waiting contender may take this long to notice that the lock is free. Locks therefore use a
 /// shorter time than other watches.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// A contender whose time limit (`--wait`) is longer than this prints a warning if a stray key
-/// blocks the lock. A stray key is one that is under the lock's prefix but belongs to no contender.
-const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// The number of attempts to remove a disconnected client's key from the queue. If all attempts
-/// fail, the key remains until its lease expires.
-const LEAVE_TRIES: usize = 20;
+/// How long [`QueueEntry::keep_leaving`] tries to remove a key from the queue. After that, the key
+/// remains until its lease ends.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const NO_LIMIT: &str =
     "waiting for the lock indefinitely; to limit the wait, use --wait, not --timeout";
@@ -56,43 +50,28 @@ pub struct QueueEntry {
     origin: Origin,
     /// The result of the join transaction, if that transaction has already run.
     joined: Option<TxnResult>,
+    /// Whether the contender's key may be in the queue, so that a failed request must remove it.
+    may_be_queued: bool,
+    /// Whether a join transaction had an unknown outcome, and so may add the key at any time.
+    has_unknown_join: bool,
     /// The fencing token, once the lock is held.
     pub token: u64,
 }
 
-async fn retry_txn(cluster: &dyn KvClient, txn: Txn) -> Result<TxnResult, Failure> {
-    match retry_request(cluster, Request::txn(txn), cluster.timeout()).await? {
-        Response::Txn(result) => Ok(result),
-        _ => Err(mismatch()),
-    }
-}
-
-/// Waits for a change to a key for which `matters` returns true. Also returns if the watch may have
-/// missed such a change, because the history was compacted or the cluster was replaced.
+/// Waits for an event for which `matters` returns true, and returns true. Returns false if the
+/// watch may have missed such an event, because the history was compacted or the cluster replaced.
 pub(super) async fn changed(
     cluster: &dyn KvClient,
     cursor: &mut WatchCursor,
-    matters: impl Fn(&Bytes) -> bool,
-) -> Result<(), Failure> {
+    matters: impl Fn(&Event) -> bool,
+) -> Result<bool, Failure> {
     loop {
         match cursor.next(cluster, POLL_WAIT).await {
-            Ok(events) if !events.iter().any(|event| matters(&event.key)) => {}
-            Err(failure) if failure.code != Code::Compacted => return Err(failure),
-            _ => return Ok(()),
+            Ok(events) if events.iter().any(&matters) => return Ok(true),
+            Ok(_) => {}
+            Err(failure) if failure.code == Code::Compacted => return Ok(false),
+            Err(failure) => return Err(failure),
         }
-    }
-}
-
-/// Extracts the contender's own key and the keys just ahead of it from the result of reading the
-/// queue.
-///
-/// The contender rereads the queue only when one of these keys changes, because no other change can
-/// give it the lock. Each read scans the whole queue, so rereading after every change would be
-/// expensive.
-fn keys_read(result: &TxnResult) -> &[Item] {
-    match result.results.as_deref() {
-        Some([.., OpResult::Get(found)]) => &found.items,
-        _ => &[],
     }
 }
 
@@ -120,7 +99,16 @@ impl QueueEntry {
     pub fn new(plan: &LockPlan, lease: LeaseId) -> QueueEntry {
         let contender = plan.contender(lease);
         let own = WatchCursor::new(KeyRange::Key(contender.key().clone()), false);
-        QueueEntry { contender, lease, own, origin: Origin::default(), joined: None, token: 0 }
+        QueueEntry {
+            contender,
+            lease,
+            own,
+            origin: Origin::default(),
+            joined: None,
+            may_be_queued: false,
+            has_unknown_join: false,
+            token: 0,
+        }
     }
 
     pub fn key(&self) -> &Bytes {
@@ -128,33 +116,68 @@ impl QueueEntry {
     }
 
     /// Returns the command output for a held lock: the fencing token, key and lease ID.
-    pub(crate) fn shown(&self) -> CommandResult {
+    pub fn shown(&self) -> CommandResult {
         let fields = Fields::default().with("token", self.token).with("key", self.key().clone());
         CommandResult::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
     }
 
+    /// Records that an earlier request with the same lease may have left the key in the queue.
+    pub fn assume_queued(&mut self) {
+        self.may_be_queued = true;
+    }
+
     /// Adds the contender's key to the queue. If rate limited, retries up to the deadline `until`.
+    /// Without a deadline, also retries through an outage.
     async fn join(
-        &self,
+        &mut self,
         cluster: &dyn KvClient,
         until: Option<Moment>,
     ) -> Result<TxnResult, Failure> {
+        let was_queued = self.may_be_queued;
+        let mut deployment = DeploymentWait::default();
+        let fail_over_at = Moment::now().plus(cluster.timeout());
         loop {
-            let joined = match until {
-                Some(_) => txn(cluster, self.contender.join()).await,
-                None => retry_txn(cluster, self.contender.join()).await,
-            };
-            match joined {
-                Err(failure) if failure.is_rate_limited() => {
-                    retry_after(cluster, failure, until).await?
-                }
+            // Set the flag first, because this future may be dropped with the request in flight.
+            self.may_be_queued = true;
+            let failure = match txn(cluster, self.contender.join()).await {
+                Err(failure) => failure,
                 joined => return joined,
+            };
+            self.has_unknown_join |= failure.code == Code::UnknownOutcome;
+            self.may_be_queued = was_queued || self.has_unknown_join;
+            let should_fail_over = cluster.is_one_node() && fail_over_at.left().is_zero();
+            if failure.is_rate_limited() {
+                retry_after(cluster, failure, until).await?;
+            } else if until.is_some() || should_fail_over {
+                return Err(failure);
+            } else if is_transient(&failure) {
+                cluster.on_retry(&failure);
+                pause().await;
+            } else {
+                deployment.retry_after(cluster, failure).await?;
             }
         }
     }
 
+    /// Reads the queue. Returns the contender's status, which is never `Standing::Unknown`, and the
+    /// revision of the read.
+    async fn read_standing(&mut self, cluster: &dyn KvClient) -> Result<(Standing, u64), Failure> {
+        let result = txn(cluster, self.contender.look()).await?;
+        let standing = self.contender.judge(&result);
+        if standing != Standing::Unknown {
+            return Ok((standing, result.revision));
+        }
+        let contender = &self.contender;
+        let selection = Selection::UpTo {
+            position: contender.position(),
+            count: contender.candidates_needed(),
+        };
+        let found = Box::pin(candidates::scan(cluster, contender.name(), selection)).await?;
+        Ok((self.contender.judge_candidates(&found.items), found.revision))
+    }
+
     /// Joins the queue and waits for the lock, with `until` as the deadline. Returns false if the
-    /// contender's key was deleted.
+    /// contender's key was deleted or lost its lease.
     async fn wait(
         &mut self,
         cluster: &dyn KvClient,
@@ -167,7 +190,7 @@ impl QueueEntry {
                 None => std::future::pending().await,
             }
         };
-        let mut result = match self.joined.take() {
+        let joined = match self.joined.take() {
             Some(result) => result,
             None => self.join(cluster, until).await?,
         };
@@ -175,23 +198,25 @@ impl QueueEntry {
         // Watches the keys ahead of this contender. The cursor starts with the contender's key as a
         // placeholder, which `set_keys` replaces before the first poll.
         let mut before = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
-        // Do not warn about a stray key that blocks the lock if the user gave `--quiet`, or if the
-        // time limit is short. A short wait soon times out, with an error that reports that key.
-        let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
         let mut explains_wait = plan.explains_wait;
-        let mut may_warn = !plan.wait.is_some_and(is_silent);
+        let mut read = (self.contender.judge(&joined), joined.revision);
         loop {
-            let (next, origin) = (result.revision + 1, Origin::of(cluster));
-            self.own.skip_to(next, origin);
-            before.skip_to(next, origin);
-            let keys = match self.contender.judge(&result) {
+            let (standing, revision) = read;
+            self.own.skip_to(revision + 1, Origin::of(cluster));
+            before.skip_to(revision + 1, Origin::of(cluster));
+            let keys = match standing {
                 Standing::Holds(token) => {
                     self.token = token;
                     return Ok(true);
                 }
                 Standing::Gone => return Ok(false),
+                // The deadline does not interrupt this read, or `--wait 0s` could not take a free
+                // lock. So the read is retried only if there is no deadline.
                 Standing::Unknown => {
-                    result = txn(cluster, self.contender.look()).await?;
+                    read = match until {
+                        Some(_) => self.read_standing(cluster).await?,
+                        None => self.read_standing(&Retrying(cluster)).await?,
+                    };
                     continue;
                 }
                 Standing::Waits(keys) => keys,
@@ -201,20 +226,15 @@ impl QueueEntry {
             }
             let reread = async {
                 before.set_keys(keys);
-                let keys_read = keys_read(&result);
-                let warning = keys_read.iter().find_map(|item| stray_key_warning(&plan.name, item));
-                if let Some(text) = warning.filter(|_| may_warn) {
-                    may_warn = false;
-                    cluster.warn(&text).await;
-                }
-                let keys_read: BTreeSet<&Bytes> = keys_read.iter().map(|item| &item.key).collect();
+                // Each read scans the whole queue, so skip the changes that cannot free the lock.
+                let ahead: BTreeSet<&Bytes> = self.contender.keys_ahead().collect();
                 tokio::select! {
-                    moved = changed(cluster, &mut before, |key| keys_read.contains(key)) => moved?,
+                    moved = changed(cluster, &mut before, |it| ahead.contains(&it.key)) => moved?,
                     moved = changed(cluster, &mut self.own, |_| true) => moved?,
-                }
-                retry_txn(cluster, self.contender.look()).await
+                };
+                self.read_standing(&Retrying(cluster)).await
             };
-            result = tokio::select! {
+            read = tokio::select! {
                 biased;
                 () = late() => return Err(not_acquired(plan)),
                 reread = reread => reread?,
@@ -223,66 +243,100 @@ impl QueueEntry {
     }
 
     /// Acquires the lock. This function does not renew the contender's lease, so the lease's owner
-    /// must do that. Leaves the queue if the wait times out.
-    pub(crate) async fn take(
-        &mut self,
-        cluster: &dyn KvClient,
-        plan: &LockPlan,
-    ) -> Result<(), Failure> {
-        match self.wait(cluster, plan, plan.wait.map(|wait| Moment::now().plus(wait))).await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(self.removed(cluster)),
-            // The wait timed out, but `leave` found that the lock was acquired just then.
-            Err(failure) if failure.code == Code::NotAcquired && self.leave(cluster).await? => {
-                Ok(())
+    /// must do that.
+    ///
+    /// # Errors
+    /// `unknown_outcome` if the contender's key may have stayed in the queue. After any other
+    /// error, this call has left no key behind.
+    pub async fn take(&mut self, cluster: &dyn KvClient, plan: &LockPlan) -> Result<(), Failure> {
+        let until = plan.wait.map(|wait| Moment::now().plus(wait));
+        let waited = self.wait(cluster, plan, until).await;
+        let failure = match waited {
+            Err(failure) if self.may_be_queued && failure.code != Code::NoLease => failure,
+            ended => {
+                self.may_be_queued = false;
+                return if ended? { Ok(()) } else { Err(self.removed(cluster)) };
             }
-            Err(failure) => Err(failure),
+        };
+        // A client that is tied to one node repeats the request at another node, where it must
+        // find its key in the same position.
+        let is_late = until.is_some_and(|until| until.left().is_zero());
+        if cluster.is_one_node() && is_transient(&failure) && !is_late {
+            self.may_be_queued = false;
+            return Err(self.left_in_queue(&failure));
         }
+        if self.leave(cluster).await? {
+            return Ok(());
+        }
+        Err(if self.has_unknown_join { self.left_in_queue(&failure) } else { failure })
     }
 
-    /// Like [`QueueEntry::take`], but on behalf of a client that may disconnect. If `gone`
-    /// completes first, leaves the queue (retrying through a short outage) and returns `None`.
-    pub async fn take_for(
-        &mut self,
-        cluster: &dyn KvClient,
-        plan: &LockPlan,
-        gone: impl Future<Output = ()>,
-    ) -> Option<Result<(), Failure>> {
-        // Wait for the join transaction even if the client disconnects. Otherwise the cluster might
-        // apply the join after the attempt to leave below, and the key would stay in the queue.
-        self.joined = txn(cluster, self.contender.join()).await.ok();
-        tokio::select! {
-            biased;
-            () = gone => {}
-            taken = Box::pin(self.take(cluster, plan)) => return Some(taken),
-        }
-        for _ in 0..LEAVE_TRIES {
-            match self.leave(cluster).await {
-                Err(failure) if is_transient(&failure) => pause().await,
-                _ => break,
-            }
-        }
-        None
-    }
-
-    /// Leaves the queue. If the contender has acquired the lock in the meantime, keeps its key and
-    /// returns true instead.
+    /// Leaves the queue, and retries for the duration of a request timeout. If the contender has
+    /// acquired the lock in the meantime, keeps its key and returns true instead.
     pub(crate) async fn leave(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
-        // The transaction that leaves the queue fails if a contender further ahead has left since
-        // the queue was read. The loop then tries again. It terminates because the number of
-        // contenders ahead can only decrease.
+        let left = self.leave_within(cluster, cluster.timeout()).await;
+        left.map_err(|failure| self.left_in_queue(&failure))
+    }
+
+    /// Leaves the queue after [`QueueEntry::take`] has failed or was cancelled, and retries through
+    /// an outage for up to `LEAVE_TIMEOUT`. A key that has reached the front stays.
+    pub async fn keep_leaving(&mut self, cluster: &dyn KvClient) {
+        if self.may_be_queued {
+            let leaving = self.leave_within(cluster, LEAVE_TIMEOUT);
+            let _ends_with_its_lease = timeout(LEAVE_TIMEOUT, leaving).await;
+        }
+    }
+
+    async fn leave_within(
+        &mut self,
+        cluster: &dyn KvClient,
+        limit: Duration,
+    ) -> Result<bool, Failure> {
+        let until = Moment::now().plus(limit);
         loop {
-            let reread = txn(cluster, self.contender.look()).await?;
-            match self.contender.judge(&reread) {
-                Standing::Holds(token) => {
-                    self.token = token;
-                    return Ok(true);
+            match self.try_leave(cluster).await {
+                Ok(holds) => {
+                    self.may_be_queued = false;
+                    return Ok(holds);
                 }
-                Standing::Waits(_) if !txn(cluster, self.contender.leave()).await?.succeeded => {}
-                Standing::Waits(_) | Standing::Gone => return Ok(false),
-                Standing::Unknown => {}
+                Err(failure) if !is_transient(&failure) || until.left().is_zero() => {
+                    return Err(failure);
+                }
+                Err(_) => pause().await,
             }
         }
+    }
+
+    async fn try_leave(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
+        match self.read_standing(cluster).await?.0 {
+            Standing::Holds(token) => {
+                self.token = token;
+                Ok(true)
+            }
+            Standing::Gone => Ok(false),
+            Standing::Waits(_) if txn(cluster, self.contender.leave()).await?.succeeded => {
+                Ok(false)
+            }
+            Standing::Waits(_) | Standing::Unknown => {
+                Err(Failure::new(Code::Busy, "the keys ahead of it keep changing", "try again"))
+            }
+        }
+    }
+
+    /// Returns the error for a request that ends because of `cause`, while the contender's key may
+    /// be in the queue.
+    pub fn left_in_queue(&self, cause: &Failure) -> Failure {
+        let (key, lease) = (printable(self.key()), self.lease);
+        let message = format!(
+            "the lock request failed, but its key \"{key}\" may still be in the queue and get the \
+             lock: {}",
+            cause.message
+        );
+        let hint = paxos_hint!(
+            "repeat the request to keep waiting, or revoke the lease to leave the queue: {}",
+            "lease revoke {lease}"
+        );
+        Failure::new(Code::UnknownOutcome, message, hint)
     }
 
     /// Returns the error for a contender whose key has disappeared from the queue.
@@ -290,14 +344,16 @@ impl QueueEntry {
         if self.origin.is_replaced(cluster) == Some(true) {
             return lost(Reason::Replaced.words());
         }
-        lost(&format!("its key \"{}\" was removed", printable(self.key())))
+        lost(&format!("its key \"{}\" was removed, or lost its lease", printable(self.key())))
     }
 
-    /// Waits until the holder's key is deleted.
+    /// Waits until the holder's key is deleted or loses its lease.
     async fn until_removed(&mut self, cluster: &dyn KvClient) -> Failure {
         loop {
-            let reread = match changed(cluster, &mut self.own, |_| true).await {
-                Ok(()) => retry_txn(cluster, self.contender.look()).await,
+            let is_loss = |event: &Event| !event.item.iter().any(|it| self.contender.owns(it));
+            let reread = match changed(cluster, &mut self.own, is_loss).await {
+                Ok(true) => return self.removed(cluster),
+                Ok(false) => txn(&Retrying(cluster), self.contender.look()).await,
                 Err(failure) => Err(failure),
             };
             match reread {
@@ -360,9 +416,20 @@ impl HeldLock {
         let mut arrival = JoinAttempts::new(plan, ttl_seconds, note);
         let contended = HeldLock::contend(cluster, plan, &mut arrival, stop).await;
         // Clean up if a request to join the queue was left with an unknown outcome.
-        arrival.withdraw(cluster).await;
+        let remaining = arrival.withdraw(cluster).await;
         match contended {
-            Err(failure) => Err(explained(cluster, plan, failure).await),
+            Err(failure) => {
+                let mut failure = explained(cluster, plan, failure).await;
+                if let Some(lease) = remaining {
+                    failure.message +=
+                        &format!("; its key may stay in the queue until the lease {lease} expires");
+                    failure.hint = paxos_hint!(
+                        "try again later; to leave the queue sooner, revoke the lease: {}",
+                        "lease revoke {lease}"
+                    );
+                }
+                Err(failure)
+            }
             acquired => acquired,
         }
     }
@@ -388,14 +455,14 @@ impl HeldLock {
                 biased;
                 () = &mut stop => {
                     // Let the pending grant finish first, or the revocation could overtake it.
-                    let pending = tokio::time::timeout(CLEANUP_TIMEOUT, attempt);
-                    if let Ok(Ok((lease, _))) = pending.await {
+                    if let Ok(Ok((lease, _))) = timeout(CLEANUP_TIMEOUT, &mut attempt).await {
                         let _ends_by_its_ttl = lease.revoke(cluster).await;
                     }
                     return Ok(None);
                 }
                 arrived = &mut attempt => arrived,
             };
+            drop(attempt);
             let (lease, joined) = match arrived {
                 Ok(arrived) => arrived,
                 // Such an error is final, unless the cluster is still being deployed.
@@ -427,7 +494,7 @@ impl HeldLock {
             if waited == Some(Ok(true)) {
                 return Ok(Some(HeldLock { lease: lease.into(), entry, since: Moment::now() }));
             }
-            let _ends_by_its_ttl = lease.revoke(cluster).await;
+            arrival.revoke(cluster, &lease).await;
             match waited {
                 None => return Ok(None),
                 Some(Err(failure)) if failure.code != Code::NoLease => {
@@ -464,68 +531,12 @@ impl HeldLock {
     }
 }
 
-/// Watches an election for leader changes.
-#[derive(Debug)]
-pub struct Observer {
-    name: Bytes,
-    /// A watch on the election's keys, or `None` before the first read.
-    changes: Option<WatchCursor>,
-    /// The leader's key at the last read, or `None` if there was no leader.
-    last: Option<Item>,
-}
-
-impl Observer {
-    pub fn new(name: Bytes) -> Observer {
-        Observer { name, changes: None, last: None }
-    }
-
-    /// Waits for a change in the election, except on the first call, which reads the current state
-    /// immediately. Cancel safe.
-    ///
-    /// Returns the leader's key if the leader is new or has changed the key's value, and `None`
-    /// otherwise. The key's create revision is the fencing token.
-    pub async fn next(&mut self, cluster: &dyn KvClient) -> Result<Option<Item>, Failure> {
-        self.next_or_vacancy(cluster).await.map(Option::flatten)
-    }
-
-    /// Like `next`, but returns `Some(None)` if there is no leader on the first call, or if the
-    /// leader leaves without a successor.
-    pub async fn next_or_vacancy(
-        &mut self,
-        cluster: &dyn KvClient,
-    ) -> Result<Option<Option<Item>>, Failure> {
-        let is_first = self.changes.is_none();
-        let first = Txn::of(vec![Op::Get(first_of(&self.name))]);
-        let result = match &mut self.changes {
-            None => first_txn(cluster, first).await?,
-            Some(changes) => {
-                // Poll a copy, so that a cancelled call leaves the cursor where it was.
-                let mut ahead = changes.clone();
-                // The leader's key is first in the queue, and new keys are added at the back. So
-                // while there is a leader, only changes to its key matter.
-                let matters = |key: &Bytes| self.last.as_ref().is_none_or(|last| last.key == key);
-                changed(cluster, &mut ahead, matters).await?;
-                retry_txn(cluster, first).await?
-            }
-        };
-        let all = || WatchCursor::new(KeyRange::Prefix(lock_prefix(&self.name)), false);
-        self.changes.get_or_insert_with(all).skip_to(result.revision + 1, Origin::of(cluster));
-        let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
-            return Err(mismatch());
-        };
-        let leader = found.items.pop();
-        let shown = |item: &Item| (item.create_revision, item.value.clone());
-        let is_new = self.last.as_ref().map(shown) != leader.as_ref().map(shown);
-        self.last.clone_from(&leader);
-        Ok((is_new || is_first).then_some(leader))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::recipes::PendingResponse;
-    use crate::wire::client_request::{Event, Events, Items, Position};
+    use crate::recipes::observer::Observer;
+    use crate::wire::client_request::{Events, Item, Items, OpResult, Position, Request, Response};
     use futures::FutureExt;
     use std::sync::Mutex;
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -539,7 +550,8 @@ mod tests {
 
     fn contender(nth: u64) -> Item {
         let (key, value) = (format!("job/{nth:x}").into(), "2".into());
-        Item { key, value, revision: nth, create_revision: nth, version: 1, lease: None }
+        let lease = Some(LeaseId(nth.cast_signed()));
+        Item { key, value, revision: nth, create_revision: nth, version: 1, lease }
     }
 
     impl Queue {

@@ -10,8 +10,9 @@
 //! * [`register`] creates a key, and recreates it whenever it is deleted.
 //! * [`lease`] renews a lease, and uses [`clock`] to determine how long the lease is certain to
 //!   remain valid.
-//! * [`lock`] acquires a lock and detects its loss. [`arrival`] creates the lock's lease, and
-//!   [`queue`] lists the holders and waiters.
+//! * [`lock`] acquires a lock and detects its loss. [`arrival`] creates the lock's lease,
+//!   [`candidates`] reads the keys of its queue, and [`queue`] lists the holders and waiters.
+//!   [`observer`] follows the leader of an election.
 //! * [`history`] lists past changes, and [`undo`] reverts them. [`deletion`] deletes a range and
 //!   shows the user how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
@@ -23,6 +24,7 @@
 //! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;
+pub mod candidates;
 pub mod clock;
 pub mod command;
 mod deletion;
@@ -32,6 +34,7 @@ pub mod key_leases;
 pub mod lease;
 pub mod lock;
 pub mod mirror;
+pub mod observer;
 pub mod paced;
 mod prune;
 pub mod queue;
@@ -146,6 +149,23 @@ pub async fn retry_request(
             Err(failure) => deployment.retry_after(cluster, failure).await?,
             response => return response,
         }
+    }
+}
+
+/// A client that sends each request with [`retry_request`].
+struct Retrying<'a>(&'a dyn KvClient);
+
+impl KvClient for Retrying<'_> {
+    fn send(&self, request: Request, timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(retry_request(self.0, request, timeout))
+    }
+
+    fn timeout(&self) -> Duration {
+        self.0.timeout()
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.0.cluster_id()
     }
 }
 

@@ -1,12 +1,10 @@
 //! Lists the holders and waiters of a lock, together called its *contenders*.
 //!
-//! The queue of the lock `NAME` consists of all keys under `NAME/`, ordered by create revision.
+//! The queue of the lock `NAME` consists of its candidates, ordered by create revision.
 
-use super::{KvClient, txn};
-use crate::wire::client_request::{
-    Item, LeaseHolder, Op, OpResult, RangeRead, Request, Response, Txn, first_of, holder_count,
-    lock_of,
-};
+use super::KvClient;
+use super::candidates::{self, Candidates};
+use crate::wire::client_request::{Item, LeaseHolder, Request, Response, holder_count};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::CommandResult;
@@ -19,24 +17,10 @@ use std::time::Duration;
 
 /// The maximum number of contenders shown. Each contender needs an extra request to look up its
 /// lease.
-const SHOWN_MAX: u64 = 100;
+const SHOWN_MAX: usize = 100;
 
 /// The timeout for looking up a lock's holder, so that a "not acquired" error can show who it is.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Returns a warning if `item` is not a contender for the lock `name`, but an unrelated key that
-/// happens to be under `NAME/`. Such a key blocks the lock just as a contender does.
-pub(super) fn stray_key_warning(name: &[u8], item: &Item) -> Option<String> {
-    let what = match lock_of(&item.key).filter(|_| item.lease.is_some()) {
-        Some((lock, _)) if lock == name => return None,
-        Some((lock, _)) => format!("belongs to the lock \"{}\"", visible(lock)),
-        None => "is not a holder or waiter".to_owned(),
-    };
-    let (key, name) = (visible(&item.key), visible(name));
-    Some(format!(
-        "the key \"{key}\" {what}, but blocks \"{name}\", as every key under \"{name}/\" does"
-    ))
-}
 
 /// A key in the queue of a lock.
 struct Entry {
@@ -73,15 +57,11 @@ impl Queue {
         name: &Bytes,
         is_election: bool,
     ) -> Result<Queue, Failure> {
-        let read = RangeRead { limit: Some(SHOWN_MAX), ..first_of(name) };
-        let results = txn(cluster, Txn::of(vec![Op::Get(read)])).await?.results;
-        let Some(OpResult::Get(found)) = results.and_then(|mut all| all.pop()) else {
-            return Err(mismatch());
-        };
+        let Candidates { items, count, .. } = candidates::front(cluster, name, SHOWN_MAX).await?;
         let most = if is_election { 1 } else { usize::MAX };
-        let holders = holder_count(found.items.iter().map(|item| &item.value)).min(most);
-        let entries = found.items.into_iter().map(|item| Entry { item, holder: None }).collect();
-        Ok(Queue { name: name.clone(), entries, holders, count: found.count })
+        let holders = holder_count(items.iter().map(|item| &item.value)).min(most);
+        let entries = items.into_iter().map(|item| Entry { item, holder: None }).collect();
+        Ok(Queue { name: name.clone(), entries, holders, count })
     }
 
     pub(crate) fn is_free(&self) -> bool {
@@ -90,17 +70,18 @@ impl Queue {
 
     pub fn shown(&self) -> CommandResult {
         let (holders, waiters) = self.entries.split_at(self.holders);
-        let objects = |entries: &[Entry]| -> Vec<Fields> {
-            entries.iter().map(|entry| entry.fields(&self.name)).collect()
-        };
+        let objects =
+            |entries: &[Entry]| -> Vec<Fields> { entries.iter().map(Entry::fields).collect() };
         let fields = Fields::default()
             .with("name", self.name.clone())
             .with("count", self.count)
             .with("holders", objects(holders))
             .with("waiters", objects(waiters));
-        let rows = self.entries.iter().enumerate().map(|(at, entry)| {
-            entry.row(if at < self.holders { "holder" } else { "waiter" }, &self.name)
-        });
+        let rows = self
+            .entries
+            .iter()
+            .enumerate()
+            .map(|(at, entry)| entry.row(if at < self.holders { "holder" } else { "waiter" }));
         let mut rows: Vec<String> = rows.collect();
         let behind = self.count.saturating_sub(rows.len() as u64);
         rows.extend((behind > 0).then(|| format!("and {behind} more")));
@@ -125,37 +106,31 @@ impl Entry {
         Ok(())
     }
 
-    fn fields(&self, name: &[u8]) -> Fields {
+    fn fields(&self) -> Fields {
         let Item { key, value, create_revision, lease, .. } = &self.item;
-        let is_foreign = stray_key_warning(name, &self.item).is_some();
         Fields::default()
             .with("key", key.clone())
             .with("token", *create_revision)
             .with_some("lease", lease.map(|id| id.to_string()))
-            .with_some("value", (!is_foreign && !value.is_empty()).then(|| value.clone()))
-            .with_some("foreign", is_foreign.then_some(true))
+            .with_some("value", (!value.is_empty()).then(|| value.clone()))
             .and(holder_fields(self.holder.as_ref()))
     }
 
     /// Formats a tab-separated row: "holder" or "waiter", fencing token, lease ID, lease owner and
     /// value.
-    fn row(&self, role: &str, name: &[u8]) -> String {
+    fn row(&self, role: &str) -> String {
         let Item { value, create_revision, lease, .. } = &self.item;
         let lease = lease.map_or("-".to_owned(), |id| id.to_string());
         let holder = self.holder.as_ref().map_or("-".to_owned(), holder_text);
-        let last = stray_key_warning(name, &self.item).unwrap_or_else(|| visible_value(value));
-        format!("{role}\t{create_revision}\t{lease}\t{holder}\t{last}").trim_end().to_owned()
+        let value = visible_value(value);
+        format!("{role}\t{create_revision}\t{lease}\t{holder}\t{value}").trim_end().to_owned()
     }
 }
 
 /// Adds details to the error from a failed attempt to acquire a lock. For `not_acquired`, adds the
 /// current holder if it can be looked up within `LOOKUP_TIMEOUT`. For `no_space`, adds that the
 /// lock was not taken.
-pub(super) async fn explained(
-    cluster: &dyn KvClient,
-    plan: &LockPlan,
-    mut failure: Failure,
-) -> Failure {
+pub async fn explained(cluster: &dyn KvClient, plan: &LockPlan, mut failure: Failure) -> Failure {
     if failure.code == Code::NoSpace {
         let name = visible(&plan.name);
         failure.message = format!("the lock \"{name}\" was not acquired: {}", failure.message);
@@ -173,7 +148,7 @@ pub(super) async fn explained(
         return failure;
     };
     let (first, mut parts) = (&queue.entries[0], vec![failure.message]);
-    if let (Some(id), None) = (first.item.lease, stray_key_warning(&plan.name, &first.item)) {
+    if let Some(id) = first.item.lease {
         let holder = first.holder.as_ref().map(|holder| format!(", {}", holder_text(holder)));
         let whose = if queue.holders > 1 {
             format!("the first of {} holders", queue.holders)
@@ -182,12 +157,6 @@ pub(super) async fn explained(
         };
         parts.push(format!("{whose} has the lease {id}{}", holder.unwrap_or_default()));
         parts.push(format!("waiters: {}", queue.count.saturating_sub(queue.holders as u64)));
-    }
-    if let Some(stray_key_warning) =
-        queue.entries.iter().find_map(|it| stray_key_warning(&plan.name, &it.item))
-    {
-        parts.push(stray_key_warning);
-        failure.hint = "choose a lock name that has no other keys under it".to_owned();
     }
     Failure { message: parts.join("; "), ..failure }
 }

@@ -6,7 +6,7 @@
 use super::deployment::{Origin, replaced};
 use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
 use crate::wire::client_request::{
-    ClientRequest, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
+    ClientRequest, Detail, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
     Response, Txn,
 };
 use crate::wire::error::{Code, Failure};
@@ -124,6 +124,12 @@ impl Pages {
             revision: revision.unwrap_or_default(),
             origin: Origin::default(),
         }
+    }
+
+    /// Starts a read at the latest revision that omits the values, in pages of `page_keys` keys.
+    pub(super) fn without_values(keys: KeyRange, page_keys: u64) -> Pages {
+        let read = RangeRead { limit: Some(page_keys), ..RangeRead::new(keys) };
+        Pages { read: Some(read.with_detail(Detail::Keys)), revision: 0, origin: Origin::default() }
     }
 
     /// Returns the next page, or `None` after the last page. Cancel safe.

@@ -4,11 +4,12 @@
 //! Each client that wants a lock (a *contender*) creates the key `NAME/<lease in hex>`, attached to
 //! its lease. Contenders are served in the order in which their keys were created, and a key's
 //! create revision is the fencing token. A contender holds the lock only after a read has shown
-//! that its own key is at the front of this queue.
+//! that its own key is at the front of this queue. Other keys under `NAME/` are ignored; see
+//! [`is_candidate`].
 
 use super::parts::{Part, put_parts};
 use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
-use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn, TxnResult};
+use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Target, Txn, TxnResult};
 use bytes::Bytes;
 
 /// The maximum number of holders of a semaphore. It is limited because a contender reads up to this
@@ -33,9 +34,9 @@ pub struct Contender {
     holders: u64,
     /// The create revision of the contender's key, once it is known.
     token: Option<u64>,
-    /// One comparison for each key that was ahead of this contender when it last read the queue.
-    /// Each comparison checks that its key still exists.
-    still_waits: Vec<Compare>,
+    /// The nearest keys that were ahead of this contender when it last read the queue, each with
+    /// the revision of its last change.
+    ahead: Vec<(Bytes, u64)>,
 }
 
 /// A contender's status in the queue.
@@ -45,9 +46,9 @@ pub enum Standing {
     Holds(u64),
     /// The contender must wait for a change to these keys or to its own key.
     Waits(KeyRange),
-    /// The result was inconclusive, so the contender must read the queue again.
+    /// The result was inconclusive, for example because other keys hid the queue from the read.
     Unknown,
-    /// The contender's key has been deleted.
+    /// The contender's key has been deleted, or is not attached to the contender's lease.
     Gone,
 }
 
@@ -63,6 +64,19 @@ pub fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
     Some((&key[..slash], LeaseId(lease)))
 }
 
+/// Returns whether a key belongs to the queue of the lock `name`: it has a lease, and consists of
+/// `NAME/` and a hexadecimal number. The number need not be the key's lease, because
+/// `paxos lock --at-least` moves a key to a new lease.
+pub fn is_candidate(name: &[u8], item: &Item) -> bool {
+    item.lease.is_some() && lock_of(&item.key).is_some_and(|(lock, _)| lock == name)
+}
+
+/// Returns the value by which a queue is sorted. Keys that one transaction created have the same
+/// create revision.
+pub fn queue_position(item: &Item) -> (u64, &[u8]) {
+    (item.create_revision, &item.key)
+}
+
 /// Returns how many contenders at the front of the queue hold the lock. `values` are the values of
 /// the contenders' keys, in creation order. A contender for a semaphore stores the maximum number
 /// of holders as its value.
@@ -74,8 +88,8 @@ pub fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> usize {
     1 + values.take(capacity as usize - 1).take_while(|value| *value == first).count()
 }
 
-/// Builds a read for the first key in the queue. That key belongs to the holder of the lock, or to
-/// the leader of the election.
+/// Builds a read for the oldest key under `NAME/`. If that key is a candidate, it belongs to the
+/// holder of the lock, or to the leader of the election.
 pub fn first_of(name: &[u8]) -> RangeRead {
     let all = RangeRead::new(KeyRange::Prefix(lock_prefix(name)));
     RangeRead { sort_by: SortBy::CreateRevision, limit: Some(1), ..all }
@@ -93,7 +107,7 @@ impl Contender {
             lease,
             holders: 1,
             token: None,
-            still_waits: Vec::new(),
+            ahead: Vec::new(),
         }
     }
 
@@ -112,6 +126,32 @@ impl Contender {
     #[doc(hidden)] // Internal.
     pub fn lease(&self) -> LeaseId {
         self.lease
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.prefix[..self.prefix.len() - 1]
+    }
+
+    /// Returns the contender's [`queue_position`]. It is the back of the queue until the contender
+    /// has seen its key.
+    pub(crate) fn position(&self) -> (u64, &[u8]) {
+        (self.token.unwrap_or(u64::MAX), &self.key)
+    }
+
+    /// Returns how many candidates decide the contender's status, including the contender itself.
+    pub(crate) fn candidates_needed(&self) -> usize {
+        self.holders as usize + 1
+    }
+
+    /// Returns the keys whose change may give the lock to this waiting contender.
+    pub(crate) fn keys_ahead(&self) -> impl Iterator<Item = &Bytes> {
+        self.ahead.iter().map(|(key, _)| key)
+    }
+
+    /// Returns whether `item` is the key with which this contender joined the queue, and still has
+    /// its lease. A key that was deleted and created again has lost its position.
+    pub(crate) fn owns(&self, item: &Item) -> bool {
+        queue_position(item) == self.position() && item.lease == Some(self.lease)
     }
 
     /// Returns the lock name, the lease, the value and the maximum number of holders.
@@ -173,7 +213,9 @@ impl Contender {
     pub(crate) fn hold_for(&self, seconds: u64) -> Txn {
         let put = Op::put_with(&self.key, &self.value, Attach::Ttl(seconds));
         let is_own = Compare::create_revision(&self.key, self.token.unwrap_or(u64::MAX));
-        Txn { compares: vec![is_own], ..Txn::of(vec![put]) }
+        // A key that has lost its lease must not return to the front of the queue.
+        let has_lease = Compare { target: Target::Lease(self.lease), ..is_own.clone() };
+        Txn { compares: vec![is_own, has_lease], ..Txn::of(vec![put]) }
     }
 
     /// Builds a transaction that deletes the contender's key, but only if the contender is still
@@ -183,40 +225,56 @@ impl Contender {
     /// share one key. Suppose that one request acquires the lock just as the other gives up.
     /// Deleting the key would then release a lock that the client believes it holds.
     pub(crate) fn leave(&self) -> Txn {
-        Txn { compares: self.still_waits.clone(), ..Txn::of(vec![Op::delete(&self.key)]) }
+        // A key ahead must be unchanged, because it also leaves the queue by losing its lease.
+        let is_unchanged = |(key, revision): &(Bytes, u64)| Compare::revision(key, *revision);
+        let compares = self.ahead.iter().take(TXN_OPERATIONS_MAX).map(is_unchanged).collect();
+        Txn { compares, ..Txn::of(vec![Op::delete(&self.key)]) }
     }
 
     /// Determines the contender's status from the result of [`Contender::join`] or
     /// [`Contender::look`].
     pub fn judge(&mut self, result: &TxnResult) -> Standing {
-        let Some([.., OpResult::Get(own), OpResult::Get(Items { items, .. })]) =
+        let Some([.., OpResult::Get(own), OpResult::Get(Items { items, more, .. })]) =
             result.results.as_deref()
         else {
             return Standing::Unknown;
         };
-        let own = own.items.first().map(|own| own.create_revision);
-        // The first create revision seen becomes the token. A different one later means that the
-        // key was deleted and created again, so the position in the queue is lost.
-        let Some(token) = own.filter(|own| *own == *self.token.get_or_insert(*own)) else {
-            let is_first = items.is_empty() && planted!(LockWithoutOwnKey);
+        self.judge_keys(own.items.first(), items.iter(), *more)
+    }
+
+    /// Determines the contender's status from the last [`Contender::candidates_needed`] candidates
+    /// up to its position, in the order of the queue.
+    pub(crate) fn judge_candidates(&mut self, candidates: &[Item]) -> Standing {
+        self.judge_keys(candidates.last(), candidates.iter().rev(), false)
+    }
+
+    /// `keys` are keys under `NAME/`, the newest first. `has_more` means that there are older ones.
+    fn judge_keys<'a>(
+        &mut self,
+        own: Option<&Item>,
+        keys: impl ExactSizeIterator<Item = &'a Item>,
+        has_more: bool,
+    ) -> Standing {
+        // The first create revision seen becomes the token.
+        self.token = self.token.or(own.map(|own| own.create_revision));
+        let Some(own) = own.filter(|own| self.owns(own)) else {
+            let is_first = keys.len() == 0 && planted!(LockWithoutOwnKey);
             return self.token.filter(|_| is_first).map_or(Standing::Gone, Standing::Holds);
         };
-        let Some((_, before)) = items.split_first().filter(|(first, _)| first.key == self.key)
-        else {
-            return Standing::Unknown;
+        let is_ahead = |item: &&Item| {
+            is_candidate(self.name(), item) && queue_position(item) < queue_position(own)
         };
-        let is_there = |item: &Item| Compare::create_revision(&item.key, item.create_revision);
-        self.still_waits = before.iter().take(TXN_OPERATIONS_MAX).map(is_there).collect();
+        let ahead: Vec<&Item> = keys.filter(is_ahead).collect();
+        self.ahead = ahead.iter().map(|item| (item.key.clone(), item.revision)).collect();
         let capacity = self.holders + u64::from(planted!(OneHolderTooMany));
-        // `before` holds the keys ahead. A semaphore is shared only with contenders that have the
-        // same value, which is the number of holders.
-        match before {
-            _ if (before.len() as u64) < capacity
-                && before.iter().all(|b| b.value == self.value) =>
-            {
-                Standing::Holds(token)
-            }
-            [last] if self.holders == 1 => Standing::Waits(KeyRange::Key(last.key.clone())),
+        // A semaphore is shared only with contenders that have the same value, which is the number
+        // of holders.
+        let is_free =
+            (ahead.len() as u64) < capacity && ahead.iter().all(|item| item.value == self.value);
+        match ahead[..] {
+            _ if is_free && has_more => Standing::Unknown,
+            _ if is_free => Standing::Holds(own.create_revision),
+            [nearest] if self.holders == 1 => Standing::Waits(KeyRange::Key(nearest.key.clone())),
             _ => Standing::Waits(KeyRange::Prefix(self.prefix.clone())),
         }
     }

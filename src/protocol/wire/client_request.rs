@@ -22,7 +22,8 @@ pub use crate::store::leases::holders::LeaseHolder;
 pub(crate) use crate::store::leases::holders::NOTE_BYTES_MAX;
 pub use crate::store::leases::scope::{LoginName, Scope};
 pub use crate::store::locks::{
-    Contender, Standing, first_of, holder_count, lock_of, lock_prefix, trusted_millis,
+    Contender, Standing, first_of, holder_count, is_candidate, lock_of, lock_prefix,
+    queue_position, trusted_millis,
 };
 pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 pub use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};

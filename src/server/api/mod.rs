@@ -23,7 +23,7 @@
 
 pub mod access;
 mod alarm;
-mod batch;
+pub(crate) mod batch;
 pub mod connections;
 mod data;
 pub(crate) mod exec;

@@ -13,7 +13,8 @@
 use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
 use super::floor::Floor;
-use super::keys::send_detached;
+use super::locks::LockRequests;
+use super::locks::pending::{PendingWrites, send_in_order};
 use super::metrics::Metrics;
 use super::node_query::{HealthResult, query_node};
 use crate::client::Client;
@@ -88,6 +89,8 @@ pub struct Cluster {
     /// Signals a forced reload of the credentials, after SIGHUP.
     reload: Notify,
     queries: Arc<Pool>,
+    pub(super) pending: PendingWrites,
+    pub(super) lock_requests: LockRequests,
 }
 
 /// A client, together with the state of the files that its credentials were read from.
@@ -280,6 +283,8 @@ impl Cluster {
             metrics,
             reload,
             queries,
+            pending: PendingWrites::default(),
+            lock_requests: LockRequests::default(),
         })
     }
 
@@ -307,9 +312,20 @@ impl Cluster {
         }
     }
 
-    /// Sends a request with `user`'s permissions, or with the sidecar's own. If a change of
-    /// permissions interrupts the request, it is repeated with the new credentials.
-    pub(super) async fn request(
+    /// Sends a request with `user`'s permissions, or with the sidecar's own. It first waits for the
+    /// earlier writes that must not overtake it.
+    pub(super) fn request(
+        &self,
+        user: Option<&Delegate>,
+        call: &mut ClientRequest,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Response, Failure>> {
+        send_in_order(self, user, call, timeout)
+    }
+
+    /// Like `request`, but sends at once. If a change of permissions interrupts the request, it is
+    /// repeated with the new credentials.
+    pub(super) async fn send(
         &self,
         user: Option<&Delegate>,
         call: &mut ClientRequest,
@@ -322,11 +338,7 @@ impl Cluster {
         loop {
             let (login, had_id) = (self.login.load_full(), call.request_id.is_some());
             let client = self.client_of(&login, user);
-            let outcome = if call.request.is_release() {
-                Box::pin(send_detached(&client, call, left, &self.metrics)).await
-            } else {
-                client.send(call, left).await
-            };
+            let outcome = client.send(call, left).await;
             // Record the ID of the cluster that responded. Only a success or a failed condition
             // proves that there was a response. Skip lease renewals, because the client does not
             // update its cluster ID for them.

@@ -9,10 +9,11 @@ use crate::transport::pki::delegation::Delegation;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// One user's connection to the cluster. It is opened on the user's first request.
+#[derive(Clone)]
 pub(super) struct Delegate {
     /// The name of the SSH subsystem to request. It encodes the user's name and permissions.
     subsystem: Arc<str>,
-    cached: Mutex<Option<CachedClient>>,
+    cached: Arc<Mutex<Option<CachedClient>>>,
 }
 
 /// A cached client. `nodes` and `members` record how it was last configured, so that changes can be
@@ -25,7 +26,7 @@ struct CachedClient {
 
 impl Delegate {
     pub(super) fn new(delegation: &Delegation) -> Delegate {
-        Delegate { subsystem: delegation.subsystem().into(), cached: Mutex::default() }
+        Delegate { subsystem: delegation.subsystem().into(), cached: Arc::default() }
     }
 
     /// Returns the user's client. The client is cached until the sidecar reloads its node

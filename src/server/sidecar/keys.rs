@@ -4,8 +4,7 @@
 use super::cluster::Cluster;
 use super::delegate::Delegate;
 use super::floor::Floor;
-use super::metrics::Metrics;
-use crate::client::{Client, TIMEOUT_MAX};
+use crate::client::TIMEOUT_MAX;
 use crate::recipes::{KvClient, PendingResponse};
 use crate::store::view::KeyValue;
 use crate::tenants::Tenant;
@@ -22,7 +21,6 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
 
 /// How long a definite response may be delayed to find out its revision.
 const COVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -163,30 +161,6 @@ async fn send_above(
         *level = Consistency::Linearizable;
         outcome = cluster.request(user, request, timeout.saturating_sub(started.elapsed())).await;
     }
-    outcome
-}
-
-/// Sends a request in a task of its own, which continues if this future is dropped. The release of
-/// a lock is sent in this way, because its client may exit without waiting for the response.
-pub(super) async fn send_detached(
-    client: &Client,
-    call: &mut ClientRequest,
-    timeout: Duration,
-    metrics: &Metrics,
-) -> Result<Response, Failure> {
-    let (client, mut sent) = (client.clone(), call.clone());
-    // A shutdown waits until this gauge is zero.
-    let in_progress = metrics.requests_in_progress.clone();
-    let (reply, result) = oneshot::channel();
-    in_progress.inc();
-    tokio::spawn(async move {
-        let outcome = client.send(&mut sent, timeout).await;
-        in_progress.dec();
-        let _client_is_gone = reply.send((sent.request_id, outcome));
-    });
-    // The task is dropped only if the process exits.
-    let Ok((request_id, outcome)) = result.await else { return std::future::pending().await };
-    call.request_id = request_id;
     outcome
 }
 

@@ -1,14 +1,14 @@
 //! Limits the number of concurrent requests across all of the sidecar's interfaces. Each request
 //! holds a permit.
 //!
-//! Lease renewals need no permit. Requests that release a lock or a lease have a separate pool of
-//! permits. Other traffic therefore cannot make a client lose its lease or prevent it from
+//! Lease renewals need no permit. Requests that may release a lock or a lease have a separate pool
+//! of permits. Other traffic therefore cannot make a client lose its lease or prevent it from
 //! releasing a lock. During a shutdown, only these two kinds of requests are admitted.
 
 use super::budget::Budget;
 use crate::tenants::pool::{Permit, Pool};
 use crate::tenants::{Resource, Tenant};
-use crate::wire::client_request::Request;
+use crate::wire::client_request::{KeyRange, Op, Request};
 use crate::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl RequestLimiter {
         if matches!(request, Request::RenewLease(_)) {
             return Some(self.permit(None));
         }
-        let permit = request.is_release().then(|| self.releases.try_take(tenant, 1))?;
+        let permit = may_release(request).then(|| self.releases.try_take(tenant, 1))?;
         permit.map(|permit| self.permit(Some(permit)))
     }
 
@@ -119,6 +119,20 @@ impl RequestLimiter {
         while self.taken.get() > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+/// Returns whether a request only revokes a lease or deletes one key, whatever that key's name is.
+fn may_release(request: &Request) -> bool {
+    match request {
+        Request::RevokeLease(_) | Request::Delete { .. } => true,
+        Request::Txn { txn, .. } => {
+            matches!(txn.then[..], [Op::Delete { keys: KeyRange::Key(_), previous: false }])
+                && txn.otherwise.is_empty()
+                && txn.compares.len() <= 1
+                && txn.compares.iter().all(|compare| matches!(compare.keys, KeyRange::Key(_)))
+        }
+        _ => false,
     }
 }
 

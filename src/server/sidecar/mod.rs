@@ -11,7 +11,8 @@
 //!   authenticates TCP clients, and [`pages`] serves probes and metrics.
 //! * [`etcd`] serves the etcd API, configured by [`etcd_settings`]. [`delegate`] gives each etcd
 //!   user a separate connection to the cluster.
-//! * [`keys`] sends the reads and writes of all interfaces to the cluster.
+//! * [`keys`] sends the reads and writes of all interfaces to the cluster. [`locks`] keeps the
+//!   requests that clients have given up from breaking a lock.
 //! * [`limiter`] limits concurrent requests, [`budget`] limits their memory, and [`waits`] limits
 //!   long-lived connections.
 //!
@@ -38,6 +39,7 @@ pub mod key_routes;
 mod keys;
 mod limiter;
 mod lists;
+mod locks;
 pub mod metrics;
 mod node_query;
 mod pages;
@@ -154,6 +156,7 @@ pub(crate) async fn run_until(
     tokio::select! {
         () = stopped => {}
         () = cluster.keep() => {}
+        () = Box::pin(locks::pending::sweep(&cluster)) => {}
         () = hangup::handle(hangups, &cluster, (token_file.as_deref(), token_cache)) => {}
     }
     let close_listeners = || {

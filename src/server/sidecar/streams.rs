@@ -8,24 +8,27 @@
 use super::budget::RequestLimits;
 use super::cluster::Cluster;
 use super::limiter::{RequestLimiter, shutting_down};
+use super::locks::LockRequest;
 use crate::api::http::{self, EVENT_STREAM, Response};
 use crate::api::{send_all, send_stderr};
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::{KvClient, PendingResponse};
+use crate::tenants::Tenant;
 use crate::tenants::memory::{Account, Charge};
 use crate::tenants::revocable::RevocablePermit;
 use crate::transport::server::session::{Output, Stdin};
-use crate::wire::client_request::Request;
+use crate::wire::client_request::{LeaseId, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use crate::wire::show::answer::render_failure;
-use crate::wire::words::recipe::Recipe;
+use crate::wire::words::recipe::{LockPlan, Recipe};
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 /// A client that reads nothing from its stream for this long is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(120);
@@ -209,6 +212,69 @@ pub(super) async fn serve(
     command::run(requests, recipe, Style::Lines(format), &console).await
 }
 
+/// Waits for a lock with the client's own lease, and passes the outcome to `respond`. Afterwards,
+/// leaves the queue if that is still necessary.
+pub(super) async fn take_lock<F: Future<Output = ()>>(
+    context: &Context,
+    (plan, lease, format): (&LockPlan, LeaseId, Format),
+    socket: Option<&Output>,
+    gone: impl Future<Output = ()>,
+    respond: impl FnOnce(LockOutcome) -> F,
+) {
+    let requests = &Requests { context, socket, unprinted: Mutex::default() };
+    let closing = &context.limiter.closing;
+    let mut request = LockRequest::new(&context.cluster, Tenant::default(), plan, lease);
+    let outcome = match closing.run_until_cancelled(request.take(requests, gone)).await {
+        Some(Some(Ok(()))) => {
+            LockOutcome::Held(requests.hold(request.entry.shown().render(format)))
+        }
+        Some(Some(Err(failure))) => LockOutcome::Failed(failure),
+        Some(None) => LockOutcome::Gone,
+        None => LockOutcome::ShutDown(request.entry.left_in_queue(&shutting_down())),
+    };
+    tokio::join!(respond(outcome), closing.run_until_cancelled(request.finish(requests)));
+}
+
+/// How a request for a lock has ended.
+pub(super) enum LockOutcome {
+    /// The client holds the lock, and gets this output.
+    Held(Vec<Bytes>),
+    Failed(Failure),
+    /// The client has disconnected.
+    Gone,
+    /// A shutdown has begun, and the client's key stays in the queue.
+    ShutDown(Failure),
+}
+
+/// Returns the HTTP response to a request for a lock.
+async fn respond_to_lock(
+    context: Context,
+    plan: LockPlan,
+    lease: LeaseId,
+) -> Result<Response, Failure> {
+    let (reply, outcome) = oneshot::channel();
+    // This future is dropped if the client disconnects, but the task must then leave the queue.
+    let gone = CancellationToken::new();
+    let _is_connected = gone.clone().drop_guard();
+    tokio::spawn(async move {
+        // A request that does not wait has no wait permit, and takes an ordinary one instead.
+        let limiter = &context.limiter;
+        let _permit = match context._permit.is_none().then(|| limiter.enter()).transpose() {
+            Ok(permit) if !limiter.closing.is_cancelled() => permit,
+            Ok(_) => return drop(reply.send(LockOutcome::Failed(shutting_down()))),
+            Err(busy) => return drop(reply.send(LockOutcome::Failed(busy))),
+        };
+        let respond = |outcome| async { drop(reply.send(outcome)) };
+        take_lock(&context, (&plan, lease, Format::Json), None, gone.cancelled(), respond).await;
+    });
+    match outcome.await {
+        Ok(LockOutcome::Held(chunks)) => Ok(http::in_chunks("application/json", chunks)),
+        Ok(LockOutcome::Failed(failure) | LockOutcome::ShutDown(failure)) => Err(failure),
+        // The task is dropped only if the process exits.
+        Ok(LockOutcome::Gone) | Err(_) => std::future::pending().await,
+    }
+}
+
 /// Starts a recipe and returns its HTTP response. An error before the first output sets the HTTP
 /// status. A later error is sent as the last line of the stream.
 pub(super) async fn respond(
@@ -217,11 +283,13 @@ pub(super) async fn respond(
     style: Style,
     body: Bytes,
 ) -> Result<Response, Failure> {
+    if let Recipe::Take(plan, lease) = recipe {
+        return respond_to_lock(context, plan, lease).await;
+    }
     let ((output, mut messages), (begun, has_begun)) = (mpsc::channel(1), oneshot::channel());
     let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
     let is_single_response = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
-    // This future is dropped if the client disconnects. Run the recipe in a separate task, so that
-    // a recipe that is waiting for a lock can still remove its entry from the lock's queue.
+    // The recipe runs in a separate task, because a stream outlasts this future.
     tokio::spawn(async move {
         let requests = &Requests { context: &context, socket: None, unprinted: Mutex::default() };
         let (console, limiter) = (HttpConsole { requests, input, output, begun }, &context.limiter);

@@ -16,7 +16,9 @@ use super::budget::{self, AS_TEXT, Budgeted, RequestLimits};
 use super::cluster::{Cluster, command_failure};
 use super::limiter::{RequestLimiter, RequestPermit};
 use super::lists::Listing;
+use super::locks::forwarded::{Batch, Forwarded};
 use super::metrics::{Interface, Metrics};
+use super::streams::LockOutcome;
 use super::waits::WaitPermits;
 use super::{calls, keys, streams};
 use crate::api::exec::dialect_of;
@@ -40,7 +42,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::line::{self, ParsedCommand};
-use crate::wire::words::recipe::ExitBehavior;
+use crate::wire::words::recipe::{ExitBehavior, Recipe};
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -168,6 +170,9 @@ impl Verbs {
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
                 self.call(request, stdin, &output, unread).await
             }
+            (Ok(request), Ok(_)) if matches!(request.verb, Verb::Recipe(Recipe::Take(..), _)) => {
+                return Box::pin(self.take_lock(request, output, unread)).await;
+            }
             (Ok(ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }), Ok(_))
                 if streams::is_endless(&recipe) =>
             {
@@ -200,6 +205,30 @@ impl Verbs {
         conclude(output, result, format, recipe_exit).await;
     }
 
+    /// Runs a `Recipe::Take`, and sends its output and exit status.
+    async fn take_lock(&self, request: ParsedCommand, output: Output, unread: &Arc<Account>) {
+        let Verb::Recipe(recipe @ Recipe::Take(plan, lease), _) = &request.verb else {
+            unreachable!("the caller has matched `Take`")
+        };
+        let context = &self.context(request.timeout, unread);
+        let format = request.format.unwrap_or_default();
+        let started = Instant::now();
+        let respond = |outcome| async {
+            let result = match outcome {
+                LockOutcome::Held(chunks) => Ok(send_all(&output, chunks).await.ok().map(|()| 0)),
+                LockOutcome::Failed(failure) => Err(failure),
+                LockOutcome::Gone => Ok(Some(Code::Interrupted.exit())),
+                LockOutcome::ShutDown(_) => return output.cut_off(),
+            };
+            let failure = result.as_ref().err();
+            self.metrics.count_response(Interface::Socket, failure, started.elapsed());
+            let recipe_exit = failure.map(|failure| recipe.exit_behavior(failure));
+            conclude(output.clone(), result, format, recipe_exit).await;
+        };
+        streams::take_lock(context, (plan, *lease, format), Some(&output), output.gone(), respond)
+            .await;
+    }
+
     fn context(&self, timeout: Duration, unread: &Arc<Account>) -> streams::Context {
         let (cluster, limiter) = (Arc::clone(&self.cluster), Arc::clone(&self.limiter));
         let (unread, timeout) = (Arc::clone(unread), timeout.min(TIMEOUT_MAX));
@@ -216,7 +245,6 @@ impl Verbs {
         unread: &Arc<Account>,
     ) -> Result<Option<u8>, Failure> {
         let ParsedCommand { mut verb, timeout, format } = request;
-        let is_release = matches!(&verb, Verb::Data(it) if it.client_request.request.is_release());
         let responding = async {
             let budget = &self.limiter.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
@@ -238,7 +266,7 @@ impl Verbs {
         };
         let (chunks, exit) = tokio::select! {
             biased;
-            () = output.gone(), if !is_release => return Ok(Some(Code::Interrupted.exit())),
+            () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
             answer = responding => answer?,
         };
         Ok(send_all(output, chunks).await.ok().map(|()| exit))
@@ -268,10 +296,13 @@ impl Verbs {
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
         let shows_keys = request.verb.accesses_data();
+        let batch = Batch::of(&self.cluster, &request);
+        let mut delete = None;
         let starting = async {
             if shows_keys {
                 keys::sync_revision_floor(&self.cluster, request.timeout).await?;
             }
+            delete = Forwarded::begin(&self.cluster, &request, async {}).await?;
             Ok::<_, Failure>(self.start_at_node(request).await)
         };
         let command = tokio::select! {
@@ -281,8 +312,12 @@ impl Verbs {
         };
         match command {
             Ok(command) => {
-                let exit =
-                    relay_command(command, stdin, output, &self.limiter.budget.relayed).await;
+                let memory = &self.limiter.budget.relayed;
+                let exit = relay_command(command, stdin, output, memory, batch.as_ref()).await;
+                let unknown = [Code::UnknownOutcome.exit(), Code::Interrupted.exit()];
+                if let Some(delete) = delete {
+                    delete.end(exit.is_some_and(|exit| !unknown.contains(&exit)));
+                }
                 if shows_keys {
                     let has_client_left = output.gone().now_or_never().is_some();
                     self.cover_output(exit.is_none() && !has_client_left).await;
@@ -291,7 +326,10 @@ impl Verbs {
             }
             // The node may have received the command, so the outcome is unknown.
             Err(AskError::Broken(_)) => Ok(None),
-            Err(error) => Err(command_failure(error)),
+            Err(error) => {
+                delete.into_iter().for_each(|unsent| unsent.end(true));
+                Err(command_failure(error))
+            }
         }
     }
 
@@ -375,16 +413,28 @@ async fn relay_command(
     stdin: Stdin,
     output: &Output,
     memory: &Arc<Account>,
+    batch: Option<&Batch<'_>>,
 ) -> Option<u8> {
     let Command { channel, connection: _open, .. } = command;
     let sender = channel.sender;
-    let mut taking = std::pin::pin!(relay(channel.receiver, output, memory));
+    let mut taking = std::pin::pin!(relay(channel.receiver, output, memory, batch));
+    let feeding = async {
+        match batch {
+            Some(batch) => batch.feed(stdin, &sender).await?,
+            None => _ = feed(stdin, &sender).await,
+        }
+        // When the input ends, keep waiting instead of interrupting the command. The client still
+        // expects its response.
+        std::future::pending::<Result<(), Failure>>().await
+    };
     let interrupted = async {
         tokio::select! {
             () = output.gone() => {}
-            // When the input ends, keep waiting instead of interrupting the command. The client
-            // still expects its response.
-            _ended = feed(stdin, &sender) => output.gone().await,
+            // The node numbers the lines and responds to each, so one line cannot fail alone.
+            Err(failure) = feeding => {
+                warn!("closed a batch, because {}", failure.message);
+                output.cut_off();
+            }
         }
         let _node_is_gone = sender.interrupt().await;
     };
@@ -400,13 +450,18 @@ async fn relay(
     mut receiver: ChannelReceiver,
     output: &Output,
     memory: &Arc<Account>,
+    batch: Option<&Batch<'_>>,
 ) -> Option<u8> {
     let (backlog, (queue, mut queued)) =
         (memory.child(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_CHUNKS_MAX));
     let receiving = async {
         loop {
             let held = |bytes: Bytes| backlog.has_capacity().then(|| backlog.hold(bytes.into()));
-            let (event, is_last) = match receiver.next().await {
+            let received = receiver.next().await;
+            if let (Some(batch), ChannelEvent::Stdout(bytes)) = (batch, &received) {
+                batch.observe(bytes);
+            }
+            let (event, is_last) = match received {
                 ChannelEvent::Stdout(bytes) => (held(bytes).map(ChannelEvent::Stdout), false),
                 ChannelEvent::Stderr(bytes) => (held(bytes).map(ChannelEvent::Stderr), false),
                 last => (Some(last), true),

@@ -50,21 +50,36 @@ fn the_holder_is_shown_only_to_users_who_may_read_its_keys() {
     assert!(sh(&cluster, "paxos lock --show kept").stdout().contains("who says \"nightly\""));
 }
 
-/// The queue of the lock `jobs` consists of the keys under `jobs/`, so an ordinary key there blocks
-/// the lock.
 #[test]
-fn an_ordinary_key_that_blocks_a_lock_is_reported() {
+fn other_keys_and_nested_elections_under_a_name_are_ignored() {
     let _permit = permit::ordinary();
     let cluster = one_node();
-    sh(&cluster, "paxos put jobs/x 1").expect(0);
-    let refused =
-        sh(&cluster, "paxos lock jobs --wait 0s -- true").expect(exit::NOT_ACQUIRED).output();
-    assert!(refused.contains("\"jobs/x\" is not a holder or waiter"), "{refused}");
-    let waiter = Background::sh(&cluster, "paxos lock jobs --wait 1h -- true 2>&1");
-    assert!(waiter.next_line().contains("\"jobs/x\" is not a holder or waiter"));
-    let observed = sh(&cluster, "paxos elect jobs --observe --limit 1").expect(0);
-    assert_eq!(observed.stdout(), "1\n");
-    assert!(String::from_utf8_lossy(&observed.stderr).contains("jobs/x"), "{}", observed.output());
+    let strays = "paxos put jobs/x 1 && paxos put jobs/2024 1 &&
+                  paxos elect jobs/canary other --lease $(paxos lease grant 1h)";
+    sh(&cluster, strays).expect(0);
+    assert_eq!(sh(&cluster, "paxos lock --show jobs").stdout(), "free\n");
+    sh(&cluster, "paxos lock jobs --wait 0s -- true").expect(0);
+    let observer = Background::sh(&cluster, "paxos elect jobs --observe --vacancies");
+    assert_eq!(observer.next_line(), "");
+    sh(&cluster, "paxos lease grant 1h --id a1").expect(0);
+    cluster.ssh("node1", "paxos elect jobs me --lease a1 --wait 0s").expect(0);
+    assert_eq!(observer.next_line(), "me");
+    let top = sh(&cluster, "paxos top --tab locks -o json").expect(0).stdout();
+    assert!(top.contains("\"place\":0") && !top.contains("\"place\":1"), "{top}");
+    sh(&cluster, "paxos put jobs/a1 me").expect(0);
+    assert_eq!(observer.next_line(), "");
+}
+
+#[test]
+fn a_holder_whose_key_loses_its_lease_has_lost_the_lock() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    for (name, flags) in [("none", ""), ("other", "--ttl 1h")] {
+        let mut holder = Background::sh(&cluster, &format!("paxos lock {name} --ttl 1h"));
+        holder.next_line();
+        sh(&cluster, &format!("paxos put $(paxos list {name}/ --keys-only) v {flags}")).expect(0);
+        assert_eq!(holder.wait_for_exit(), Some(exit::LOCK_LOST), "{name}");
+    }
 }
 
 #[test]

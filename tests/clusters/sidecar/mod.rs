@@ -9,7 +9,9 @@ mod secret;
 mod writers;
 
 // Tests.
+mod abandoned;
 mod api;
+mod candidates;
 mod commands;
 mod credentials;
 mod deployed;

@@ -126,7 +126,9 @@ fn renewals_and_releases_do_not_count_towards_requests_max() {
     let [first, second] = [(); 2].map(|()| sidecar.grant_lease());
     let held = sidecar.request(&format!("POST /v1/lock/job?lease={first}")).expect(200).json();
     let _holds_the_permit = start_unfinished_write(&sidecar);
-    assert_eq!(sidecar.request("DELETE /v1/kv/k").expect(503).error_code(), "busy");
+    assert_eq!(sidecar.request("DELETE /v1/kv?prefix=k").expect(503).error_code(), "busy");
+    // Any single key may be a lock, whatever its name is.
+    sidecar.request("DELETE /v1/kv/k").expect(404);
     sidecar.request(&format!("PUT /v1/lease/{first}")).expect(200);
     // Deleting a lock's key releases the lock.
     sidecar.request(&format!("DELETE /v1/kv/{}", held["key"].as_str().unwrap())).expect(200);
@@ -165,16 +167,4 @@ fn a_shutdown_ends_streams_at_once_and_serves_renewals_while_it_waits() {
     drop(unfinished);
     assert!(poll_until("the sidecar exits", || sidecar.process.0.try_wait().unwrap()).success());
     assert_eq!(queued(), "2\n", "the waiter stays in the queue");
-}
-
-#[test]
-fn a_release_is_completed_although_its_client_has_gone() {
-    let _permit = permit::ordinary();
-    let cluster = one_node();
-    let sidecar = Sidecar::start(&cluster, &[]);
-    for lease in [(); 10].map(|()| sidecar.grant_lease()) {
-        drop(send_command(&sidecar, &format!("paxos lease revoke {lease}")));
-        let is_gone = || sidecar.request(&format!("GET /v1/lease/{lease}")).status == 404;
-        poll_until("the lease is revoked", || is_gone().then_some(()));
-    }
 }

@@ -9,12 +9,12 @@ const HEAD_BYTES: usize = 256;
 
 /// A line of input.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct InputLine {
+pub(crate) struct InputLine {
     /// The line number, starting at 1.
     pub(super) number: u64,
     /// The line without its line feed. For an overlong line (`is_truncated`), only the beginning.
-    pub(super) bytes: Vec<u8>,
-    pub(super) is_truncated: bool,
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) is_truncated: bool,
     /// Whether the input is UTF-16 or starts with a byte-order mark. If so, the input is treated as
     /// text, and its lines are checked for encoding errors. Otherwise a line may contain any bytes,
     /// for compatibility with the first release.
@@ -22,7 +22,9 @@ pub(super) struct InputLine {
 }
 
 #[derive(Default)]
-pub(super) struct Lines {
+pub(crate) struct Lines {
+    /// The length above which a line is truncated.
+    bytes_max: usize,
     decoder: Decoder,
     buffer: Vec<u8>,
     /// The number of bytes at the start of `buffer` that belong to lines already returned.
@@ -38,8 +40,12 @@ pub(super) struct Lines {
 
 impl Lines {
     pub(super) fn new(raw: bool) -> Lines {
+        Lines::with_limit(raw, LINE_BYTES_MAX)
+    }
+
+    pub(crate) fn with_limit(raw: bool, bytes_max: usize) -> Lines {
         let decoder = if raw { Decoder::of_bytes() } else { Decoder::default() };
-        Lines { decoder, ..Lines::default() }
+        Lines { bytes_max, decoder, ..Lines::default() }
     }
 
     /// Returns the number of buffered bytes that have not been returned as lines yet.
@@ -51,14 +57,14 @@ impl Lines {
         self.searched < self.buffer.len()
     }
 
-    pub(super) fn push(&mut self, chunk: &[u8]) {
+    pub(crate) fn push(&mut self, chunk: &[u8]) {
         self.drop_consumed();
         self.decoder.push(chunk, &mut self.buffer);
         self.search();
     }
 
     /// Marks the end of input. A final line without a line feed is treated as complete.
-    pub(super) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.decoder.end(&mut self.buffer);
         if self.waiting_bytes() > 0 && !self.buffer.ends_with(b"\n") {
             self.buffer.push(b'\n');
@@ -81,7 +87,7 @@ impl Lines {
     fn search(&mut self) {
         let rest = &self.buffer[self.searched..];
         self.searched += memchr::memchr(b'\n', rest).unwrap_or(rest.len());
-        self.is_truncated |= self.searched - self.consumed > LINE_BYTES_MAX;
+        self.is_truncated |= self.searched - self.consumed > self.bytes_max;
         // Discard all of an overlong line except its beginning.
         if self.is_truncated {
             self.buffer.drain(self.consumed + HEAD_BYTES..self.searched);
@@ -89,7 +95,7 @@ impl Lines {
         }
     }
 
-    pub(super) fn next(&mut self) -> Option<InputLine> {
+    pub(crate) fn next(&mut self) -> Option<InputLine> {
         let bytes = self.has_line().then(|| self.buffer[self.consumed..self.searched].to_vec())?;
         let (is_truncated, is_text) =
             (std::mem::take(&mut self.is_truncated), self.decoder.is_text());

@@ -17,7 +17,7 @@
 
 mod input;
 mod job;
-mod lines;
+pub(crate) mod lines;
 mod task;
 mod window;
 

@@ -9,9 +9,12 @@ use crate::etcd::messages::{
     AsLeader, CampaignResponse, Contend, Done, GrantRequest, LeaderKey, LeaderRequest,
     LeaderResponse, LockResponse, UnlockRequest,
 };
-use crate::etcd::status::{Status, UNKNOWN};
-use crate::recipes::lock::{Observer, QueueEntry};
-use crate::store::locks::first_of;
+use crate::etcd::status::{Status, UNAVAILABLE, UNKNOWN};
+use crate::recipes::candidates;
+use crate::recipes::lock::QueueEntry;
+use crate::recipes::observer::Observer;
+use crate::sidecar::locks::LockRequest;
+use crate::store::locks::{first_of, is_candidate};
 use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::Consistency;
 use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Txn, TxnResult};
@@ -41,6 +44,15 @@ fn refusal(failure: Failure) -> Status {
     }
 }
 
+/// Like `refusal`, for a request to join a queue. etcd has no error that tells a client that its
+/// key may have stayed in the queue.
+fn refusal_of_wait(failure: Failure) -> Status {
+    if failure.code != Code::UnknownOutcome {
+        return refusal(failure);
+    }
+    Status::new(UNAVAILABLE, format!("paxos: {}; {}", failure.message, failure.hint))
+}
+
 /// Returns the comparison that holds while the leader's key exists with its original creation
 /// revision. An invalid revision becomes `u64::MAX`, which never matches.
 fn still_leads(leader: &LeaderKey) -> Compare {
@@ -55,7 +67,7 @@ impl Etcd {
     /// Adds the client to the queue of a lock or election, and waits until the client is first in
     /// the queue.
     ///
-    /// If the client cancels the call, a background task removes the client's queue entry. That
+    /// If the call fails or is cancelled, a background task removes the client's queue entry. That
     /// task keeps `charge`, so the call counts towards the memory limit until the entry is gone. A
     /// client that cancels many calls therefore cannot create an unlimited number of such tasks.
     async fn contend(
@@ -72,14 +84,17 @@ impl Etcd {
         // Use a separate task, so that the queue entry is removed even if the client disconnects.
         tokio::spawn(async move {
             let _charge = charge;
-            let mut entry = QueueEntry::new(&plan, LeaseId(lease));
-            if let Some(result) = Box::pin(entry.take_for(&cluster, &plan, done.closed())).await {
+            let tenant = cluster.tenant.clone();
+            let mut request = LockRequest::new(&cluster.cluster, tenant, &plan, LeaseId(lease));
+            if let Some(result) = request.take(&cluster, done.closed()).await {
+                let entry = &request.entry;
                 let _client_is_gone =
                     done.send(result.map(|()| (entry.key().clone(), entry.token)));
             }
+            request.finish(&cluster).await;
         });
         let taken = self.limiter.closing.run_until_cancelled(taken).await.and_then(Result::ok);
-        let (key, token) = taken.ok_or(Status::STOPPED)?.map_err(refusal)?;
+        let (key, token) = taken.ok_or(Status::STOPPED)?.map_err(refusal_of_wait)?;
         Ok(LeaderKey { name, key, rev: token.cast_signed(), lease })
     }
 
@@ -116,7 +131,12 @@ impl Etcd {
             Compare { relation: Relation::NotEqual, ..Compare::value(&leader.key, &value) };
         let put = Op::put_with(&leader.key, value, Attach::Keep);
         let compares = vec![still_leads(&leader), differs];
-        self.transact(Txn { compares, ..Txn::of(vec![put]) }).await?;
+        let update = Arc::new(Txn { compares, ..Txn::of(vec![put]) });
+        // The candidate's key is at the front of the queue, and stays there after an error.
+        self.run(update, Consistency::Linearizable).await.map_err(|failure| {
+            let plan = LockPlan::new(leader.name.clone(), None);
+            refusal_of_wait(QueueEntry::new(&plan, LeaseId(leader.lease)).left_in_queue(&failure))
+        })?;
         Ok(CampaignResponse { header: self.header(), leader: Some(leader) })
     }
 
@@ -143,8 +163,14 @@ impl Etcd {
         let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
             return Err(mismatch().into());
         };
-        let kv = Some(key_value(found.items.pop().ok_or(NO_LEADER)?));
-        Ok(LeaderResponse { header: self.header_at(result.revision), kv })
+        let (leader, revision) = match found.items.pop() {
+            Some(oldest) if !is_candidate(&request.name, &oldest) => {
+                Box::pin(candidates::leader(&self.cluster_handle(), &request.name)).await?
+            }
+            oldest => (oldest, result.revision),
+        };
+        let kv = Some(key_value(leader.ok_or(NO_LEADER)?));
+        Ok(LeaderResponse { header: self.header_at(revision), kv })
     }
 
     pub(super) async fn observe(&self, request: LeaderRequest, sink: &Sink) -> Result<(), Status> {

@@ -1,0 +1,106 @@
+//! Keeps locks safe when the sidecar's clients give up on requests.
+//!
+//! A client that locks again with the same lease uses the same key, so a late request of that
+//! client could undo a newer one.
+//!
+//! * [`pending`] tracks the writes that can still be applied, and settles them before a request
+//!   that they must not overtake. [`steps`] decides which writes those are.
+//! * [`forwarded`] does the same for the commands that the sidecar passes to a node as text.
+//! * This file runs a client's request for a lock, and removes its key from the queue afterwards.
+
+pub(super) mod forwarded;
+pub(super) mod pending;
+mod steps;
+
+use super::cluster::Cluster;
+use crate::recipes::KvClient;
+use crate::recipes::lock::QueueEntry;
+use crate::recipes::queue::explained;
+use crate::tenants::Tenant;
+use crate::wire::client_request::LeaseId;
+use crate::wire::error::Failure;
+use crate::wire::words::recipe::LockPlan;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio_util::sync::CancellationToken;
+
+/// The newest [`LockRequest`] of each user for each key. Its token is cancelled when a newer
+/// request replaces it.
+#[derive(Default)]
+pub(super) struct LockRequests(Mutex<BTreeMap<(Tenant, Bytes), CancellationToken>>);
+
+impl LockRequests {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Tenant, Bytes), CancellationToken>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A request for a lock or an election, with a lease that belongs to the client.
+pub(super) struct LockRequest<'a> {
+    requests: &'a LockRequests,
+    tenant: Tenant,
+    plan: &'a LockPlan,
+    pub(super) entry: QueueEntry,
+    /// Cancelled when the client repeats the request. The new request then owns the key.
+    repeated: CancellationToken,
+}
+
+impl<'a> LockRequest<'a> {
+    pub(super) fn new(
+        cluster: &'a Cluster,
+        tenant: Tenant,
+        plan: &'a LockPlan,
+        lease: LeaseId,
+    ) -> LockRequest<'a> {
+        let requests = &cluster.lock_requests;
+        let mut entry = QueueEntry::new(plan, lease);
+        let repeated = CancellationToken::new();
+        let mut newest = requests.lock();
+        if let Some(earlier) =
+            newest.insert((tenant.clone(), entry.key().clone()), repeated.clone())
+        {
+            earlier.cancel();
+            entry.assume_queued();
+        }
+        LockRequest { requests, tenant, plan, entry, repeated }
+    }
+
+    /// Waits for the lock. Returns `None` as soon as `gone` reports that the client has gone.
+    pub(super) async fn take(
+        &mut self,
+        client: &dyn KvClient,
+        gone: impl Future<Output = ()>,
+    ) -> Option<Result<(), Failure>> {
+        let taking = Box::pin(async {
+            match self.entry.take(client, self.plan).await {
+                Err(failure) => Err(explained(client, self.plan, failure).await),
+                taken => taken,
+            }
+        });
+        tokio::select! {
+            biased;
+            () = gone => None,
+            taken = taking => Some(taken),
+        }
+    }
+
+    /// Removes the key from the queue if `take` has left it there without the lock. The caller must
+    /// hold the request's permit until this returns.
+    pub(super) async fn finish(mut self, client: &dyn KvClient) {
+        tokio::select! {
+            biased;
+            () = self.repeated.cancelled() => {}
+            () = Box::pin(self.entry.keep_leaving(client)) => {}
+        }
+    }
+}
+
+impl Drop for LockRequest<'_> {
+    fn drop(&mut self) {
+        let mut newest = self.requests.lock();
+        if !self.repeated.is_cancelled() {
+            newest.remove(&(self.tenant.clone(), self.entry.key().clone()));
+        }
+    }
+}

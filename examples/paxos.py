@@ -275,8 +275,8 @@ class History(NamedTuple):
 class Claim(NamedTuple):
     """A holder of a lock, or a waiter. A field is None if it is unknown or hidden from the client.
 
-    `foreign` is true for an unrelated key under the lock's `NAME/` prefix. Such a key blocks the
-    lock even though it was not created by a lock request.
+    `foreign` is true only if a node of release 0.6.0 or earlier lists an unrelated key under the
+    lock's `NAME/` prefix. Newer nodes ignore such keys.
     """
 
     key: bytes
@@ -3317,8 +3317,9 @@ class BaseLease(HasLeaseId, ProcessBound):
     def _check_key(self, calls: Calls) -> None:
         if not self.key or self._ended:
             return
+        conditions = [self.is_held(), Compare.lease(self.key, "=", self.id)]
         try:
-            if not run_blocking(calls.txn([self.is_held()], [], [], None))["succeeded"]:
+            if not run_blocking(calls.txn(conditions, [], [], None))["succeeded"]:
                 self._end()
         except Denied:
             self._end()

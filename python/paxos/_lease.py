@@ -365,8 +365,9 @@ class BaseLease(HasLeaseId, ProcessBound):
     def _check_key(self, calls: Calls) -> None:
         if not self.key or self._ended:
             return
+        conditions = [self.is_held(), Compare.lease(self.key, "=", self.id)]
         try:
-            if not run_blocking(calls.txn([self.is_held()], [], [], None))["succeeded"]:
+            if not run_blocking(calls.txn(conditions, [], [], None))["succeeded"]:
                 self._end()
         except Denied:
             self._end()

@@ -69,8 +69,8 @@ class History(NamedTuple):
 class Claim(NamedTuple):
     """A holder of a lock, or a waiter. A field is None if it is unknown or hidden from the client.
 
-    `foreign` is true for an unrelated key under the lock's `NAME/` prefix. Such a key blocks the
-    lock even though it was not created by a lock request.
+    `foreign` is true only if a node of release 0.6.0 or earlier lists an unrelated key under the
+    lock's `NAME/` prefix. Newer nodes ignore such keys.
     """
 
     key: bytes

@@ -114,8 +114,17 @@ def test_lock_info_names_holder_and_waiters(cluster: Cluster, either: Client, ke
         assert holder.age_seconds is not None and not holder.foreign
     with either.elect(f"{key}-leader", b"\xff"):
         assert either.lock_info(f"{key}-leader").holders[0].value == b"\xff"
-    either.put(f"{key}-blocked/plain", "v")
-    assert either.lock_info(f"{key}-blocked").holders[0].foreign
+
+
+def test_only_a_leased_key_holds_a_lock(either: Client, key: str) -> None:
+    either.put(f"{key}/plain", "v")
+    assert either.lock_info(key) == ([], [], 0)
+    lock = either.lock(key, ttl=6, wait=0)
+    assert lock.key
+    either.put(lock.key, "")
+    until(lock.is_lost)
+    lock.release()
+    either.lock(key, wait=0).release()
 
 
 def test_a_node_without_notes_grants_a_lease(monkeypatch: pytest.MonkeyPatch,

@@ -7,11 +7,13 @@
 //! * `scalars` converts YAML values in the same way as Ansible.
 //! * `quantity` parses sizes and durations.
 //! * `home_path` expands `~/`.
+//! * `descriptors` reserves file descriptors for files, so that connections cannot take them all.
 //! * `file_lock` wraps flock(2).
 //! * `pod` detects whether the process runs in Kubernetes.
 //! * `waiting` manages the file in which a node explains why it has not started serving yet.
 
 pub mod bounded;
+pub mod descriptors;
 pub mod encoding;
 pub mod environment;
 pub mod file_lock;

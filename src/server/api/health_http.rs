@@ -8,6 +8,7 @@
 use super::health::Health;
 use super::http::preferences::{parse_bool, prefers};
 use super::http::{self, Answer, Limits, Method, Request, Response, Service, StatusCode, header};
+use crate::files::descriptors;
 use crate::node::observe::status::HttpStatus;
 use crate::telemetry::log::{info, warn};
 use crate::telemetry::metrics::{Metrics, to_prometheus};
@@ -24,9 +25,13 @@ use tokio_util::sync::CancellationToken;
 /// for example by this node's previous process while that process exits.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The server's limits. They can be low, because supervisors and Prometheus need only one or two
-/// connections each, and send no request bodies.
-const LIMITS: Limits = Limits { connections_max: 256, body_bytes_max: 0 };
+/// The connection limit. It can be low, because supervisors and Prometheus need only one or two
+/// connections each.
+const CONNECTIONS_MAX: u64 = 256;
+
+/// The server uses at most one of the process's file descriptors in this many, so that its clients
+/// cannot keep peers and SSH clients from connecting.
+const DESCRIPTORS_ONE_IN: u64 = 8;
 
 /// The OpenMetrics media type, as Prometheus sends it in `Accept`.
 const OPEN_METRICS: &str = "application/openmetrics-text";
@@ -149,7 +154,10 @@ async fn listen(address: SocketAddr, pages: Arc<dyn Service>, status: &ArcSwapOp
                 publish(None);
                 info!(%address, "health and metrics are served over HTTP");
                 let never = CancellationToken::new();
-                http::serve(listener, LIMITS, Arc::clone(&pages), never).await;
+                let share = descriptors::limit() / DESCRIPTORS_ONE_IN;
+                let connections_max = share.clamp(1, CONNECTIONS_MAX) as usize;
+                let limits = Limits { connections_max, body_bytes_max: 0 };
+                http::serve(listener, limits, Arc::clone(&pages), never).await;
             }
             Err(error) => {
                 let problem = error.to_string();

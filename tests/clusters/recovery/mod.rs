@@ -4,6 +4,7 @@
 mod backup;
 mod backup_files;
 mod deleted_log;
+mod descriptors;
 mod full_disk;
 mod lost_roles;
 mod recover;

@@ -4,6 +4,7 @@ use super::proxy::{ProxyProcess, StderrTail, Stream};
 use super::terminal::TerminalLogin;
 use super::{DialError, Endpoint, unused_login};
 use crate::advice::rounded;
+use crate::files::descriptors::{self, Priority};
 use crate::files::pod::is_in_pod;
 use crate::names;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -67,6 +68,15 @@ pub(super) async fn open_stream(
         DialError::Program { target, program, source }
     })?;
     Ok(Stream::Proxy(Box::new(proxy)))
+}
+
+/// Fails if a node's connection to a peer has taken a file descriptor that the node's log needs.
+pub(super) fn check_descriptor(stream: &Stream, target: &str) -> Result<(), DialError> {
+    let Stream::Dialled(socket) = stream else { return Ok(()) };
+    descriptors::check(socket, Priority::Node).map_err(|error| {
+        let attempts = Vec::from_iter(socket.peer_addr().map(|address| (address, error)));
+        DialError::Connect { target: target.to_owned(), attempts }
+    })
 }
 
 async fn connect(

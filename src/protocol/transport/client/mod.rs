@@ -29,7 +29,7 @@ use crate::transport::pki::live::{DialledHost, LiveTrust};
 use crate::wire::show::escape::printable;
 use callbacks::{Callbacks, Shared};
 use channel::{RawChannel, STREAMED_BYTES_MAX, UNREAD_BYTES_MAX};
-use connect::open_stream;
+use connect::{check_descriptor, open_stream};
 use futures::future::BoxFuture;
 use proxy::Stream;
 use revoked_hosts::RevokedHosts;
@@ -254,6 +254,9 @@ async fn connect_and_log_in(
     let stream = tokio::time::timeout_at(deadline, connecting)
         .await
         .map_err(|_| timeout("connecting"))??;
+    if dialler == Dialler::Peer {
+        check_descriptor(&stream, &target)?;
+    }
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // So if the handshake does not complete, this guard aborts the stream to stop that task.
     let unfinished = control.abort_on_drop();

@@ -9,6 +9,7 @@
 //! else.
 
 use super::presence::Exchange;
+use crate::files::descriptors::{self, Priority};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::log::debug;
 use crate::transport::call_backs::{CallBacks, OutgoingCallBack, PER_PEER_MAX, Replies};
@@ -142,6 +143,7 @@ impl Caller {
         };
         let call = async move {
             let mut stream = tokio::time::timeout(limit, TcpStream::connect(peer)).await??;
+            descriptors::check(&stream, Priority::Node)?;
             // This write needs no timeout, because the ticket fits into the empty socket buffer.
             stream.write_all(ticket.line().as_bytes()).await?;
             let call = OutgoingCallBack { stream, peer, runtime: Handle::current(), unfinished };

@@ -12,13 +12,13 @@
 //! authenticate. To admit such a client, it may then evict a connection of the user who has the
 //! most.
 
+use crate::files::descriptors;
 use crate::tenants::activity::Activity;
 use crate::tenants::revocable::{RevocablePermit, RevocablePool};
 use crate::tenants::{Resource, Tenant};
 use crate::transport::settings::Settings;
 use crate::transport::socket::SocketControl;
 use arc_swap::ArcSwap;
-use rustix::process::getrlimit;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -40,9 +40,9 @@ const SPARE_LOGINS_MAX: usize = 16;
 /// descriptors, it could not even accept further clients in order to reject them. They would wait
 /// in the kernel's accept queue and get no error.
 pub(super) fn connections_possible() -> usize {
-    let connections = |files: u64| files.saturating_sub(FILES_RESERVED).max(files / 2);
-    let files = getrlimit(rustix::process::Resource::Nofile).current;
-    files.map_or(usize::MAX, |files| usize::try_from(connections(files)).unwrap_or(usize::MAX))
+    let files = descriptors::limit();
+    let connections = files.saturating_sub(FILES_RESERVED).max(files / 2);
+    usize::try_from(connections).unwrap_or(usize::MAX)
 }
 
 /// Enforces the connection limits, and evicts unauthenticated connections.

@@ -33,6 +33,7 @@ use super::settings::{Settings, VERSION_LINE};
 use super::socket::{Socket, SocketControl};
 use super::{Lane, LocalNode};
 use crate::advice::Advise;
+use crate::files::descriptors::{self, Priority};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::log::{debug, info, warn};
 use crate::telemetry::throttle::throttled;
@@ -330,7 +331,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
         tokio::select! {
             () = stop.cancelled() => break,
             Some(_ended) = connections.join_next() => {}
-            accepted = listener.accept() => match accepted {
+            accepted = accept_unreserved(&listener) => match accepted {
                 Ok((stream, source)) => {
                     beat.busy(Work::Admitting);
                     pause = first_pause;
@@ -355,6 +356,13 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
     }
     drop(listener);
     while connections.join_next().await.is_some() {}
+}
+
+/// Accepts a connection, and closes it again if it has taken a reserved file descriptor.
+async fn accept_unreserved(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (stream, source) = listener.accept().await?;
+    descriptors::check(&stream, Priority::Client)?;
+    Ok((stream, source))
 }
 
 fn admit(

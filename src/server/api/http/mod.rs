@@ -16,6 +16,7 @@ pub(crate) mod peer;
 pub(crate) mod preferences;
 
 use super::connections::Connections;
+use crate::files::descriptors::{self, Priority};
 use crate::telemetry::throttle::throttled;
 use crate::tenants::memory::Account;
 use body::DeferredBody;
@@ -135,6 +136,7 @@ impl Listener for TcpListener {
 
     async fn accept(&self) -> io::Result<TcpStream> {
         let (stream, _) = TcpListener::accept(self).await?;
+        descriptors::check(&stream, Priority::Client)?;
         stream.set_nodelay(true)?;
         set_socket_keepalive(&stream, true)?;
         set_tcp_keepidle(&stream, KEEPALIVE_AFTER)?;

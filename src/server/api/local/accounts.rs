@@ -8,13 +8,13 @@
 //! have reached their connection limit.
 
 use super::credentials::Credentials;
-use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, serve_connection};
+use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, accept_unreserved, serve_connection};
 use crate::api::access::{Access, LocalClient};
 use crate::api::fail;
-use crate::api::http::Listener;
 use crate::api::node::Backend;
 use crate::api::server::Api;
 use crate::api::socket::{self, Socket, SocketError};
+use crate::files::descriptors::Priority;
 use crate::telemetry::log::info;
 use crate::telemetry::throttle::throttled;
 use crate::tenants::buffers::{BufferBudget, ConnectionBudget};
@@ -110,7 +110,7 @@ impl AccountSocket {
         // from `of_all`.
         let mut of_accounts: BTreeMap<u32, Weak<Semaphore>> = BTreeMap::new();
         loop {
-            let accepted = self.socket.accept().await;
+            let accepted = accept_unreserved(&self.socket, Priority::Client).await;
             let (credentials, stream) = match accepted
                 .and_then(|it| Ok((Credentials::of(&it)?, it)))
             {

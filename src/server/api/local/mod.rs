@@ -15,6 +15,7 @@ mod credentials;
 use super::connections::Connections;
 use super::http::Listener;
 use super::socket::{Access, Socket, SocketError};
+use crate::files::descriptors::{self, Priority};
 use crate::store::leases::scope::LoginName;
 use crate::telemetry::log::debug;
 use crate::telemetry::throttle::throttled;
@@ -124,7 +125,7 @@ impl LocalSocket {
             let permit = self.connections.enter().await;
             // Tell the watchdog that the loop is idle, because `accept` may wait indefinitely.
             beat.idle();
-            match self.socket.accept().await {
+            match accept_unreserved(&self.socket, Priority::Node).await {
                 Ok(stream) => {
                     beat.busy(Work::Admitting);
                     let (start, ahead) = (start.clone(), self.read_ahead);
@@ -150,6 +151,13 @@ impl LocalSocket {
             }
         }
     }
+}
+
+/// Accepts a connection, and closes it again if it has taken a reserved file descriptor.
+async fn accept_unreserved(socket: &Socket, priority: Priority) -> io::Result<UnixStream> {
+    let stream = socket.accept().await?;
+    descriptors::check(&stream, priority)?;
+    Ok(stream)
 }
 
 /// Reads the client's command, passes its session to `start`, and then relays the session's input

@@ -78,6 +78,7 @@ fn settle(writer: &mut Writer) -> Vec<u64> {
             Step::Durable(position) => ends.push(position.0),
             Step::Written | Step::SegmentFull | Step::Rotated => {}
             Step::NoRoom => panic!("files in memory are never full"),
+            Step::Blocked => panic!("files in memory can always be created"),
         }
     }
 }

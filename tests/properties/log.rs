@@ -202,6 +202,7 @@ fn step(writer: &mut Writer, model: &mut Model) -> bool {
         Step::Durable(position) => model.durable = position.0 as usize,
         Step::Written | Step::SegmentFull | Step::Rotated => {}
         Step::NoRoom => panic!("the writer reports a full disk"),
+        Step::Blocked => panic!("the writer cannot add a segment"),
     }
     true
 }

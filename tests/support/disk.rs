@@ -97,6 +97,21 @@ pub trait Faults: Send + Sync + 'static {
         Kernel.open(path)
     }
 
+    /// Lists a directory.
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        Kernel.list(directory)
+    }
+
+    /// Creates a file.
+    fn create(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
+        Kernel.create(path)
+    }
+
+    /// Renames a file.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        Kernel.rename(from, to)
+    }
+
     /// Reserves space for a file.
     fn allocate(&self, file: &dyn Handle, bytes: u64) -> io::Result<()> {
         file.allocate(bytes)
@@ -149,7 +164,7 @@ impl<F: Faults> FaultyStorage<F> {
 
 impl<F: Faults> Storage for FaultyStorage<F> {
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
-        Kernel.list(directory)
+        self.0.list(directory)
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
@@ -157,11 +172,11 @@ impl<F: Faults> Storage for FaultyStorage<F> {
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
-        Kernel.create(path).map(|file| self.wrap(file))
+        self.0.create(path).map(|file| self.wrap(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        Kernel.rename(from, to)
+        self.0.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -128,7 +128,9 @@ fn disable_huge_pages() {
 /// reading the settings.
 fn settings_failure(error: &SettingsError) -> Failure {
     match error {
-        SettingsError::Read { path, source } if may_pass(source) => {
+        SettingsError::Read { path, source }
+            if may_pass(source) && source.kind() != std::io::ErrorKind::PermissionDenied =>
+        {
             let what = format!("cannot read the settings {}: {source}", path.display());
             Failure::new(Code::Internal, what, "check the disk that holds this file")
         }

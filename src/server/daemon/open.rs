@@ -265,7 +265,8 @@ mod tests {
         };
         assert_eq!(io(io::ErrorKind::StorageFull), Code::Internal);
         assert_eq!(io(io::ErrorKind::Other), Code::Internal);
-        assert_eq!(io(io::ErrorKind::PermissionDenied), Code::BadSettings);
+        assert_eq!(io(io::ErrorKind::PermissionDenied), Code::Internal);
+        assert_eq!(io(io::ErrorKind::NotADirectory), Code::BadSettings);
         let in_use = LogError::InUse { path: path(), holder: Some("process 7".to_owned()) };
         assert_eq!(log_failure(&in_use).code, Code::Busy);
         let damaged = LogError::Corrupt { path: path(), offset: 1, why: "it is short".to_owned() };

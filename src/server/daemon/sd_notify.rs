@@ -16,7 +16,7 @@
 //! here: the node starts no child processes, and systemd accepts messages only from the main
 //! process (`NotifyAccess=main`).
 
-use crate::disk::files::{Handle, Storage};
+use crate::disk::files::{Handle, RenameError, Storage};
 use crate::files::environment;
 use crate::telemetry::log::{info, warn};
 use crate::wire::start_lines::STEPS;
@@ -283,6 +283,10 @@ impl Storage for ObservedDisk {
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
         self.disk.sync_directory(directory)
+    }
+
+    fn rename_durably(&self, directory: &Path, from: &Path, to: &Path) -> Result<(), RenameError> {
+        self.disk.rename_durably(directory, from, to)
     }
 
     fn seed(&self) -> u64 {

@@ -67,11 +67,45 @@ pub trait Storage: Send + Sync + 'static {
     /// Any I/O error. As with [`Handle::sync`], the state on disk is then unknown.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
+    /// Renames a file within `directory`, and makes the new name durable.
+    ///
+    /// # Errors
+    /// Any I/O error, together with whether the operation may be repeated.
+    fn rename_durably(&self, directory: &Path, from: &Path, to: &Path) -> Result<(), RenameError> {
+        self.rename(from, to).map_err(RenameError::of_rename)?;
+        self.sync_directory(directory).map_err(RenameError::Uncertain)
+    }
+
     /// Returns a random seed for a new log file. The log fills each new file with a pattern derived
     /// from the seed, and later overwrites the pattern with records. If a record still contains
     /// part of the pattern, the record was only partly written. The seed must be unpredictable, so
     /// that a client cannot write a value that imitates the pattern.
     fn seed(&self) -> u64;
+}
+
+/// Why a file did not durably get its new name.
+#[derive(Debug)]
+pub enum RenameError {
+    /// The file certainly has not been renamed, so the operation may be repeated.
+    NotRenamed(io::Error),
+    /// The device or the sync failed. After a crash, the file may have either name.
+    Uncertain(io::Error),
+}
+
+impl RenameError {
+    pub(super) fn of_rename(error: io::Error) -> RenameError {
+        if is_missing(&error) || !is_damage(&error) {
+            RenameError::NotRenamed(error)
+        } else {
+            RenameError::Uncertain(error)
+        }
+    }
+}
+
+impl From<RenameError> for io::Error {
+    fn from((RenameError::NotRenamed(error) | RenameError::Uncertain(error)): RenameError) -> Self {
+        error
+    }
 }
 
 /// An open file.
@@ -152,6 +186,13 @@ impl Storage for Kernel {
         File::open(directory)?.sync_all()
     }
 
+    fn rename_durably(&self, directory: &Path, from: &Path, to: &Path) -> Result<(), RenameError> {
+        // Open the directory first, so that only the sync itself can fail after the rename.
+        let directory = File::open(directory).map_err(RenameError::NotRenamed)?;
+        self.rename(from, to).map_err(RenameError::of_rename)?;
+        directory.sync_all().map_err(RenameError::Uncertain)
+    }
+
     fn seed(&self) -> u64 {
         RandomState::new().build_hasher().finish()
     }
@@ -207,8 +248,30 @@ fn retry_after_freeing(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Returns a hint for an I/O error at `path`. Exhausted file descriptors and inodes have specific
-/// hints, and all other errors get `usual`.
+/// Returns whether an error means that a file or one of its directories does not exist.
+pub(super) fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Returns whether an error means that bytes are missing, or that the device has failed. Any other
+/// error means that the process lacks something, such as a file descriptor, memory or a permission.
+/// That says nothing about the file, and a later attempt may succeed.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{
+        ExecutableFileBusy, Interrupted, OutOfMemory, PermissionDenied, ReadOnlyFilesystem,
+        ResourceBusy, WouldBlock,
+    };
+    let is_refused = matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem);
+    let is_busy =
+        matches!(error.kind(), ResourceBusy | ExecutableFileBusy | WouldBlock | Interrupted);
+    let is_exhausted = error.kind() == OutOfMemory
+        || is_out_of_space(error)
+        || matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS));
+    !(is_refused || is_busy || is_exhausted)
+}
+
+/// Returns a hint for an I/O error at `path`. A lack of file descriptors, memory, permissions or
+/// inodes has a specific hint, and all other errors get `usual`.
 pub(crate) fn advice(error: &io::Error, path: &Path, usual: &'static str) -> &'static str {
     advice_by(error, || lacks_inodes(path), usual)
 }
@@ -224,6 +287,13 @@ fn advice_by(
              or `ulimit -n`)"
         }
         Some(Errno::NFILE) => "the host has reached its limit of open files: raise fs.file-max",
+        Some(Errno::NOMEM | Errno::NOBUFS) => {
+            "the host or the node's control group is out of memory: free some, or raise its limit"
+        }
+        Some(Errno::ACCESS | Errno::PERM) => {
+            "make the node's account the owner of its data directory and all files in it, with \
+             permission to read and write them"
+        }
         Some(Errno::NOSPC) if lacks_inodes() => {
             "the file system has no free inodes (`df -i`): delete files on it"
         }

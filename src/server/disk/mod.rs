@@ -12,6 +12,9 @@
 //! * continue after a failed sync. The kernel may have discarded the dirty pages, so a second sync
 //!   could succeed although the data is lost.
 //!
+//! Only bad or missing bytes, and errors of the device, count as *damage*. Any other error, such as
+//! a lack of file descriptors, is an [`Obstacle`]: it is reported, and the operation is retried.
+//!
 //! The log is stored in files called *segments*. Old segments are deleted once a snapshot covers
 //! them, and `log::retention` explains why that is safe.
 //!
@@ -40,7 +43,7 @@ use crate::wire::DecodeError;
 use crate::wire::error::REPORT_DEFECT;
 use bytes::Bytes;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,7 +145,36 @@ pub trait Log: Send {
     fn damage(&self) -> Option<LogDamage> {
         None
     }
+
+    /// Returns what currently keeps the log from checking its files or from adding a segment, apart
+    /// from damage and a full disk.
+    fn obstacle(&self) -> Option<Obstacle> {
+        None
+    }
 }
+
+/// An I/O error that the log retries, such as a lack of file descriptors.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Obstacle {
+    /// What failed.
+    pub why: String,
+    /// What the operator can do.
+    pub next: &'static str,
+}
+
+impl Obstacle {
+    fn new(action: &str, path: &Path, error: &io::Error) -> Obstacle {
+        let usual = if files::is_missing(error) { LOG_IS_GONE } else { "check the disk" };
+        Obstacle {
+            why: format!("this node cannot {action} {}: {error}", path.display()),
+            next: files::advice(error, path, usual),
+        }
+    }
+}
+
+/// The advice for a running node whose log directory is missing. A restart would not help it.
+pub(crate) const LOG_IS_GONE: &str = "if the directory of the log was moved, move it back; \
+    otherwise the node has to be replaced: see PaxosLogDamaged in docs/runbooks.md";
 
 /// Describes an unreadable segment. The segment is deleted once a snapshot covers its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,6 +185,8 @@ pub struct LogDamage {
     /// The slot that a snapshot must cover before the segment can be deleted. It is `None` if the
     /// segment cannot be deleted yet, because no later segment starts with a checkpoint.
     pub(crate) last: Option<Slot>,
+    /// Whether the whole directory is missing, in which case no snapshot can repair the log.
+    pub(crate) is_directory_missing: bool,
 }
 
 /// The node and cluster that own a log. Opening the log with a different owner fails.
@@ -302,6 +336,18 @@ pub enum LogError {
         /// The slot.
         slot: Slot,
     },
+}
+
+impl LogError {
+    /// Returns the error as an obstacle, unless it means that a file is damaged.
+    fn as_obstacle(&self) -> Option<Obstacle> {
+        match self {
+            Self::Io { action, path, source } if !files::is_damage(source) => {
+                Some(Obstacle::new(action, path, source))
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Advise for LogError {

@@ -8,14 +8,16 @@
 //! The log's writer would not notice if its file were deleted, because writes to an open file still
 //! succeed. [`LogScrub`] therefore also checks every few seconds that the directory still lists all
 //! segments.
+//!
+//! An error that is no damage, such as a lack of file descriptors, suspends the pass until the next
+//! of these checks.
 
-use super::files::Storage;
+use super::files::{Storage, is_damage, is_missing};
 use super::log::queue::SharedLog;
 use super::log::segment::segment_path;
 use super::log::segment_reader::SegmentReader;
-use super::{LogError, LogOwner};
+use super::{LogError, LogOwner, Obstacle};
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +79,8 @@ pub(crate) struct LogScrub {
     pass: Option<Pass>,
     /// When `check_names` last ran.
     names_checked: Duration,
+    /// Whether an obstacle has suspended the scrubbing until `check_names` runs again.
+    is_suspended: bool,
 }
 
 struct Pass {
@@ -94,8 +98,16 @@ impl LogScrub {
         owner: LogOwner,
         storage: Arc<dyn Storage>,
     ) -> LogScrub {
-        let (pace, pass, names_checked) = Default::default();
-        LogScrub { shared, directory, owner, storage, pace, pass, names_checked }
+        LogScrub {
+            shared,
+            directory,
+            owner,
+            storage,
+            pace: ScrubPace::default(),
+            pass: None,
+            names_checked: Duration::ZERO,
+            is_suspended: false,
+        }
     }
 
     /// Creates another scrubber for the same log, for use on another thread.
@@ -105,53 +117,75 @@ impl LogScrub {
     }
 
     /// Verifies the next chunk, starting a pass if one is due. Returns whether a pass is still in
-    /// progress.
+    /// progress and can continue at once.
     pub(super) fn step(&mut self, now: Duration) -> bool {
-        if now >= self.names_checked + NAMES_PAUSE_MIN {
-            self.names_checked = now;
-            self.check_names();
+        let are_names_due = now >= self.names_checked + NAMES_PAUSE_MIN;
+        if self.is_suspended && !are_names_due {
+            return false;
         }
+        let mut names = Ok(());
+        if are_names_due {
+            self.names_checked = now;
+            names = self.check_names();
+        }
+        let continues = names.and_then(|()| self.continue_pass(now));
+        self.is_suspended = continues.is_err();
+        self.shared.set_scrub_obstacle(continues.clone().err());
+        continues.unwrap_or(false)
+    }
+
+    /// Verifies the next chunk. After an obstacle, the next call starts that segment again.
+    fn continue_pass(&mut self, now: Duration) -> Result<bool, Obstacle> {
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
             None if self.pace.is_due(now) => {
                 Pass { left: self.shared.extent(), reader: None, bytes: 0 }
             }
-            None => return false,
+            None => return Ok(false),
         };
         let segment = pass.left.first_segment;
-        let has_more = self.read(&mut pass).unwrap_or_else(|error| {
-            // Do not report the segment as damaged if the whole directory is missing. The directory
-            // may only have been moved, with the segment intact. No repair is possible without the
-            // directory anyway.
-            self.check_names();
-            if !self.shared.is_directory_missing() {
-                self.shared.report_damage(segment, None, &error);
+        let has_more = match self.read(&mut pass) {
+            Ok(has_more) => has_more,
+            Err(error) => {
+                // Do not report the segment as damaged if the whole directory is missing. The
+                // directory may only have been moved, with the segment intact. No repair is
+                // possible without the directory anyway.
+                let _reported_at_the_next_check = self.check_names();
+                if let Some(obstacle) = error.as_obstacle() {
+                    self.pass = Some(pass);
+                    return Err(obstacle);
+                }
+                if !self.shared.is_directory_missing() {
+                    self.shared.report_damage(segment, None, &error);
+                }
+                false
             }
-            false
-        });
+        };
         if !has_more {
             // Continue with the next segment, skipping any that have become obsolete meanwhile.
             pass.left.first_segment = self.shared.extent().first_segment.max(segment + 1);
         }
         if pass.left.first_segment > pass.left.last_segment {
             self.pace.finish_pass(pass.bytes, now);
-            return false;
+            return Ok(false);
         }
         self.pass = Some(pass);
-        true
+        Ok(true)
     }
 
     /// Checks that all segments still exist, and that the last segment is still the file that the
     /// writer has open. Reports the newest segment that fails the check as damaged.
-    fn check_names(&self) {
+    fn check_names(&self) -> Result<(), Obstacle> {
         let Extent { first_segment, last_segment, open_file, .. } = self.shared.extent();
-        let names = self.storage.list(&self.directory);
-        self.shared.set_directory_missing(names.as_ref().is_err_and(|error| {
-            matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
-        }));
-        // If listing fails for another reason, such as a lack of file descriptors, that does not
-        // mean that a segment is missing.
-        let Ok(names) = names.map(BTreeSet::from_iter) else { return };
+        let names = match self.storage.list(&self.directory) {
+            Err(error) if !is_damage(&error) => {
+                return Err(Obstacle::new("list", &self.directory, &error));
+            }
+            names => names,
+        };
+        self.shared.set_directory_missing(names.as_ref().is_err_and(is_missing));
+        // If the device fails, the pass finds out which segments are unreadable.
+        let Ok(names) = names.map(BTreeSet::from_iter) else { return Ok(()) };
         for number in (first_segment..=last_segment).rev() {
             let path = segment_path(&self.directory, number);
             let is_replaced = |written| {
@@ -167,9 +201,10 @@ impl LogScrub {
                     None,
                     &LogError::Corrupt { path, offset: 0, why },
                 );
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     /// Reads the next chunk of the current segment. Returns whether the segment has more data.

@@ -31,7 +31,8 @@ enums! {
         path: PathBuf, error: ReplayError }, Missing { slot: Slot } }
     LogEvent { Durable { position: LogPosition, took: Duration }, Full, Room, ReadBack { 0: ReadBack
         } }
-    WriterStep { Idle, Written, Durable { 0: LogPosition }, SegmentFull, Rotated, NoRoom }
+    WriterStep { Idle, Written, Durable { 0: LogPosition }, SegmentFull, Rotated, NoRoom,
+        Blocked }
     RebuildStep { Begin { was_damaged: bool }, LoadOwn { from: Slot }, Done { base: Slot,
         applied: Slot }, Cancel }
     SnapshotEvent { Taken { slot: Slot, digest: u64, bytes: u64, took: Duration }, Failed {

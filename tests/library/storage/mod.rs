@@ -1,6 +1,7 @@
 //! Tests the write-ahead log, snapshots and backups in real directories.
 
 mod log;
+mod refusing_disk;
 mod restore;
 mod snapshots;
 

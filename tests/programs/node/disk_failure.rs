@@ -11,6 +11,7 @@ use paxos_ssh::telemetry::watchdog::Watchdog;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
@@ -50,8 +51,11 @@ impl Faults for FailingDisk {
 /// Passes `OPERATION:DIRECTORY` to the child process.
 const CHILD_VARIABLE: &str = "PAXOS_TEST_BROKEN_DISK";
 
+/// If this is set, the child process deletes its log before the disk breaks.
+const DELETES_LOG_VARIABLE: &str = "PAXOS_TEST_DELETES_LOG";
+
 #[test]
-#[ignore = "run by the next test, as its child process"]
+#[ignore = "run by the next tests, as their child process"]
 fn broken_disk_child() {
     let Ok(argument) = std::env::var(CHILD_VARIABLE) else {
         return skip("only its parent test runs it");
@@ -77,6 +81,9 @@ fn broken_disk_child() {
     .unwrap();
     log.append(vec![genesis()]);
     assert!(matches!(events.recv_timeout(WAIT_TIMEOUT), Ok(LogEvent::Durable { .. })));
+    if std::env::var_os(DELETES_LOG_VARIABLE).is_some() {
+        std::fs::remove_dir_all(directory).unwrap();
+    }
     disk.is_broken.store(true, Ordering::SeqCst);
     log.append(vec![Record::Promised(Ballot::ZERO)]);
     // The process should abort before it prints either line.
@@ -86,19 +93,33 @@ fn broken_disk_child() {
     }
 }
 
+fn child_command(operation: &str, directory: &Path) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command
+        .args(["--exact", "node::disk_failure::broken_disk_child", "--ignored", "--nocapture"])
+        .env(CHILD_VARIABLE, format!("{operation}:{}", directory.display()));
+    command
+}
+
+#[test]
+fn a_node_that_aborts_without_its_log_is_not_told_to_start_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = child_command("sync", &directory.path().join("log"));
+    let child = command.env(DELETES_LOG_VARIABLE, "1").output().unwrap();
+    let stderr = String::from_utf8_lossy(&child.stderr);
+    assert_eq!(child.status.signal(), Some(SIGABRT), "{stderr}");
+    assert!(stderr.contains("--replace") && !stderr.contains("start the node"), "{stderr}");
+}
+
 #[test]
 fn a_failed_sync_or_write_aborts_the_process() {
     for (operation, expected) in [("sync", "could not sync"), ("write", "could not write to")] {
         let directory = tempfile::tempdir().unwrap();
-        let child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "node::disk_failure::broken_disk_child", "--ignored", "--nocapture"])
-            .env(CHILD_VARIABLE, format!("{operation}:{}", directory.path().display()))
-            .output()
-            .unwrap();
+        let child = child_command(operation, directory.path()).output().unwrap();
         let (stdout, stderr) =
             (String::from_utf8_lossy(&child.stdout), String::from_utf8_lossy(&child.stderr));
         assert_eq!(child.status.signal(), Some(SIGABRT), "{operation}: {stdout} {stderr}");
-        assert!(stderr.contains(expected), "{stderr}");
+        assert!(stderr.contains(expected) && stderr.contains("start the node again"), "{stderr}");
         assert!(!stdout.contains("reported") && !stdout.contains("survived"), "{stdout}");
         // After a failed sync the new record may or may not exist, but the initial genesis record
         // must.

@@ -11,6 +11,7 @@ use crate::disk::{LogError, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::message::Entry;
 use crate::paxos::record::Record;
+use crate::telemetry::throttle::throttled;
 use crate::wire::log::record::decode_record;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -104,7 +105,12 @@ impl Entries {
                         // is not damage.
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
-                            self.shared.report_damage(location.in_file().0, Some(slot), &error);
+                            if error.as_obstacle().is_some() {
+                                // Whoever asked for the entry repeats the request.
+                                throttled!(warn, %error, "cannot read an entry of the log now");
+                            } else {
+                                self.shared.report_damage(location.in_file().0, Some(slot), &error);
+                            }
                             // Return the error only if no entry has been read yet.
                             if entries.is_empty() {
                                 return Err(error);

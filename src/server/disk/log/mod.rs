@@ -36,7 +36,7 @@ pub mod writer;
 
 use super::files::{Kernel, Storage};
 use super::scrub::LogScrub;
-use super::{Log, LogDamage, LogError, LogEvent, LogOwner, watched_reader};
+use super::{Log, LogDamage, LogError, LogEvent, LogOwner, Obstacle, watched_reader};
 use crate::files::file_lock::FileLock;
 use crate::files::pod::is_in_pod;
 use crate::paxos::ballot::Slot;
@@ -395,6 +395,10 @@ impl Log for DiskLog {
 
     fn damage(&self) -> Option<LogDamage> {
         self.shared.damage()
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.shared.obstacle()
     }
 }
 

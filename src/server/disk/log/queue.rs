@@ -4,10 +4,10 @@
 use super::index::SlotIndex;
 use super::{EntrySource, FrameLocation, LocationIndex};
 use crate::disk::scrub::Extent;
-use crate::disk::{LAZY_SYNC, LogDamage, LogError, command_bytes};
+use crate::disk::{LAZY_SYNC, LOG_IS_GONE, LogDamage, LogError, Obstacle, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::record::{LogPosition, Record};
-use crate::telemetry::log::error;
+use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::metrics::LogMetrics;
 use crate::telemetry::watchdog::{Beat, Work};
 use bytes::Bytes;
@@ -24,6 +24,9 @@ const RECORD_OVERHEAD_BYTES: usize = 128;
 /// records could wait for up to [`LAZY_SYNC`], and in that time a node that is catching up can
 /// queue more than a hundred megabytes.
 const LAZY_BYTES_MAX: usize = 2 << 20;
+
+const NEW_DAMAGE: LogDamage =
+    LogDamage { unreadable: Slot(0), last: None, is_directory_missing: false };
 
 /// The state shared by the node's thread and the writer. No lock is held during a system call.
 pub(crate) struct SharedLog {
@@ -59,10 +62,14 @@ struct QueueState {
     /// The number of the newest damaged segment that the log still needs, and details of the
     /// damage.
     damage: Option<(u64, LogDamage)>,
-    /// Whether `damage` has changed since the writer last checked it.
+    /// Whether damage that the writer has yet to handle was reported since it last checked.
     is_damage_new: bool,
     /// Whether the log's directory was missing at the last check.
     is_directory_missing: bool,
+    /// What keeps the writer from adding a segment.
+    writer_obstacle: Option<Obstacle>,
+    /// What keeps the scrubber from checking the files.
+    scrub_obstacle: Option<Obstacle>,
 }
 
 /// The metadata that the writer keeps for an encoded record until the record is durable.
@@ -106,6 +113,8 @@ impl SharedLog {
             damage: None,
             is_damage_new: false,
             is_directory_missing: false,
+            writer_obstacle: None,
+            scrub_obstacle: None,
         };
         let (state, wake) = (Mutex::new(state), Condvar::new());
         let (lacks_space, lacks_inodes, expects_truncation, allows_sparse) = Default::default();
@@ -216,13 +225,13 @@ impl SharedLog {
         // Only the newest damaged segment is tracked, because deleting it also deletes all older
         // ones.
         let is_new = state.damage.is_none_or(|(known, _)| known < segment);
-        let fresh = (segment, LogDamage { unreadable: Slot(0), last: None });
+        let fresh = (segment, NEW_DAMAGE);
         let (known, damage) = state.damage.get_or_insert(fresh);
         damage.unreadable = damage.unreadable.max(slot.unwrap_or_default());
         if is_new {
             (*known, damage.last) = (segment, None);
-            state.is_damage_new = true;
         }
+        state.is_damage_new = damage.last.is_none();
         drop(state);
         self.metrics.unreadable.inc();
         if is_new {
@@ -246,8 +255,25 @@ impl SharedLog {
 
     pub(crate) fn damage(&self) -> Option<LogDamage> {
         let state = self.state();
-        let missing = LogDamage { unreadable: Slot(0), last: None };
-        state.damage.map(|(_, damage)| damage).or(state.is_directory_missing.then_some(missing))
+        let is_directory_missing = state.is_directory_missing;
+        let damage = state.damage.map(|(_, damage)| damage);
+        let damage = damage.or(is_directory_missing.then_some(NEW_DAMAGE))?;
+        Some(LogDamage { is_directory_missing, ..damage })
+    }
+
+    pub(super) fn obstacle(&self) -> Option<Obstacle> {
+        let state = self.state();
+        state.writer_obstacle.as_ref().or(state.scrub_obstacle.as_ref()).cloned()
+    }
+
+    pub(super) fn set_writer_obstacle(&self, obstacle: Option<Obstacle>) {
+        let before = std::mem::replace(&mut self.state().writer_obstacle, obstacle.clone());
+        log_change(before, obstacle);
+    }
+
+    pub(crate) fn set_scrub_obstacle(&self, obstacle: Option<Obstacle>) {
+        let before = std::mem::replace(&mut self.state().scrub_obstacle, obstacle.clone());
+        log_change(before, obstacle);
     }
 
     /// Records whether the log's directory is missing. `damage` reports a missing directory, but
@@ -258,8 +284,8 @@ impl SharedLog {
         if is_missing && !was_missing {
             self.metrics.unreadable.inc();
             error!(
-                "the directory of the log was deleted or moved. Do not restart this node, and see \
-                 PaxosLogDamaged in docs/runbooks.md"
+                "the directory of the log was deleted or moved. Do not restart this node; \
+                 {LOG_IS_GONE}"
             );
         }
     }
@@ -268,12 +294,14 @@ impl SharedLog {
         self.state().is_directory_missing
     }
 
-    /// Returns the number of a damaged segment that the writer has yet to handle, and clears
-    /// `is_damage_new`. A segment counts as handled once `damage_ends_at` has been called for it.
-    pub(super) fn take_damaged_segment(&self) -> Option<u64> {
+    /// Returns the number of a damaged segment that the writer has yet to handle, and whether it
+    /// was reported since the last call. A segment counts as handled once `damage_ends_at` has been
+    /// called for it.
+    pub(super) fn take_damaged_segment(&self) -> Option<(u64, bool)> {
         let mut state = self.state();
-        state.is_damage_new = false;
-        state.damage.filter(|(_, damage)| damage.last.is_none()).map(|(segment, _)| segment)
+        let is_new = std::mem::take(&mut state.is_damage_new);
+        let unhandled = state.damage.filter(|(_, damage)| damage.last.is_none());
+        unhandled.map(|(segment, _)| (segment, is_new))
     }
 
     /// Records that the damaged `segment` can be deleted once a snapshot covers the slot `last`.
@@ -338,9 +366,8 @@ impl SharedLog {
         }
     }
 
-    /// Sleeps for `retry` after a disk-full error. Returns `true` if the log is closing.
-    pub(super) fn wait_for_space(&self, retry: Duration) -> bool {
-        self.beat.busy(Work::NoRoom);
+    /// Sleeps for `retry` after a failed step. Returns `true` if the log is closing.
+    pub(super) fn wait_to_retry(&self, retry: Duration) -> bool {
         let is_running = |state: &mut QueueState| !state.stopping;
         let waited = self.wake.wait_timeout_while(self.state(), retry, is_running);
         waited.expect("see state()").0.stopping
@@ -358,6 +385,15 @@ impl SharedLog {
             }
         }
         self.count_queue(&state);
+    }
+}
+
+/// Logs when an obstacle appears or disappears.
+fn log_change(before: Option<Obstacle>, now: Option<Obstacle>) {
+    match (before, now) {
+        (None, Some(Obstacle { why, next })) => warn!("{why}; retrying; {next}"),
+        (Some(_), None) => info!("the files of the log are accessible again"),
+        (None, None) | (Some(_), Some(_)) => {}
     }
 }
 

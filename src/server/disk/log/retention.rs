@@ -188,15 +188,16 @@ impl Removal {
     /// Deletes the oldest segment. Returns whether there was one.
     ///
     /// # Errors
-    /// Any I/O error. The log is unaffected.
+    /// Any I/O error. The log is unaffected, and the next step tries the same segment again.
     pub fn step(&mut self) -> io::Result<bool> {
-        let Some(oldest) = self.obsolete.pop_front() else { return Ok(false) };
+        let Some(oldest) = self.obsolete.front() else { return Ok(false) };
         match self.storage.remove(&segment_path(&self.directory, oldest.number)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
         self.metrics.segments.dec();
         self.metrics.bytes.dec_by(i64::try_from(oldest.bytes).unwrap_or(i64::MAX));
+        self.obsolete.pop_front();
         Ok(true)
     }
 }

@@ -13,7 +13,7 @@ use super::LogSettings;
 use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};
 use super::segment_reader::Segment;
 use super::sparse;
-use crate::disk::files::{Handle, Storage};
+use crate::disk::files::{Handle, RenameError, Storage};
 use crate::disk::{LogError, LogOwner};
 use crate::paxos::ballot::Slot;
 use crate::paxos::checkpoint::Checkpoint;
@@ -58,7 +58,7 @@ pub(crate) fn first_segment(
 ) -> Result<Segment, LogError> {
     let beginning = SegmentStart { number: 1, first: LogPosition(0), owner, checkpoint: None };
     Spare::make(directory, settings.segment_bytes, false, storage)
-        .and_then(|spare| spare.activate(directory, &beginning, storage))
+        .and_then(|spare| Ok(spare.activate(directory, &beginning, storage)?))
         .map_err(|source| LogError::Io {
             action: "create the first segment in",
             path: directory.to_owned(),
@@ -118,12 +118,6 @@ impl Spare {
         Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse: false })
     }
 
-    /// Returns whether the file can still be opened under its name. It may have been deleted, moved
-    /// or replaced since it was created.
-    pub(super) fn is_in_place(&self, storage: &dyn Storage) -> bool {
-        storage.open(&self.path).is_ok_and(|named| named.identity() == self.file.identity())
-    }
-
     /// Turns the spare into a segment of the log. The file is renamed only after the header and the
     /// checkpoint have been written, so a crash cannot leave a segment in which they are
     /// incomplete.
@@ -134,7 +128,7 @@ impl Spare {
         directory: &Path,
         beginning: &SegmentStart<'_>,
         storage: &dyn Storage,
-    ) -> io::Result<Segment> {
+    ) -> Result<Segment, RenameError> {
         let Spare { file, path: spare_path, seed, bytes, is_sparse } = self;
         let SegmentStart { number, first, owner, checkpoint } = *beginning;
         let checkpoint = checkpoint.and_then(|(checkpoint, highest)| {
@@ -151,15 +145,36 @@ impl Spare {
         if is_sparse {
             start.extend(sparse::pattern_ahead(seed, offset, horizon));
         }
-        file.write(&start, 0)?;
-        if !planted!(SegmentHeaderNotSynced) {
-            file.sync()?;
-        }
+        write_start(&*file, &start, &spare_path, storage).map_err(|error| {
+            // Remove the file, so that a file whose sync has failed is never used again.
+            let _none_is_left = storage.remove(&spare_path);
+            RenameError::NotRenamed(error)
+        })?;
         let path = segment_path(directory, number);
-        storage.rename(&spare_path, &path)?;
-        if !planted!(NameNotSynced) {
-            storage.sync_directory(directory)?;
+        if planted!(NameNotSynced) {
+            storage.rename(&spare_path, &path).map_err(RenameError::of_rename)?;
+        } else {
+            storage.rename_durably(directory, &spare_path, &path)?;
         }
         Ok(Segment { file, path, header, offset, horizon })
     }
+}
+
+/// Durably writes the start of a segment to the spare, which is open as `file`.
+fn write_start(
+    file: &dyn Handle,
+    start: &[u8],
+    path: &Path,
+    storage: &dyn Storage,
+) -> io::Result<()> {
+    file.write(start, 0)?;
+    if !planted!(SegmentHeaderNotSynced) {
+        file.sync()?;
+    }
+    // The rename fails if the spare was deleted. But if another file has taken its name, the rename
+    // would make that file a part of the log.
+    if storage.open(path).is_ok_and(|named| named.identity() != file.identity()) {
+        return Err(io::Error::other("the prepared segment was replaced with another file"));
+    }
+    Ok(())
 }

@@ -1,16 +1,17 @@
 //! The thread that writes the log. It calls `Writer::step` in a loop, measures how long each step
 //! takes, and sleeps when there is nothing to write.
 //!
-//! If the disk is full, the thread notifies the node, and retries until there is space or the node
-//! stops. Any other write or sync error aborts the process, and so does a panic on this thread. A
-//! node that kept running without this thread would appear alive, but could never promise or vote
-//! again.
+//! If the disk is full or no segment can be added, the thread reports that, and retries until it
+//! succeeds or the node stops. Any other write or sync error aborts the process, and so does a
+//! panic on this thread. A node that kept running without this thread would appear alive, but could
+//! never promise or vote again.
 
 use super::queue::SharedLog;
 use super::writer::{Failure, Spare, Step, Writer};
 use crate::disk::LogEvent;
-use crate::disk::files::is_out_of_space;
+use crate::disk::files::{advice, is_damage, is_out_of_space};
 use crate::telemetry::log::{error, warn};
+use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::Work;
 use crate::wire::error::REPORT_DEFECT;
 use std::sync::Arc;
@@ -21,6 +22,11 @@ use std::time::{Duration, Instant};
 /// The retry interval while the disk is full. Retries are cheap, and writes resume promptly once an
 /// operator frees space.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(500);
+
+/// The first and the longest pause before an operation is retried after an obstacle, such as a lack
+/// of file descriptors. The longest pause is below the watchdog's limit for the writer.
+const OBSTACLE_PAUSE_MIN: Duration = Duration::from_millis(10);
+const OBSTACLE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The retry interval for preparing the next segment file on a full disk. It is long because each
 /// attempt briefly uses all remaining space.
@@ -36,9 +42,10 @@ pub(crate) fn run(shared: &Arc<SharedLog>, mut writer: Writer, mut on_event: imp
     let _guard = AbortOnPanic;
     let mut spare: Option<Preparation> = None;
     let mut deleting: Option<JoinHandle<()>> = None;
+    let mut pause = OBSTACLE_PAUSE_MIN;
     while !writer.is_at_rest() || shared.wait_for_work() {
         let start = Instant::now();
-        let step = writer.step().unwrap_or_else(|failure| die(&failure));
+        let step = writer.step().unwrap_or_else(|failure| die(shared, &writer, &failure));
         writer.report(step, start.elapsed(), &mut on_event);
         match step {
             Step::Durable(_) if spare.is_none() => spare = prepare(shared, &writer),
@@ -53,11 +60,19 @@ pub(crate) fn run(shared: &Arc<SharedLog>, mut writer: Writer, mut on_event: imp
             }
             Step::NoRoom => {
                 shared.check_inodes(writer.directory());
-                if shared.wait_for_space(DISK_FULL_RETRY) {
+                shared.beat.busy(Work::NoRoom);
+                if shared.wait_to_retry(DISK_FULL_RETRY) {
                     break;
                 }
             }
-            Step::Idle | Step::Written | Step::Durable(_) | Step::Rotated => {}
+            Step::Blocked => {
+                if shared.wait_to_retry(pause) {
+                    break;
+                }
+                pause = OBSTACLE_PAUSE_MAX.min(2 * pause);
+            }
+            Step::Rotated => pause = OBSTACLE_PAUSE_MIN,
+            Step::Idle | Step::Written | Step::Durable(_) => {}
         }
         if deleting.as_ref().is_none_or(JoinHandle::is_finished) {
             deleting = delete(shared, &mut writer);
@@ -113,15 +128,21 @@ fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
 fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>> {
     let (mut removal, shared) = (writer.removal()?, Arc::clone(shared));
     let delete = move || {
+        let mut pause = OBSTACLE_PAUSE_MIN;
         while !shared.is_stopping() {
             match removal.step() {
                 Ok(true) => std::thread::sleep(DELETE_INTERVAL),
                 Ok(false) => return,
+                Err(error) if !is_damage(&error) => {
+                    throttled!(warn, %error, "cannot delete an old log file; retrying");
+                    std::thread::sleep(pause);
+                    pause = OBSTACLE_PAUSE_MAX.min(2 * pause);
+                }
                 Err(error) => {
                     warn!(
                         %error,
                         "could not delete old log files; they use disk space until the node \
-                         restarts; check the owner of the directory"
+                         restarts; check the disk"
                     );
                     return;
                 }
@@ -133,13 +154,19 @@ fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>
 }
 
 /// Aborts the process after an I/O error. The state on disk is unknown, so a retry would be unsafe.
-fn die(failure: &Failure) -> ! {
+fn die(shared: &SharedLog, writer: &Writer, failure: &Failure) -> ! {
     let Failure { action, path, error } = failure;
-    let (next, path) = (crate::disk::files::advice(error, path, "check the disk"), path.display());
+    let remedy = advice(error, path, "check the disk");
+    let then = if shared.damage().is_some() || !super::exists(writer.directory()) {
+        "replace the node, because its log is damaged or gone: `paxos-ctl deploy --replace NODE`"
+    } else {
+        "start the node again"
+    };
+    let path = path.display();
     // Also print to standard error, because the tracing output may be redirected or already closed.
     eprintln!(
         "fatal: could not {action} {path}: {error}; aborting because the log may have lost \
-         writes; {next}, then start the node again"
+         writes; {remedy}, then {then}"
     );
     error!(%path, %error, "could not {action} the log; aborting");
     std::process::abort();

@@ -21,9 +21,10 @@
 //! segment early in order to write one. The damaged segment can then be deleted after the next
 //! snapshot.
 //!
-//! If the disk is full, the caller must retry the step. Any other error is a [`Failure`], after
-//! which the writer must not be used. The state on disk is then unknown, and an acceptor that may
-//! have lost its votes must not vote again.
+//! The caller must retry a step if the disk is full, or if a new segment fails before it gets its
+//! name. Such a segment is not part of the log yet, and the next attempt uses a new file. Any other
+//! error is a [`Failure`], after which the writer must not be used. The state on disk is then
+//! unknown, and an acceptor that may have lost its votes must not vote again.
 //!
 //! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
@@ -36,9 +37,9 @@ use super::segment_reader::Segment;
 use super::spare::SegmentStart;
 pub use super::spare::Spare;
 use super::sparse::{self, MARK_BYTES};
-use crate::disk::LogEvent;
-use crate::disk::files::{Storage, is_out_of_space};
+use crate::disk::files::{RenameError, Storage, is_out_of_space};
 use crate::disk::scrub::Extent;
+use crate::disk::{LogEvent, Obstacle};
 use crate::paxos::record::{LogPosition, Record};
 use crate::telemetry::log::{error, info};
 use crate::telemetry::watchdog::Work;
@@ -74,6 +75,8 @@ pub enum Step {
     Rotated,
     /// The disk is full. The next step retries the same operation.
     NoRoom,
+    /// A new segment could not be added, and the log is unchanged. The next step tries again.
+    Blocked,
 }
 
 /// A failed write or sync, after which the log must not be used.
@@ -114,6 +117,8 @@ pub struct Writer {
     full: bool,
     /// The last damaged segment that caused an early switch to a new segment.
     left_damaged: Option<u64>,
+    /// Whether that switch failed. It is tried again when the damage is next reported.
+    has_early_switch_failed: bool,
     /// The range of the log that is durable and still needed, as last stored in `shared`.
     extent: Option<Extent>,
 }
@@ -164,6 +169,7 @@ impl Writer {
             spare: None,
             full: false,
             left_damaged: None,
+            has_early_switch_failed: false,
             extent: None,
         };
         writer.publish_extent();
@@ -186,7 +192,10 @@ impl Writer {
     /// If a checkpoint does follow, this records in `shared` which slot a snapshot must cover
     /// before the damaged segment can be deleted.
     fn must_rotate_early(&mut self) -> bool {
-        let Some(damaged) = self.shared.take_damaged_segment() else { return false };
+        let Some((damaged, is_new)) = self.shared.take_damaged_segment() else { return false };
+        if is_new && std::mem::take(&mut self.has_early_switch_failed) {
+            self.left_damaged = None;
+        }
         if let Some(last) = self.retention.last_needed_for(damaged) {
             self.shared.damage_ends_at(damaged, last);
             return false;
@@ -196,17 +205,17 @@ impl Writer {
             && self.left_damaged.replace(damaged) != Some(damaged)
     }
 
-    /// Starts a new segment early. If the disk is full or the directory is inaccessible, the writer
-    /// continues in the current segment.
+    /// Starts a new segment early. If that fails, the writer continues in the current segment.
     fn rotate_early(&mut self) -> Result<Step, Failure> {
-        self.shared.beat.busy(Work::NewSegment);
-        self.spare = self.take_spare().ok();
-        if self.spare.is_none() {
-            self.state = WriterState::Ready;
-            return self.step();
+        match self.switch_segment() {
+            Ok(()) => Ok(Step::Rotated),
+            Err(RenameError::NotRenamed(_)) => {
+                self.has_early_switch_failed = true;
+                self.state = WriterState::Ready;
+                self.step()
+            }
+            Err(RenameError::Uncertain(error)) => Err(self.rotation_failure(error)),
         }
-        self.state = WriterState::SegmentFull;
-        self.rotate()
     }
 
     /// Returns whether the next segment should use the sparse format, which is faster for large
@@ -215,13 +224,6 @@ impl Writer {
         let Segment { header, offset, .. } = &self.segment;
         let (records, bytes) = (self.position.0 - header.first.0, offset - HEADER_BYTES as u64);
         self.shared.allows_sparse_segments() && sparse::is_worthwhile(records, bytes, header.bytes)
-    }
-
-    /// Returns the prepared segment file if it is still in place, or creates one.
-    fn take_spare(&mut self) -> io::Result<Spare> {
-        let (bytes, is_sparse) = (self.settings.segment_bytes, self.wants_sparse());
-        let make = || Spare::make(&self.directory, bytes, is_sparse, &*self.storage);
-        self.spare.take().filter(|spare| spare.is_in_place(&*self.storage)).map_or_else(make, Ok)
     }
 
     /// Returns whether all records taken from the queue are durable.
@@ -298,7 +300,12 @@ impl Writer {
                 }
                 on_event(LogEvent::Durable { position, took });
             }
-            Step::Idle | Step::Written | Step::SegmentFull | Step::Rotated | Step::NoRoom => {}
+            Step::Idle
+            | Step::Written
+            | Step::SegmentFull
+            | Step::Rotated
+            | Step::NoRoom
+            | Step::Blocked => {}
         }
     }
 
@@ -435,11 +442,53 @@ impl Writer {
         Ok(Step::Durable(self.position))
     }
 
-    /// Switches to a new segment.
+    /// Switches to a new segment, because the current segment is full.
     fn rotate(&mut self) -> Result<Step, Failure> {
+        let (step, obstacle) = match self.switch_segment() {
+            Ok(()) => (Step::Rotated, None),
+            Err(RenameError::NotRenamed(error)) if is_out_of_space(&error) => (Step::NoRoom, None),
+            Err(RenameError::NotRenamed(error)) => {
+                (Step::Blocked, Some(Obstacle::new("add a segment to", &self.directory, &error)))
+            }
+            Err(RenameError::Uncertain(error)) => return Err(self.rotation_failure(error)),
+        };
+        self.shared.set_writer_obstacle(obstacle);
+        Ok(step)
+    }
+
+    fn rotation_failure(&self, error: io::Error) -> Failure {
+        Failure { action: "add a segment to", path: self.directory.clone(), error }
+    }
+
+    /// Adds a segment, and continues in it.
+    fn switch_segment(&mut self) -> Result<(), RenameError> {
         self.shared.beat.busy(Work::NewSegment);
-        let spare = self.take_spare();
-        let (directory, storage) = (&self.directory, &*self.storage);
+        let segment = match self.spare.take().map(|prepared| self.activate(prepared)) {
+            // The prepared file may have been deleted since it was created, so try a new file.
+            None | Some(Err(RenameError::NotRenamed(_))) => {
+                let bytes = self.settings.segment_bytes;
+                let spare =
+                    Spare::make(&self.directory, bytes, self.wants_sparse(), &*self.storage);
+                self.activate(spare.map_err(RenameError::NotRenamed)?)?
+            }
+            Some(activated) => activated?,
+        };
+        let bytes = i64::try_from(segment.header.bytes).unwrap_or(i64::MAX);
+        self.retention.add(&segment.header);
+        self.segment = segment;
+        self.shared.metrics.segments.inc();
+        self.shared.metrics.bytes.inc_by(bytes);
+        self.shared.set_has_space(true);
+        self.state = WriterState::Ready;
+        self.publish_extent();
+        if self.must_rotate_early() {
+            self.state = WriterState::SegmentDamaged;
+        }
+        Ok(())
+    }
+
+    /// Turns `spare` into the segment that follows the current segment.
+    fn activate(&self, spare: Spare) -> Result<Segment, RenameError> {
         let Segment { header, .. } = &self.segment;
         let beginning = SegmentStart {
             number: header.number + 1,
@@ -447,26 +496,6 @@ impl Writer {
             owner: &header.owner,
             checkpoint: self.retention.checkpoint(self.shared.expects_truncation()),
         };
-        let made = spare.and_then(|spare| spare.activate(directory, &beginning, storage));
-        match made {
-            Ok(segment) => {
-                let bytes = i64::try_from(segment.header.bytes).unwrap_or(i64::MAX);
-                self.retention.add(&segment.header);
-                self.segment = segment;
-                self.shared.metrics.segments.inc();
-                self.shared.metrics.bytes.inc_by(bytes);
-                self.shared.set_has_space(true);
-                self.state = WriterState::Ready;
-                self.publish_extent();
-                if self.must_rotate_early() {
-                    self.state = WriterState::SegmentDamaged;
-                }
-                Ok(Step::Rotated)
-            }
-            Err(error) if is_out_of_space(&error) => Ok(Step::NoRoom),
-            Err(error) => {
-                Err(Failure { action: "add a segment to", path: directory.clone(), error })
-            }
-        }
+        spare.activate(&self.directory, &beginning, &*self.storage)
     }
 }

@@ -20,7 +20,7 @@
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
 use super::worker::write_head;
 use super::{Loaded, PIECE_BYTES};
-use crate::disk::files::{Handle, Storage};
+use crate::disk::files::{Handle, RenameError, Storage};
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::telemetry::log::{error, warn};
 use std::io;
@@ -96,16 +96,20 @@ impl SnapshotFolder {
         may_replace: bool,
     ) -> Result<(), SnapshotError> {
         let path = self.path(slot);
-        let renamed = self.storage.rename(&self.directory.join(name), &path);
-        renamed.map_err(failed("rename a file to", &path))?;
-        if planted!(SnapshotNameNotSynced) {
-            return Ok(());
-        }
-        self.storage.sync_directory(&self.directory).map_err(|source| {
-            if !may_replace {
-                self.remove(&path);
+        let unfinished = self.directory.join(name);
+        let renamed = if planted!(SnapshotNameNotSynced) {
+            self.storage.rename(&unfinished, &path).map_err(RenameError::of_rename)
+        } else {
+            self.storage.rename_durably(&self.directory, &unfinished, &path)
+        };
+        renamed.map_err(|error| match error {
+            RenameError::NotRenamed(source) => failed("rename a file to", &path)(source),
+            RenameError::Uncertain(source) => {
+                if !may_replace {
+                    self.remove(&path);
+                }
+                failed("sync", &path)(source)
             }
-            failed("sync", &path)(source)
         })
     }
 
@@ -198,8 +202,10 @@ impl SnapshotFolder {
             let members = loaded.head.point.configurations.last();
             members.is_some_and(|(_, members)| members.learners().count() > 1)
         };
-        let Some(loaded) = self.heads_only().load(slot).ok().filter(has_peers) else {
-            return Ok(None);
+        let loaded = match self.heads_only().load(slot) {
+            Ok(loaded) if has_peers(&loaded) => loaded,
+            Err(error) if error.is_obstacle() => return Err(error),
+            Ok(_) | Err(_) => return Ok(None),
         };
         let path = self.path(slot);
         if let Err(error) = self.storage.link(&path, &path.with_extension(DAMAGED)) {

@@ -16,7 +16,7 @@ use super::{Loaded, SnapshotHead};
 use crate::advice::Advise;
 use crate::disk::LogError;
 use crate::disk::engine::MemoryEngine;
-use crate::disk::files::{Handle, advice};
+use crate::disk::files::{Handle, advice, is_damage};
 use crate::disk::read_ahead::read_ahead;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::store::bundles::published;
@@ -100,6 +100,13 @@ pub enum SnapshotError {
         /// The node's cluster.
         wanted: ClusterId,
     },
+}
+
+impl SnapshotError {
+    /// Returns whether the error says nothing about the file, so that a later attempt may succeed.
+    pub(super) fn is_obstacle(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if !is_damage(source))
+    }
 }
 
 impl Advise for SnapshotError {

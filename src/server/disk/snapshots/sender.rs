@@ -12,6 +12,7 @@ use super::{PIECE_BYTES, PieceWanted, SnapshotEvent, SnapshotPiece};
 use crate::disk::files::Handle;
 use crate::disk::scrub::ScrubPace;
 use crate::paxos::ballot::{NodeId, Slot};
+use crate::telemetry::throttle::throttled;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +29,10 @@ const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// error. Without a second verification, transfers would stay blocked until this node manages to
 /// write a new snapshot.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+
+/// The delay before a verification is repeated that met an obstacle, such as a lack of file
+/// descriptors.
+const POSTPONED_FOR: Duration = Duration::from_secs(10);
 
 /// Reads chunks of snapshots for peers.
 pub(crate) struct SnapshotSender {
@@ -60,6 +65,8 @@ enum FileState {
     /// The file is being verified. The fields are the reader, which is `None` before the first
     /// chunk, and the offset up to which the file has been verified.
     Checking(Option<Box<SnapshotReader>>, u64),
+    /// An obstacle interrupted the verification at this time. The file is still sent to peers.
+    Postponed(Duration),
     /// The file is damaged. The field is the time at which this was detected. The file is kept
     /// until there is a newer snapshot, because the node can still restart from it if its metadata
     /// is intact.
@@ -89,8 +96,13 @@ impl SnapshotSender {
         self.pace = ScrubPace::default();
     }
 
-    /// Starts scrubbing the newest file, if a scrub is due.
+    /// Starts scrubbing the newest file, if a scrub is due, and repeats postponed verifications.
     pub(crate) fn scrub(&mut self, now: Duration) {
+        for held in &mut self.held {
+            if matches!(held.state, FileState::Postponed(at) if now >= at + POSTPONED_FOR) {
+                held.state = FileState::Checking(None, 0);
+            }
+        }
         if self.pace.is_due(now)
             && let Some(newest) = self.held.iter_mut().rfind(|held| !held.is_gone)
         {
@@ -108,14 +120,18 @@ impl SnapshotSender {
     }
 
     /// Reads the size of each file again. When the node loads a snapshot at startup, it may replace
-    /// or rename damaged files, which makes the recorded sizes outdated.
-    pub(super) fn refresh_sizes(&mut self) {
+    /// or rename damaged files, which makes the recorded sizes outdated. Returns `false` if an
+    /// obstacle kept it from reading a size.
+    pub(super) fn refresh_sizes(&mut self) -> bool {
+        let mut is_complete = true;
         for held in &mut self.held {
             match self.folder.open(held.slot) {
                 Ok((_, bytes)) => held.bytes = bytes,
+                Err(error) if error.is_obstacle() => is_complete = false,
                 Err(_) => held.is_gone = true,
             }
         }
+        is_complete
     }
 
     /// Returns the slots of all files, oldest first.
@@ -170,6 +186,11 @@ impl SnapshotSender {
     pub(crate) fn check(&mut self, now: Duration) -> Option<SnapshotEvent> {
         let held = self.held.iter_mut().rfind(|held| held.is_verifying())?;
         let error = held.check(&self.folder).err()?;
+        if error.is_obstacle() {
+            throttled!(warn, %error, "cannot verify a snapshot now; retrying later");
+            held.state = FileState::Postponed(now);
+            return None;
+        }
         held.state = FileState::Damaged(now);
         Some(SnapshotEvent::Damaged { slot: held.slot, why: error.to_string() })
     }

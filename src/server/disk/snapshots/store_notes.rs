@@ -18,6 +18,7 @@
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
+use crate::disk::files::is_damage;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::telemetry::log::warn;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,11 @@ impl StoreNotes {
         };
         let length = file.length().map_err(failed("measure", &path))?;
         let mut bytes = vec![0; length.min(FILE_BYTES_MAX) as usize];
-        let notes = file.read(&mut bytes, 0).ok().and_then(|()| StoreNotes::decode(&bytes));
+        let notes = match file.read(&mut bytes, 0) {
+            Ok(()) => StoreNotes::decode(&bytes),
+            Err(error) if is_damage(&error) => None,
+            Err(error) => return Err(failed("read", &path)(error)),
+        };
         Ok(notes.unwrap_or_else(|| {
             warn!(path = %path.display(), "a file is damaged; check this node's disk");
             StoreNotes { copy: Some((Slot(1), NodeId(u64::MAX))), ..StoreNotes::default() }

@@ -28,7 +28,8 @@ use super::{
 use crate::disk::files::{Handle, is_out_of_space};
 use crate::disk::scrub::STEP_PAUSE;
 use crate::paxos::ballot::Slot;
-use crate::telemetry::log::{debug, error, warn};
+use crate::telemetry::log::{error, warn};
+use crate::telemetry::throttle::throttled;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +70,10 @@ pub struct SnapshotWorker {
     /// Notes that could not be written to disk. Each step retries the write. The notes record
     /// whether this node's store was copied from a peer, and which peers have a different store.
     unwritten_notes: Option<StoreNotes>,
+    /// Whether the sender has yet to read the sizes of the files again.
+    are_sizes_outdated: bool,
+    /// A [`RebuildStep::LoadOwn`] that met an obstacle, and the time of that attempt.
+    postponed_load: Option<(RebuildStep, Duration)>,
 }
 
 /// A snapshot that is being written.
@@ -250,6 +255,8 @@ impl SnapshotWorker {
             part_bytes,
             is_rebuilding: false,
             unwritten_notes: None,
+            are_sizes_outdated: false,
+            postponed_load: None,
         })
     }
 
@@ -283,18 +290,22 @@ impl SnapshotWorker {
     /// Performs the next step and returns the resulting event, if any. `now` must come from a
     /// monotonic clock.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
-        if self.requests.take_files_changed() {
-            self.sender.refresh_sizes();
+        if self.requests.take_files_changed() || self.are_sizes_outdated {
+            self.are_sizes_outdated = !self.sender.refresh_sizes();
         }
         if let Some(step) = self.requests.next_rebuild_step() {
-            return self.rebuild(step);
+            self.postponed_load = None;
+            return self.rebuild(step, now);
+        }
+        if let Some((step, _)) = self.postponed_load.take_if(|(_, at)| now >= *at + RETRY_AFTER) {
+            return self.rebuild(step, now);
         }
         if let Some(slot) = self.requests.next_rejected() {
             self.received = None;
             self.sender.remove_between(slot.previous(), slot);
         }
         if let Err(error) = self.write_notes() {
-            debug!(%error, "could not write the store's metadata; will retry");
+            throttled!(warn, %error, "could not write the store's metadata; will retry");
         }
         self.remove_old(now);
         self.sender.scrub(now);
@@ -322,7 +333,7 @@ impl SnapshotWorker {
         notes.write(&self.folder).inspect_err(|_| self.unwritten_notes = Some(notes))
     }
 
-    fn rebuild(&mut self, step: RebuildStep) -> Option<SnapshotEvent> {
+    fn rebuild(&mut self, step: RebuildStep, now: Duration) -> Option<SnapshotEvent> {
         self.is_rebuilding =
             matches!(step, RebuildStep::Begin { .. } | RebuildStep::LoadOwn { .. });
         self.folder.keeps_store = step != RebuildStep::Cancel;
@@ -355,19 +366,33 @@ impl SnapshotWorker {
                 if self.receiving.take().is_some() {
                     self.folder.remove_unfinished(RECEIVED);
                 }
-                let held = self.sender.slots().rev().take_while(|slot| *slot >= from);
-                let unread = |error: &SnapshotError| {
-                    error!(%error, "cannot rebuild the store; it needs a peer's copy or \
-                        a restart");
-                };
-                let mut valid =
-                    held.filter_map(|slot| self.folder.load(slot).inspect_err(unread).ok());
-                let loaded = valid.find(|loaded| loaded.store.is_some())?;
-                return Some(SnapshotEvent::Loaded(Box::new(loaded)));
+                match self.load_own(from) {
+                    Ok(loaded) => return loaded.map(Box::new).map(SnapshotEvent::Loaded),
+                    Err(error) => {
+                        warn!(%error, "cannot load a snapshot now; retrying later");
+                        self.postponed_load = Some((step, now));
+                    }
+                }
             }
             RebuildStep::Cancel => {}
         }
         None
+    }
+
+    /// Loads the newest valid snapshot that has rows and includes the slot `from`. Fails only if it
+    /// meets an obstacle.
+    fn load_own(&self, from: Slot) -> Result<Option<Loaded>, SnapshotError> {
+        for slot in self.sender.slots().rev().take_while(|slot| *slot >= from) {
+            match self.folder.load(slot) {
+                Ok(loaded) if loaded.store.is_some() => return Ok(Some(loaded)),
+                Ok(_) => {}
+                Err(error) if error.is_obstacle() => return Err(error),
+                Err(error) => {
+                    error!(%error, "cannot rebuild the store; it needs a peer's copy or a restart");
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Reduces each snapshot to its head.
@@ -431,6 +456,8 @@ impl SnapshotWorker {
     fn receive(&mut self, now: Duration) -> Option<SnapshotEvent> {
         let chunk = self.requests.next_chunk()?;
         let slot = chunk.slot;
+        // The node is fetching a peer's snapshot instead of waiting for its own.
+        self.postponed_load = None;
         let taken = self.store_chunk(chunk, now);
         Some(taken.unwrap_or_else(|error| {
             self.receiving = None;

@@ -27,6 +27,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 "delete files to free inodes: see `df -i`",
             );
         }
+        if let Some(obstacle) = self.log.obstacle() {
+            status.add_problem(&obstacle.why, obstacle.next);
+        }
         self.evidence().report_slow_service(&mut status);
         if self.readiness.reads_fail().is_some() {
             status.stop_serving();

@@ -10,7 +10,7 @@
 
 use super::own::{Newest, OwnSnapshots};
 use super::schedule::Due;
-use crate::disk::LogDamage;
+use crate::disk::{LOG_IS_GONE, LogDamage};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
@@ -41,7 +41,7 @@ impl Damaged {
     /// Returns the slot that the repair snapshot must cover, or `None` if no snapshot is needed
     /// yet.
     fn target(&self, node: &Node<impl World>) -> Option<Slot> {
-        let LogDamage { unreadable, last } = self.damage;
+        let LogDamage { unreadable, last, .. } = self.damage;
         // Cover the whole segment if its last slot is applied. Otherwise, after the timeout, cover
         // just the unreadable entry.
         let whole = last.map(|last| last.max(Slot(1))).filter(|last| *last <= node.applied.slot());
@@ -99,11 +99,16 @@ impl LogRepair {
 
     /// Returns a description and a hint for the operator while a segment is damaged.
     pub(super) fn problem(&self) -> Option<(String, String)> {
+        if self.0?.damage.is_directory_missing {
+            let why = "a file of this node's log is damaged or was deleted: the whole directory \
+                of the log is missing";
+            return Some((why.to_owned(), format!("do not restart this node; {LOG_IS_GONE}")));
+        }
         let why = "a file of this node's log is damaged or was deleted, and will be replaced by a \
             snapshot";
         let next = "do not restart this node until then, because it would fail to start; check \
             its disk, and see PaxosLogDamaged in docs/runbooks.md";
-        self.0.map(|_| (why.to_owned(), next.to_owned()))
+        Some((why.to_owned(), next.to_owned()))
     }
 }
 

@@ -36,12 +36,12 @@ pub const GENESIS_FILE: &str = "genesis.yaml";
 /// to start, and an operator should check the disk.
 const FIRST_SYNC_MAX: Duration = Duration::from_secs(60);
 
-/// Returns whether an I/O error may be transient, so that a restart could succeed without an
-/// operator. Examples are an unresponsive, full or not yet mounted disk, and too many open files. A
-/// missing file, denied access and invalid text are permanent errors.
+/// Returns whether an I/O error may be transient, so that a restart could succeed. Examples are an
+/// unresponsive, full or not yet mounted disk, too many open files, and denied access. A missing
+/// file and invalid text are permanent errors.
 pub fn may_pass(error: &io::Error) -> bool {
-    use io::ErrorKind::{InvalidData, IsADirectory, NotADirectory, NotFound, PermissionDenied};
-    let lasts = [NotFound, PermissionDenied, InvalidData, IsADirectory, NotADirectory];
+    use io::ErrorKind::{InvalidData, IsADirectory, NotADirectory, NotFound};
+    let lasts = [NotFound, InvalidData, IsADirectory, NotADirectory];
     !lasts.contains(&error.kind())
 }
 

@@ -6,7 +6,7 @@
 //! because it was restored from a backup.
 
 use super::own_votes::OwnVotes;
-use crate::disk::{Log, LogDamage};
+use crate::disk::{Log, LogDamage, Obstacle};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Effects, LogRead, Note, PendingPledge};
@@ -96,6 +96,11 @@ impl<L: Log> AcceptorLog<L> {
     /// See [`Log::lacks_inodes`].
     pub(crate) fn lacks_inodes(&self) -> bool {
         self.log.lacks_inodes()
+    }
+
+    /// See [`Log::obstacle`].
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        self.log.obstacle()
     }
 
     /// See [`Log::expect_truncation`].

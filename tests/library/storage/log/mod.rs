@@ -5,6 +5,7 @@
 //! membership of the cluster.
 
 mod directory;
+mod obstacles;
 mod reads;
 mod recovery;
 mod sparse;

@@ -2,6 +2,7 @@
 //! share.
 
 mod files;
+mod obstacles;
 mod transfers;
 
 use bytes::Bytes;

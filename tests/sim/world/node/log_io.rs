@@ -153,7 +153,7 @@ impl World {
             Step::Idle => None,
             // The next step is the sync, so it is delayed by the sync time.
             Step::Written => Some(self.sync_micros(machine)),
-            Step::NoRoom => Some(DISK_FULL_RETRY_MICROS),
+            Step::NoRoom | Step::Blocked => Some(DISK_FULL_RETRY_MICROS),
             Step::Durable(_) | Step::SegmentFull | Step::Rotated => None,
         };
         if let Some(micros) = wait {

@@ -259,7 +259,7 @@ fn cancelled_campaigns_count_towards_the_memory_limit_until_they_are_cleaned_up(
     let _permit = permit::ordinary();
     let cluster = one_node();
     let sidecar = Server::sidecar(&cluster);
-    let contend = Contend { name: "job".into(), lease: 1, value: vec![0; MIB].into() };
+    let value = bytes::Bytes::from(vec![0; MIB]);
     block_on(async {
         let client = sidecar.grpc().await;
         put(&client, "k", "v").await;
@@ -267,8 +267,12 @@ fn cancelled_campaigns_count_towards_the_memory_limit_until_they_are_cleaned_up(
         cluster.signal("node1", Signal::STOP);
         // The timeout grows, so that requests reach the sidecar even on a slow machine.
         let campaign_and_cancel = |attempt: u64| {
-            let time_limit = std::time::Duration::from_millis(attempt / 4);
-            tokio::time::timeout(time_limit, client.call::<Done>(Method::Campaign, &contend))
+            // Each call has its own lease, because a repeated call replaces the earlier one.
+            let lease = attempt.cast_signed();
+            let contend = Contend { name: "job".into(), lease, value: value.clone() };
+            let client = &client;
+            let call = async move { client.call::<Done>(Method::Campaign, &contend).await };
+            tokio::time::timeout(std::time::Duration::from_millis(attempt / 4), call)
         };
         let calls = stream::iter(40..500).then(campaign_and_cancel);
         let is_refused =

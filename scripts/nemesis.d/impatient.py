@@ -142,7 +142,8 @@ class Workload:
             except CALL_ERRORS:
                 self._observed.abandoned += 1
             is_first = False
-            self._stop.wait(RETRY_SECONDS)
+            if self._stop.wait(RETRY_SECONDS):
+                break
         return False
 
     def _release(self, client: Client) -> None:

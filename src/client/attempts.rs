@@ -20,10 +20,10 @@ use super::rpc_error::RpcError;
 use crate::transport::client::Connection;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Consistency, Effect, Response};
 use crate::wire::error::{Code, Failure, Reason};
-use crate::wire::rpc::{self, ClusterId};
+use crate::wire::rpc::{self, ClusterId, ClusterTime};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -152,27 +152,38 @@ struct Task<'a, N> {
     call: &'a ClientRequest,
     class: Class,
     deadline: Instant,
+    /// The date that all attempts of a write carry. See `rpc::dates`.
+    sent_after: OnceLock<ClusterTime>,
 }
 
 impl<N: Opens> Task<'_, N> {
     /// Sends the request to the current node. `least` is the minimum time for a reconnect.
     async fn attempt(&self, least: Duration) -> Step {
-        let Task { cluster, call, class, deadline } = *self;
+        let Task { cluster, call, class, deadline, .. } = *self;
         let (mut client, connection, generation) = match cluster.channel(deadline, least).await {
             Ok(channel) => channel,
             Err(error) => return Step::NoChannel(error),
         };
         let mut left = left_until(deadline);
         let mut late_after = class.late_after(left, cluster.node_count());
+        let needs_date = call.needs_date();
+        let mut dated = None;
+        if needs_date {
+            let limit = late_after.unwrap_or(left);
+            dated = Box::pin(client.dated(call, &self.sent_after, limit)).await;
+        }
         // Use the separate channel for renewals if it opens in time, and the main one otherwise.
         if class == Class::Renewal {
             let (primary, limit) = ((&client, connection.as_ref()), late_after.unwrap_or(left));
             client =
                 Box::pin(cluster.link.renewals(primary, generation, limit)).await.unwrap_or(client);
+        }
+        if class == Class::Renewal || needs_date {
             let spent = left.saturating_sub(left_until(deadline));
             (left, late_after) = (left - spent, late_after.map(|it| it.saturating_sub(spent)));
         }
-        let attempt = match InFlight::start(client, call, left, late_after).await {
+        let sent = dated.as_deref().unwrap_or(call);
+        let attempt = match InFlight::start(client, sent, left, late_after).await {
             Ok(call) => Attempt { call, connection, generation },
             Err(error) => return Step::Ended { result: Err(error), generation },
         };
@@ -260,8 +271,9 @@ struct Results {
 
 impl<'a, N: Opens> Attempts<'a, N> {
     pub(super) fn new(cluster: &'a Cluster<N>, call: &'a ClientRequest, timeout: Duration) -> Self {
-        let task =
-            Task { cluster, call, class: Class::of(call), deadline: Instant::now() + timeout };
+        let deadline = Instant::now() + timeout;
+        let sent_after = OnceLock::new();
+        let task = Task { cluster, call, class: Class::of(call), deadline, sent_after };
         Attempts { task, timeout, results: Results::default() }
     }
 
@@ -430,6 +442,10 @@ impl Results {
             }
             Code::Busy => self.last = Some(RetryReason::Busy(failure)),
             Code::UnknownOutcome if task.class != Class::Unrepeatable => {
+                // A node that gives up early has been out of touch, and another may do better.
+                if left_until(task.deadline) > ATTEMPT_TIME_MIN {
+                    task.cluster.fail_over(generation);
+                }
                 self.may_be_applied |= task.call.writes();
                 self.last = Some(RetryReason::Unserved(failure.message));
             }

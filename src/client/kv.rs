@@ -32,8 +32,8 @@ use tokio_util::sync::DropGuard;
 
 /// The maximum timeout of a call.
 ///
-/// The cluster remembers a request id for two minutes. If a retry arrived after that, the write
-/// could be applied twice. This limit keeps all retries within the two minutes: the client retries
+/// The cluster remembers a request id for two minutes. After that, it cannot tell a retry the
+/// outcome of the write. This limit keeps all retries within the two minutes: the client retries
 /// for at most one minute, and a node may take another minute to propose the last retry.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
@@ -299,7 +299,7 @@ impl Client {
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
         let id = self.request_id.as_deref().filter(|_| request.properties().writes());
         let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
-        let mut call = ClientRequest { request, request_id };
+        let mut call = ClientRequest { request, request_id, sent_after: None };
         let result = self.send(&mut call, self.timeout).await;
         result.map_err(|failure| Error::new(failure, call.request_id))
     }

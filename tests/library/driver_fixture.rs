@@ -104,7 +104,14 @@ pub(crate) fn identity(id: NodeId) -> Identity {
 /// Returns the event for a client's write, and a handle to its result.
 pub(crate) fn write_event(operation: Operation, deadline: Duration) -> (Event, Pending<Outcome>) {
     let (pending, reply) = Pending::new();
-    let write = Write { caller: caller("alice"), operation, request_id: None, deadline, reply };
+    let write = Write {
+        caller: caller("alice"),
+        operation,
+        request_id: None,
+        sent_after: None,
+        deadline,
+        reply,
+    };
     (Event::Write(write), pending)
 }
 

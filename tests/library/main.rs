@@ -8,6 +8,7 @@ mod cluster_version_4;
 mod cluster_version_5;
 mod cluster_version_6;
 mod cluster_version_7;
+mod cluster_version_8;
 mod consensus;
 mod docs;
 mod driver_fixture;

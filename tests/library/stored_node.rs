@@ -16,7 +16,7 @@ use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::driver::{Driver, Parts};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::paxos::ballot::{ClusterTime, NodeId};
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::request::{Request, Response};
@@ -127,7 +127,7 @@ impl StoredNode {
     }
 
     /// Time passes, and the disk does what it was asked to.
-    fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.clock.advance(TICK);
         self.driver.step(Event::Tick);
         self.driver.finish();
@@ -154,10 +154,30 @@ impl StoredNode {
             caller: caller("operator"),
             operation,
             request_id: request_id.map(str::to_owned),
+            sent_after: None,
             deadline: self.driver.now() + TICK * TICKS_MAX,
             reply,
         }));
         self.wait_for(&answer)
+    }
+
+    /// The same principal sends a write whose first copy was sent after `sent_after`.
+    pub(crate) fn write_dated(
+        &mut self,
+        request_id: &str,
+        sent_after: ClusterTime,
+        operation: Operation,
+    ) -> Result<Outcome, RequestError> {
+        let (answer, reply) = mailbox();
+        self.driver.step(Event::Write(Write {
+            caller: caller("operator"),
+            operation,
+            request_id: Some(request_id.to_owned()),
+            sent_after: Some(sent_after),
+            deadline: self.driver.now() + TICK * TICKS_MAX,
+            reply,
+        }));
+        self.wait_for_result(&answer)
     }
 
     /// The same principal makes a request that succeeds.
@@ -176,6 +196,7 @@ impl StoredNode {
             caller: caller.clone(),
             request,
             request_id: id.map(str::to_owned),
+            sent_after: None,
             deadline,
             reply,
         }));
@@ -183,9 +204,13 @@ impl StoredNode {
     }
 
     fn wait_for<T>(&mut self, answer: &Mailbox<T>) -> T {
+        self.wait_for_result(answer).expect("a node that is alone can write")
+    }
+
+    fn wait_for_result<T>(&mut self, answer: &Mailbox<T>) -> Result<T, RequestError> {
         for _ in 0..2 * TICKS_MAX {
             if let Some(outcome) = answer.lock().unwrap().take() {
-                return outcome.expect("a node that is alone can write");
+                return outcome;
             }
             self.tick();
         }

@@ -393,6 +393,7 @@ impl Backend for FakeNode {
             error: (id == 3).then(|| "connection refused".to_owned()),
         };
         Arc::new(NodeStatus {
+            time: None,
             cluster: "local".into(),
             cluster_id: Some(ClusterId(0xabc)),
             node: "node1".into(),

@@ -12,6 +12,7 @@
 //! If the channel breaks, every call in flight fails with [`RpcError::Lost`]. That error means that
 //! the node may have received the request.
 
+mod dates;
 mod pushed;
 mod tasks;
 mod traffic;
@@ -28,7 +29,7 @@ use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
 use crate::wire::rpc::Dialect;
-use crate::wire::rpc::{self, ClusterId, Credit, RequestFrame};
+use crate::wire::rpc::{self, ClusterId, ClusterTime, Credit, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use pushed::{BusyWatches, Source, UNUSED_MAX};
@@ -153,6 +154,8 @@ struct RpcState {
     /// The cluster ID in the server's latest *greeting*, the `Hello` frame with which the server
     /// describes itself.
     cluster_id: Option<ClusterId>,
+    /// The replicated time in that greeting, and when the greeting arrived.
+    time: Option<(ClusterTime, Instant)>,
 }
 
 impl RpcState {

@@ -10,6 +10,7 @@ use crate::wire::rpc::{self, RequestFrame};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// The writer combines requests into writes of about this many bytes.
 const WRITE_BYTES: usize = 64 << 10;
@@ -122,6 +123,7 @@ pub(super) fn dispatch_responses(
             FrameKind::Hello => {
                 shared.lock().cluster_id = rpc::greeted_cluster(&frame.body);
                 shared.lock().watches.is_offered = rpc::offers_push(&frame.body);
+                shared.lock().time = rpc::greeted_time(&frame.body).map(|it| (it, Instant::now()));
                 shared.greeted.send_replace(Some(rpc::greeted_version(&frame.body)));
                 continue;
             }

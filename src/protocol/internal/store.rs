@@ -15,6 +15,7 @@ use crate::store::versions::NEWEST;
 use bytes::Bytes;
 
 pub use crate::store::operation::{Command, Operation};
+pub use crate::store::versions::LATE_WRITES_VERSION;
 
 impl Operation {
     /// Creates a put without a lease.

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 pub use crate::wire::client_request::ClientRequest;
+pub use crate::wire::log::marks::split_sent_after;
 pub use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 
 /// The maximum size of a value at the newest cluster version.

@@ -293,6 +293,8 @@ mod switch {
         ValuesDelayVotes = "values-delay-votes",
         /// A request ID is dropped as soon as enough newer IDs exist, regardless of its age.
         RequestIdDroppedYoung = "request-id-dropped-young",
+        /// A delayed write is applied as new, although its request ID may have been dropped.
+        LateWriteApplied = "late-write-applied",
         /// When the leader applies its own entry, it resets its clock to the entry's timestamp.
         /// That timestamp is from when the entry was proposed, so the clock loses time with every
         /// commit.

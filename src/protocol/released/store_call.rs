@@ -125,6 +125,8 @@ impl From<new::StoreCall> for StoreCall {
             },
             new::StoreCall::Keep { token } => Self::Keep { token },
             new::StoreCall::Leave { token } => Self::Leave { token },
+            // This type has no such call, so use one that has no effect.
+            new::StoreCall::AskTime => Self::Keep { token: 0 },
         }
     }
 }
@@ -154,6 +156,10 @@ impl From<new::StoreAnswer> for StoreAnswer {
             new::StoreAnswer::Found { token, page, found } => Self::Found { token, page, found },
             new::StoreAnswer::Answered { token, answer } => {
                 Self::Found { token, page: 0, found: to_legacy_result(&answer) }
+            }
+            // This type has no such response, so use one that has no effect.
+            new::StoreAnswer::Time(_) => {
+                Self::Outcomes { nonce: 0, session: SessionId::NONE, outcomes: Vec::new() }
             }
             new::StoreAnswer::Unreadable { token, page, busy, why } => {
                 Self::Unreadable { token, page, busy, why }

@@ -118,7 +118,7 @@ impl Call {
         ClientRequest::from(self.clone()).is_retryable()
     }
 
-    pub(super) fn of(ClientRequest { request, request_id }: ClientRequest) -> Option<Call> {
+    pub(super) fn of(ClientRequest { request, request_id, .. }: ClientRequest) -> Option<Call> {
         use client_request::Request::{Delete, Get, List, Put};
         Some(match request {
             Put { key, value, condition, lease: Attach::None } => {
@@ -151,7 +151,7 @@ impl From<Call> for ClientRequest {
                 (List(Scan { prefix, after, limit, detail, consistency, at }), None)
             }
         };
-        ClientRequest { request, request_id }
+        ClientRequest { request, request_id, sent_after: None }
     }
 }
 

@@ -18,17 +18,17 @@ use super::prefixes::{self, PrefixTotals, Prefixes};
 use super::range::LeaseId;
 use super::request::Request;
 use super::rows::{
-    BUNDLE_KEY, HISTORY_LIMIT_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta,
-    Session, SessionCounts, decode_bundle, decode_leadership, decode_number, decode_outcome,
-    decode_pair, encode_leadership, has_layout, nonce_key, number_key, pair, request_key,
-    session_key, split_key_value,
+    BUNDLE_KEY, HISTORY_LIMIT_KEY, IDS_DROPPED_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY,
+    META_KEY, Meta, Session, SessionCounts, decode_bundle, decode_leadership, decode_number,
+    decode_outcome, decode_pair, encode_leadership, has_layout, nonce_key, number_key, pair,
+    request_key, session_key, split_key_value,
 };
 use super::sessions::{self, ClientSequence, is_old_id};
-use super::upkeep::{HistoryLimit, Upkeep};
+use super::upkeep::{HistoryLimit, Upkeep, history_limit};
 use super::versions::{BUNDLES_VERSION, HISTORY_VERSION, TIMED_IDS_VERSION};
 use super::view::View;
 use super::writer::{ChangedKey, HistoryEdits, Writer};
-use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
+use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::proposer::mark::Mark;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -58,6 +58,8 @@ pub struct Contents {
     pub command: Option<Command>,
     pub upkeep: Option<Upkeep>,
     pub renewal: Option<Renewal>,
+    /// No copy of the command's write was sent before this time. See `sessions`.
+    pub sent_after: Option<ClusterTime>,
 }
 
 /// The replicated state, held in a storage engine.
@@ -159,6 +161,7 @@ impl<E: Engine> Store<E> {
         change(Space::Meta, BUNDLE_KEY, None);
         change(Space::Meta, LEADERSHIP_KEY, None);
         change(Space::Meta, HISTORY_LIMIT_KEY, None);
+        change(Space::Meta, IDS_DROPPED_KEY, None);
         change(Space::Meta, IDS_TIMED_KEY, Some(number_key(meta.time.0)));
         change(Space::Meta, META_KEY, Some(Bytes::copy_from_slice(&meta.encode())));
         engine.commit(Batch { applied: meta.applied, changes });
@@ -550,7 +553,7 @@ impl<E: Engine> Store<E> {
         if let Some(renewal) = contents.renewal.as_ref().filter(|_| counts) {
             writer.renew(&renewal.leases);
         }
-        let outcome = command.filter(|_| counts).map(|command| writer.run(slot, command));
+        let result = command.filter(|_| counts).map(|it| writer.run(slot, it, contents.sent_after));
         self.work += 1 + writer.work();
         let (sums, edits) = writer.finish();
         if let Some(Upkeep::HistoryLimit(_)) = upkeep {
@@ -571,7 +574,7 @@ impl<E: Engine> Store<E> {
             self.history.invalidate_compacted();
         }
         self.changed_keys.shrink_to(CHANGED_KEYS_KEPT);
-        outcome
+        result
     }
 
     fn add_to_history(&mut self, edits: &HistoryEdits, client: Option<&Requester>) {
@@ -591,9 +594,4 @@ impl<E: Engine> Store<E> {
             history.compact(edits.keep_from, meta.revision);
         }
     }
-}
-
-fn history_limit(engine: &impl Engine) -> Option<HistoryLimit> {
-    let (node, bytes) = engine.peek(Space::Meta, &HISTORY_LIMIT_KEY, decode_pair)?;
-    Some(HistoryLimit { node: NodeId(node), bytes })
 }

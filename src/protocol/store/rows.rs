@@ -33,6 +33,10 @@ pub(super) const BUNDLE_KEY: Bytes = Bytes::from_static(b"bundle");
 /// The key of the row that records when the store started to save a timestamp with each request ID.
 pub(super) const IDS_TIMED_KEY: Bytes = Bytes::from_static(b"ids timed");
 
+/// The key of the row that holds the time at which the newest of the dropped request IDs was used.
+/// Used at cluster version 8 and later.
+pub(super) const IDS_DROPPED_KEY: Bytes = Bytes::from_static(b"ids dropped");
+
 /// The key of the row that holds the latest leader term seen in the log. Used at cluster version 4
 /// and later.
 pub(super) const LEADERSHIP_KEY: Bytes = Bytes::from_static(b"leadership");

@@ -15,6 +15,13 @@
 //! timestamps in the log, so all nodes expire them at the same slot. If there are too many
 //! sessions, the one that has been idle longest is closed.
 //!
+//! **Late writes.** A copy of a write can be delayed until the ID of an applied copy has been
+//! dropped, and would then look new. From [`LATE_WRITES_VERSION`] on, a write with a request ID
+//! therefore carries `sent_after`, a replicated time before which none of its copies was sent. The
+//! store records when the newest of the dropped IDs was used. If that is not before `sent_after`,
+//! and the write's ID is not stored, the store cannot tell whether the write is new, and refuses
+//! it. The check runs when the write is applied, so it does not matter where the copy waited.
+//!
 //! **Client sessions.** Sessions normally belong to nodes. A client that writes often can have its
 //! own session. It then encodes the session and a sequence number in each request ID; see
 //! [`ClientSequence`]. This saves space, because the store can delete each outcome as soon as the
@@ -39,12 +46,14 @@ use super::outcome::Outcome;
 use super::outcome::Refusal;
 use super::outcome::code::OutcomeCode;
 use super::rows::{
-    IDS_TIMED_KEY, Session, StoredRequest, decode_number, decode_outcome, decode_pair,
-    decode_request_time, encode_outcome, nonce_key, number_key, pair, request_key, session_key,
+    IDS_DROPPED_KEY, IDS_TIMED_KEY, Session, StoredRequest, decode_number, decode_outcome,
+    decode_pair, decode_request_time, encode_outcome, nonce_key, number_key, pair, request_key,
+    session_key,
 };
 use super::rows::{Meta, SessionCounts};
 use super::tenant::TableUsage;
 use super::versions::HISTORY_VERSION;
+use super::versions::LATE_WRITES_VERSION;
 use super::versions::TENANTS_VERSION;
 pub use super::versions::TIMED_IDS_VERSION;
 use super::writer::Writer;
@@ -78,8 +87,8 @@ pub const REQUEST_IDS_MAX: u64 = 65_536;
 pub const REQUEST_ID_PROPOSED_MAX: u64 = 60 * 1_000_000_000;
 
 /// The minimum retention period of a request ID, in nanoseconds of replicated time. It must exceed
-/// [`REQUEST_ID_PROPOSED_MAX`], because a duplicate proposed after its ID was dropped would be
-/// executed again.
+/// [`REQUEST_ID_PROPOSED_MAX`], because the store cannot recognize a duplicate that is proposed
+/// after its ID was dropped.
 pub const REQUEST_ID_KEPT_MIN: u64 = 120 * 1_000_000_000;
 
 const _: () = assert!(REQUEST_ID_KEPT_MIN > REQUEST_ID_PROPOSED_MAX);
@@ -179,12 +188,17 @@ fn client_of(scoped_id: &str) -> &str {
 /// Returns whether a request ID is past its minimum retention period. `age` is the ID's key in
 /// [`Space::RequestAges`], which encodes when the ID was used.
 pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime) -> bool {
-    let used = decode_request_time(age).unwrap_or_else(|| {
+    let used = time_of_use(engine, age);
+    now.0.saturating_sub(used.0) > REQUEST_ID_KEPT_MIN || planted!(RequestIdDroppedYoung)
+}
+
+/// Returns when the request ID with the key `age` in [`Space::RequestAges`] was used.
+fn time_of_use(engine: &impl ReadEngine, age: &Bytes) -> ClusterTime {
+    decode_request_time(age).unwrap_or_else(|| {
         let raised = engine.get(Space::Meta, &IDS_TIMED_KEY);
         let raised = raised.expect("the time of the version upgrade was recorded");
         ClusterTime(decode_number(&raised))
-    });
-    now.0.saturating_sub(used.0) > REQUEST_ID_KEPT_MIN || planted!(RequestIdDroppedYoung)
+    })
 }
 
 impl<E: Engine> Writer<'_, E> {
@@ -348,6 +362,9 @@ impl<E: Engine> Writer<'_, E> {
                 Outcome::RequestIdReused
             };
         }
+        if self.may_have_dropped_id() && !planted!(LateWriteApplied) {
+            return Refusal::TooLate.into();
+        }
         // Read the cluster version before executing, because this command may raise it. The
         // command's own ID must still be stored by the rule of the previous version.
         let is_timed = self.meta.cluster_version >= TIMED_IDS_VERSION;
@@ -369,6 +386,13 @@ impl<E: Engine> Writer<'_, E> {
         self.put(Space::Requests, key, &named.encode());
         self.meta.requests += 1;
         outcome
+    }
+
+    /// Returns whether an earlier copy of the slot's write may have had its request ID dropped.
+    fn may_have_dropped_id(&self) -> bool {
+        let Some(sent_after) = self.sent_after else { return false };
+        let dropped = self.peek(Space::Meta, &IDS_DROPPED_KEY, decode_number);
+        dropped.is_some_and(|used| used >= sent_after.0)
     }
 
     /// Drops the oldest request ID if the table is full. This is the rule of cluster version 1.
@@ -410,6 +434,12 @@ impl<E: Engine> Writer<'_, E> {
             .take(most)
             .take_while(|(age, _)| is_old_id(self, age, self.meta.time))
             .collect();
+        if let Some((newest, _)) = due.last()
+            && self.meta.cluster_version >= LATE_WRITES_VERSION
+        {
+            let used = time_of_use(self, newest);
+            self.put(Space::Meta, &IDS_DROPPED_KEY, &used.0.to_be_bytes());
+        }
         for (age, id) in due {
             self.drop_request_id(&age, &id);
         }

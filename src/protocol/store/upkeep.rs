@@ -2,7 +2,7 @@
 //! client commands, they have no session or outcome, and are safe to apply twice.
 
 use super::engine::{Engine, Space};
-use super::rows::{HISTORY_LIMIT_KEY, pair};
+use super::rows::{HISTORY_LIMIT_KEY, decode_pair, pair};
 use super::versions::{BUDGET_VERSION, REVISION_JUMP_VERSION};
 use super::writer::Writer;
 use crate::paxos::ballot::NodeId;
@@ -37,6 +37,12 @@ pub struct HistoryLimit {
     pub node: NodeId,
     /// The limit in bytes.
     pub bytes: u64,
+}
+
+/// Reads the history's memory limit, if a log entry has set one.
+pub(super) fn history_limit(engine: &impl Engine) -> Option<HistoryLimit> {
+    let (node, bytes) = engine.peek(Space::Meta, &HISTORY_LIMIT_KEY, decode_pair)?;
+    Some(HistoryLimit { node: NodeId(node), bytes })
 }
 
 impl<E: Engine> Writer<'_, E> {

@@ -49,5 +49,8 @@ pub(crate) const CONTEND_VERSION: u16 = 6;
 /// Every node can read a trust bundle that revokes certificates by name.
 pub const REVOKED_NAMES_VERSION: u16 = 7;
 
+/// The store refuses a delayed write if it may have dropped that write's request ID.
+pub const LATE_WRITES_VERSION: u16 = 8;
+
 /// The highest cluster version that this release supports.
-pub(crate) const NEWEST: u16 = 7;
+pub(crate) const NEWEST: u16 = 8;

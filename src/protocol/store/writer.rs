@@ -17,7 +17,7 @@ use super::rows::SessionCounts;
 use super::rows::{META_KEY, Meta};
 use super::txn::compares::Keys;
 use super::versions::{BUNDLES_VERSION, TIMED_IDS_VERSION};
-use crate::paxos::ballot::Slot;
+use crate::paxos::ballot::{ClusterTime, Slot};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -41,6 +41,8 @@ pub(super) struct Writer<'a, E> {
     pub read_work: u64,
     /// The client that sent the slot's command.
     pub requester: Option<&'a Requester>,
+    /// No copy of the slot's write was sent before this time.
+    pub sent_after: Option<ClusterTime>,
     /// The leases from which the command has detached keys.
     pub detached_leases: BTreeSet<LeaseId>,
     changed_keys: &'a mut Vec<ChangedKey>,
@@ -93,6 +95,7 @@ impl<'a, E: Engine> Writer<'a, E> {
             changed_bytes: 0,
             read_work: 0,
             requester: None,
+            sent_after: None,
             detached_leases: BTreeSet::new(),
             changed_keys,
             meta,
@@ -342,7 +345,13 @@ impl<E: Engine> ReadEngine for Writer<'_, E> {
 
 impl<E: Engine> Writer<'_, E> {
     /// Executes one command of a log entry, at most once.
-    pub(super) fn run(&mut self, slot: Slot, command: &Command) -> Outcome {
+    pub(super) fn run(
+        &mut self,
+        slot: Slot,
+        command: &Command,
+        sent_after: Option<ClusterTime>,
+    ) -> Outcome {
+        self.sent_after = sent_after;
         if let Operation::OpenSession { nonce } = command.operation {
             return self.open_session(slot, &command.principal, nonce);
         }

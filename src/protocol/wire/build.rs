@@ -17,7 +17,7 @@ use std::sync::LazyLock;
 /// The build marker. No fields can be added to it, because existing releases of `paxos-ctl` would
 /// reject the marker. A test checks that its cluster versions match [`CLUSTER_VERSIONS`].
 static BUILD_MARKER: &str =
-    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-7;");
+    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-8;");
 
 /// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \

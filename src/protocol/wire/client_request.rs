@@ -5,6 +5,7 @@
 use super::error::{Code, Failure};
 use super::show::escape::printable;
 use super::words::operands::{check_key_length, check_note_length, empty_key, large_value};
+use crate::paxos::ballot::ClusterTime;
 pub use crate::store::command::Condition;
 pub(crate) use crate::store::command::PRINCIPAL_BYTES_MAX;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
@@ -33,7 +34,9 @@ pub use crate::store::tenant::{LOCAL, Tenant, person_name};
 pub use crate::store::txn::TXN_OPERATIONS_MAX;
 pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
 use crate::store::txn::{TXN_DEPTH_MAX, TxnError};
-pub use crate::store::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
+pub use crate::store::versions::{
+    IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, LATE_WRITES_VERSION,
+};
 
 /// A client's request, with an optional id that makes a write safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,11 +45,14 @@ pub struct ClientRequest {
     pub request: Request,
     /// An idempotency key. A retry with the same id returns the result of the first attempt.
     pub request_id: Option<String>,
+    /// A replicated time that the client had learned before its first attempt. With it, the cluster
+    /// recognizes a copy of the write that was delayed for longer than request ids are kept.
+    pub sent_after: Option<ClusterTime>,
 }
 
 impl From<Request> for ClientRequest {
     fn from(request: Request) -> ClientRequest {
-        ClientRequest { request, request_id: None }
+        ClientRequest { request, request_id: None, sent_after: None }
     }
 }
 
@@ -59,6 +65,12 @@ impl ClientRequest {
     /// twice.
     pub fn is_retryable(&self) -> bool {
         self.request_id.is_some() || !self.writes()
+    }
+
+    /// Returns whether this is a write that only its stored request id protects against a delayed
+    /// copy. This is false within a client session, which refuses writes that it has forgotten.
+    pub fn needs_date(&self) -> bool {
+        self.request_id.as_deref().is_some_and(is_stored_id) && self.writes()
     }
 
     /// Validates the request against the limits. Fails with the error code `usage` or `too_large`.
@@ -77,6 +89,11 @@ impl ClientRequest {
         }
         Ok(())
     }
+}
+
+/// Returns whether the store keeps `id` among its request ids, rather than in a client session.
+pub fn is_stored_id(id: &str) -> bool {
+    ClientSequence::parse(id).is_none_or(|numbers| numbers.sequence == 0)
 }
 
 /// Converts a limit error to a failure. Keys, notes and values have messages of their own.

@@ -29,7 +29,7 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - VERSION_AND_KIND_BYTES;
 pub const FRAME_VERSION: u8 = 1;
 
 /// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
-pub const PROTOCOL_VERSIONS: (u16, u16) = (1, HEALTH_PROTOCOL);
+pub const PROTOCOL_VERSIONS: (u16, u16) = (1, TIME_PROTOCOL);
 
 /// The first protocol version with gossip messages, and with reports that a node is low on memory
 /// or disk space. These messages are not sent to older peers, which would reject them and log a
@@ -59,6 +59,9 @@ pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
 /// health probes are slow, that its log is damaged, which peers it cannot reach, and which peer
 /// relays its messages to the leader.
 pub const HEALTH_PROTOCOL: u16 = 7;
+
+/// The first protocol version in which a node without a log can ask for the replicated time.
+pub const TIME_PROTOCOL: u16 = 8;
 
 /// The size of a frame's header.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;

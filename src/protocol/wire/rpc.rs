@@ -25,7 +25,7 @@ use super::log::command::WireCondition;
 use super::mirrors::{PollMirror, RequestMirror, ResponseMirror};
 use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};
-pub use crate::paxos::ballot::ClusterId;
+pub use crate::paxos::ballot::{ClusterId, ClusterTime};
 use crate::store::events::{Events, Poll};
 use crate::store::request::{Page, Record};
 use crate::store::versions::NEWEST;
@@ -47,6 +47,8 @@ const GET: u8 = 3;
 const LIST: u8 = 4;
 pub(crate) const ANY_REQUEST: u8 = 5;
 const POLL_WITH_CREDIT: u8 = 6;
+/// Only for a server whose greeting announces cluster version 8 or later.
+pub(crate) const DATED_REQUEST: u8 = 7;
 
 // The kinds of responses. `FAILED_EXACTLY` has the specific error codes of `Dialect::Second`.
 const WRITTEN: u8 = 1;
@@ -85,17 +87,26 @@ impl Dialect {
     /// sidecar sends another greeting with the new ID. Older clients ignore both the ID and any
     /// further greeting.
     pub fn greeting(self, cluster: Option<ClusterId>) -> Option<Bytes> {
-        self.greeting_with(cluster, None)
+        self.greeting_with(cluster, None, None)
     }
 
-    /// Like `greeting`, but ends with a byte of `flags`, which older clients ignore.
-    pub fn greeting_with(self, cluster: Option<ClusterId>, flags: Option<u8>) -> Option<Bytes> {
+    /// Like `greeting`, but adds a byte of `flags` and then the replicated time, both of which
+    /// older clients ignore. The time is sent only together with the ID and the flags.
+    pub fn greeting_with(
+        self,
+        cluster: Option<ClusterId>,
+        flags: Option<u8>,
+        time: Option<ClusterTime>,
+    ) -> Option<Bytes> {
         (self == Dialect::Second).then(|| {
             let mut out = Vec::new();
             put_frame(FrameKind::Hello, &mut out, |out| {
                 out.extend(NEWEST.to_be_bytes());
                 out.extend(cluster.iter().flat_map(|id| id.0.to_be_bytes()));
                 out.extend(flags);
+                if let (Some(_), Some(_), Some(time)) = (cluster, flags, time) {
+                    out.extend(time.0.to_be_bytes());
+                }
             });
             out.into()
         })
@@ -120,6 +131,12 @@ pub fn greeted_cluster(body: &[u8]) -> Option<ClusterId> {
 pub fn offers_push(body: &[u8]) -> bool {
     let at = size_of::<u16>() + greeted_cluster(body).map_or(0, |_| size_of::<u128>());
     body.get(at).is_some_and(|flags| flags & OFFERS_PUSH != 0)
+}
+
+/// Returns the replicated time in the body of a greeting, if there is one.
+pub fn greeted_time(body: &[u8]) -> Option<ClusterTime> {
+    let at = size_of::<u16>() + size_of::<u128>() + size_of::<u8>();
+    Some(ClusterTime(u64::from_be_bytes(*body.get(at..)?.first_chunk()?)))
 }
 
 /// How much a server may send in response to one watch poll. The page that reaches either limit is
@@ -161,6 +178,16 @@ struct AnyRequestFields<'a>(
     u32,
     Option<&'a str>,
     #[serde(with = "RequestMirror")] client_request::Request,
+);
+
+/// Fields: id, timeout in milliseconds, request id, request, `ClientRequest::sent_after`.
+#[derive(Serialize, Deserialize)]
+struct DatedFields<'a>(
+    u64,
+    u32,
+    Option<&'a str>,
+    #[serde(with = "RequestMirror")] client_request::Request,
+    u64,
 );
 
 /// Fields: id, response.
@@ -318,6 +345,11 @@ pub(crate) fn encode_framed(
     use client_request::Request::{Delete, Get, List, Put};
     let timeout = millis(timeout);
     let request_id = client_request.request_id.as_deref();
+    if let Some(sent_after) = client_request.sent_after {
+        let request = client_request.request.clone();
+        let fields = DatedFields(id, timeout, request_id, request, sent_after.0);
+        return encode(RPC_VERSION, DATED_REQUEST, &fields, out);
+    }
     match &client_request.request {
         Put { key, value, condition, lease: Attach::None } => {
             let fields = PutFields(id, timeout, key, value, condition.into(), request_id);
@@ -354,6 +386,7 @@ pub fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
     use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;
     let mut credit = None;
+    let mut sent_after = None;
     let AnyRequestFields(id, timeout, request_id, request) = match kind {
         PUT => {
             let PutFields(id, timeout, key, value, condition, request_id) =
@@ -392,10 +425,16 @@ pub fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
             AnyRequestFields(id, timeout, None, client_request::Request::Watch(poll))
         }
         ANY_REQUEST => decode(REQUEST, fields)?,
+        DATED_REQUEST => {
+            let DatedFields(id, timeout, request_id, request, nanos) = decode(REQUEST, fields)?;
+            sent_after = Some(ClusterTime(nanos));
+            AnyRequestFields(id, timeout, request_id, request)
+        }
         found => return Err(DecodeError::Kind { what: REQUEST, found }),
     };
     let timeout = Duration::from_millis(u64::from(timeout)).min(TIMEOUT_MAX);
-    let client_request = ClientRequest { request, request_id: request_id.map(str::to_owned) };
+    let request_id = request_id.map(str::to_owned);
+    let client_request = ClientRequest { request, request_id, sent_after };
     Ok(RequestFrame { id, timeout, client_request, credit })
 }
 
@@ -535,10 +574,13 @@ mod tests {
             let body = Dialect::Second.greeting(cluster).unwrap().slice(HEADER_BYTES..);
             assert_eq!((greeted_version(&body), greeted_cluster(&body)), (NEWEST, cluster));
             assert!(!offers_push(&body));
-            let greeting = Dialect::Second.greeting_with(cluster, Some(OFFERS_PUSH)).unwrap();
+            assert_eq!(greeted_time(&body), None);
+            let time = Some(ClusterTime(9));
+            let greeting = Dialect::Second.greeting_with(cluster, Some(OFFERS_PUSH), time).unwrap();
             let body = &greeting[HEADER_BYTES..];
             assert_eq!((greeted_version(body), greeted_cluster(body)), (NEWEST, cluster));
             assert!(offers_push(body));
+            assert_eq!(greeted_time(body), cluster.and(time));
         }
     }
 
@@ -549,7 +591,8 @@ mod tests {
         );
         let request =
             client_request::Request::Delete { key: "k".into(), condition: Condition::Revision(9) };
-        let client_request = ClientRequest { request, request_id: Some("r".to_owned()) };
+        let client_request =
+            ClientRequest { request, request_id: Some("r".to_owned()), sent_after: None };
         let timeout = Duration::from_millis(100);
         assert_eq!(
             decode_framed(&body),

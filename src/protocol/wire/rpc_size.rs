@@ -5,7 +5,7 @@
 //! decoded form would need thirty times as much memory as the frame.
 
 use super::error::{Code, Failure};
-use super::rpc::ANY_REQUEST;
+use super::rpc::{ANY_REQUEST, DATED_REQUEST};
 use super::{NESTING_MAX, rpc};
 use crate::store::request::TXN_BYTES_MAX;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -84,10 +84,10 @@ impl<'de> Visitor<'de> for &mut Counter {
     }
 }
 
-/// Returns whether the request has the `ANY_REQUEST` format, the only format that can hold many
-/// parts. The other formats are decoded without copying, and need no check.
+/// Returns whether the request has one of the two general formats, which can hold many parts.
+/// The other formats are decoded without copying, and need no check.
 pub fn may_have_parts(body: &[u8]) -> bool {
-    body.get(1) == Some(&ANY_REQUEST)
+    matches!(body.get(1), Some(&(ANY_REQUEST | DATED_REQUEST)))
 }
 
 /// Returns the request's id and an error response if it has too many parts, and otherwise `None`.

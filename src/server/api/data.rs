@@ -52,7 +52,7 @@ impl<B: Backend> Executor<B> {
     pub(super) fn submit(
         &self,
         access: &Access,
-        ClientRequest { request, request_id }: ClientRequest,
+        ClientRequest { request, request_id, sent_after }: ClientRequest,
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) {
@@ -71,7 +71,8 @@ impl<B: Backend> Executor<B> {
                         Err(error) => Err(failure(error, Attempt::Other)),
                     });
                 };
-                node.start_write(client, ClientRequest { request, request_id }, deadline, reply);
+                let call = ClientRequest { request, request_id, sent_after };
+                node.start_write(client, call, deadline, reply);
             }
             Effect::Read(consistency) => {
                 node.start_read(client, facts.key.clone(), consistency, deadline, move |stored| {
@@ -101,7 +102,8 @@ impl<B: Backend> Executor<B> {
                         Err(error) => Err(failure(error, attempt)),
                     });
                 };
-                node.start_request(client, ClientRequest { request, request_id }, deadline, reply);
+                let call = ClientRequest { request, request_id, sent_after };
+                node.start_request(client, call, deadline, reply);
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::node::runtime::handle::{NodeHandle, ReadView, SnapshotStream, Stored,
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{CallResult, RequestError};
-use crate::paxos::ballot::{ClusterId, NodeId, Slot};
+use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
@@ -93,6 +93,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// Returns the ID of the node's cluster, if it is known. This is much cheaper than `status`.
     fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
+
+    /// Returns the replicated time, if the node knows a recent value.
+    fn replicated_time(&self) -> Option<ClusterTime> {
         None
     }
 
@@ -245,6 +250,10 @@ impl Backend for NodeHandle {
 
     fn cluster_id(&self) -> Option<ClusterId> {
         NodeHandle::cluster_id(self)
+    }
+
+    fn replicated_time(&self) -> Option<ClusterTime> {
+        NodeHandle::replicated_time(self)
     }
 
     fn transfer(

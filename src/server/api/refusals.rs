@@ -113,6 +113,8 @@ impl RequestSummary {
                  write permissions of the lease's holder",
             ),
             Refusal::Version(version) => self.too_new(version),
+            // The node reports `TooLate` as an error, and never as an outcome.
+            Refusal::TooLate => unknown_result(),
             _ => unknown_result(),
         }
     }

@@ -230,7 +230,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
     fn start_write(
         &self,
         caller: &Caller,
-        ClientRequest { request, request_id }: ClientRequest,
+        ClientRequest { request, request_id, .. }: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<outcome::Outcome, events::RequestError>) + Send + 'static,
     ) {

@@ -145,6 +145,7 @@ impl From<Event> for v0_4::Event {
                     caller,
                     operation,
                     request_id,
+                    sent_after: None,
                     deadline,
                     reply,
                 }))
@@ -256,7 +257,7 @@ pub(super) fn unsupported_request() -> new::RequestError {
 
 impl Write {
     fn of(write: new::Write) -> Option<Write> {
-        let new::Write { caller, operation, request_id, deadline, reply } = write;
+        let new::Write { caller, operation, request_id, deadline, reply, .. } = write;
         let request = operation.request().cloned();
         let Some(operation) = Operation::of(operation) else {
             reply(Err(unsupported_request()));

@@ -111,7 +111,8 @@ fn read_write(
         (None, None) => request(parts.key, Condition::Always),
     };
     let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
-    let call = HttpCall::new(ClientRequest { request, request_id }, limit(query, parts.timeout)?);
+    let call =
+        HttpCall::new(ClientRequest { request_id, ..request.into() }, limit(query, parts.timeout)?);
     Ok(HttpCall { has_precondition, ..call })
 }
 

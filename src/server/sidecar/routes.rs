@@ -234,7 +234,7 @@ fn parse_as(
         RequestOrRecipe::Recipe(recipe) => Routed::Recipe(recipe, timeout),
         RequestOrRecipe::Request(request) => {
             let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
-            let call = ClientRequest { request, request_id };
+            let call = ClientRequest { request, request_id, sent_after: None };
             Routed::Call(HttpCall::new(call, timeout))
         }
     })

@@ -52,7 +52,7 @@ fn a_killed_deployment_is_resumed_by_another_controller() {
     println!("a deployment was killed at {kills} of its steps");
 }
 
-/// The first deployment ends by raising the cluster version to 7, the newest. Until then, the field
+/// The first deployment ends by raising the cluster version to 8, the newest. Until then, the field
 /// `raise_to` in the state file records that this step is pending.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
@@ -67,13 +67,13 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         child.0.kill().expect("the child can be killed");
         child.0.wait().expect("the child can be waited for");
         let state = || fs::read_to_string(ctl.keys.join("state.yaml")).unwrap();
-        assert!(state().contains("raise_to: 7"), "before {next_command}: {}", state());
+        assert!(state().contains("raise_to: 8"), "before {next_command}: {}", state());
 
         ctl.run(&[next_command, "--yes"]).expect(0);
         ctl.update_ssh_config();
         for node in NODES {
             let status = cluster.status(node).expect("the node responds");
-            assert_eq!(status["cluster_version"], 7, "after {next_command}");
+            assert_eq!(status["cluster_version"], 8, "after {next_command}");
         }
         assert!(!state().contains("raise_to"), "older releases would reject this field");
         ctl.assert_converged(THIS_VERSION);

@@ -4,16 +4,16 @@ use std::fs;
 use std::path::PathBuf;
 use support::Cluster;
 
-/// The version of this build. It supports the cluster versions 1 to 7.
+/// The version of this build. It supports the cluster versions 1 to 8.
 pub const THIS_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The version of the simulated release. It also supports cluster version 8.
+/// The version of the simulated release. It also supports cluster version 9.
 pub const NEXT_VERSION: &str = "0.9.9";
 
 /// Writes a copy of `paxos-ctl` whose embedded version marker is patched, and returns its path.
 pub fn binary(cluster: &Cluster) -> PathBuf {
-    let old_marker = format!("version={THIS_VERSION} cluster-versions=1-7;");
-    let new_marker = format!("version={NEXT_VERSION} cluster-versions=1-8;");
+    let old_marker = format!("version={THIS_VERSION} cluster-versions=1-8;");
+    let new_marker = format!("version={NEXT_VERSION} cluster-versions=1-9;");
     assert_eq!(old_marker.len(), new_marker.len(), "the markers must have the same length");
     let mut program = fs::read(support::paxos_ctl()).unwrap();
     let offsets: Vec<usize> = memchr::memmem::find_iter(&program, &old_marker).collect();

@@ -136,11 +136,12 @@ enums! {
         keys_only: bool } }
     PeerStoreCallStoreAnswer { Outcomes { nonce: u128, session: SessionId, outcomes: Vec<(u64,
         OutcomeCode)> }, Found { token: u64, page: u64, found: Found }, Answered { token: u64,
-        answer: StoreAnswerAnswer }, Unreadable { token: u64, page: u64, busy: bool, why: String } }
+        answer: StoreAnswerAnswer }, Unreadable { token: u64, page: u64, busy: bool, why: String };
+        _ }
     PeerStoreCallStoreCall { AskOutcomes { nonce: u128, session: SessionId, sequences: Vec<u64> },
         Read { token: u64, page: u64, linearizable: bool, patience: Duration, query: StoreCallQuery
         }, Ask { token: u64, patience: Duration, question: Question }, Keep { token: u64 }, Leave {
-        token: u64 } }
+        token: u64 }; _ }
     TraceMessage { Ask { token: u64, slot: u64 }, Told { token: u64, events: Vec<ProtocolEvent>,
         forgot: bool } }
     SnapshotVerb { Newest, Check { file: Bytes }, Save { consistency: Consistency } }

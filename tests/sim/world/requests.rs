@@ -98,7 +98,7 @@ impl World {
         self.checks.validity.record_operation(&operation);
         let (pending, reply) = Pending::new();
         let (caller, deadline) = (caller("client"), self.deadline_in(to, timeout));
-        let write = Write { caller, operation, request_id, deadline, reply };
+        let write = Write { caller, operation, request_id, sent_after: None, deadline, reply };
         self.deliver_event(to, Event::Write(write));
         pending
     }
@@ -175,7 +175,14 @@ impl World {
         self.checks.validity.record_request(&request);
         let (pending, reply) = Pending::new();
         // `Asked` is the product's type for a client's request with its deadline and callback.
-        let event = Event::Request(Asked { caller, request, request_id, deadline, reply });
+        let event = Event::Request(Asked {
+            caller,
+            request,
+            request_id,
+            sent_after: None,
+            deadline,
+            reply,
+        });
         self.deliver_event(to, event);
         pending
     }

@@ -141,6 +141,7 @@ impl Refusal {
             Refusal::OverBudget(Budget::ComparedBytes) => (9, 0),
             Refusal::OverBudget(Budget::KeptBytes) => (10, 0),
             Refusal::ForeignLease(id) => (11, id.0.cast_unsigned()),
+            Refusal::TooLate => (12, 0),
         }
     }
 
@@ -157,6 +158,7 @@ impl Refusal {
             9 => Refusal::OverBudget(Budget::ComparedBytes),
             10 => Refusal::OverBudget(Budget::KeptBytes),
             11 => Refusal::ForeignLease(LeaseId(number.cast_signed())),
+            12 => Refusal::TooLate,
             _ => return None,
         })
     }

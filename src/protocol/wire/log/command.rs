@@ -8,7 +8,8 @@
 //! [`super::marks`] may put a header with metadata in front of a command. Every decoder in this
 //! file skips that header.
 
-use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
+use super::marks::{WRAPPER_BYTES_MAX, begin_dated, begin_timed, unwrapped};
+use crate::paxos::ballot::ClusterTime;
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
 use crate::store::leases::scope::{LoginName, Requester, Scope, Span};
 use crate::store::operation::{Command, Operation};
@@ -149,6 +150,16 @@ struct ScopedRequest<'a>(
 /// and deletes use the newer formats that record the user. Callers must pass `None` below cluster
 /// version 4, which introduced those formats.
 pub fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
+    encode_dated_command(command, left, None)
+}
+
+/// Like [`encode_command`], and adds a time before which no copy of the write was sent. Callers
+/// must pass `None` for `sent_after` below cluster version 8.
+pub fn encode_dated_command(
+    command: &Command,
+    left: Option<Duration>,
+    sent_after: Option<ClusterTime>,
+) -> Bytes {
     let envelope = Envelope(
         command.session.0,
         command.sequence,
@@ -159,6 +170,9 @@ pub fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     let mut out = Vec::with_capacity(WRAPPER_BYTES_MAX + estimated_size(command));
     if let Some(left) = left {
         begin_timed(left, &mut out);
+    }
+    if let Some(sent_after) = sent_after {
+        begin_dated(sent_after, &mut out);
     }
     match &command.operation {
         Operation::OpenSession { nonce } => {

@@ -12,6 +12,9 @@
 //!   until the client's deadline.
 //! * Kind 9, *timed and exclusive*, is like kind 1, but the leader keeps only one command of this
 //!   kind in flight at a time. It requires cluster version 5.
+//! * Kind 10, *dated*, is stored in the log, directly in front of a write that has a request id. It
+//!   holds a replicated time before which no copy of the write was sent. It requires cluster
+//!   version 8.
 //!
 //! The internal commands are stored in the log:
 //!
@@ -25,7 +28,7 @@
 //! * Kind 8 holds a node's id, and that node's memory limit for the history, in bytes. It requires
 //!   cluster version 5.
 
-use crate::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
+use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, NodeId, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::proposer::mark::{Leadership, Mark};
 use crate::store::leases::Renewal;
@@ -51,6 +54,7 @@ const EXPIRE_LEASES: u8 = 6;
 const RENEWAL: u8 = 7;
 const HISTORY_LIMIT: u8 = 8;
 const TIMED_EXCLUSIVE: u8 = 9;
+const DATED: u8 = 10;
 
 /// The maximum size of a wrapper: the format and kind bytes, and an array of four integers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
@@ -125,13 +129,31 @@ pub(crate) fn is_exclusive(input: &[u8]) -> bool {
     input.starts_with(&[LAYOUT, TIMED_EXCLUSIVE])
 }
 
-/// Returns the command without its wrapper.
+/// Appends a dated wrapper. The caller then appends the inner command.
+pub(super) fn begin_dated(sent_after: ClusterTime, out: &mut Vec<u8>) {
+    flat::encode(LAYOUT, DATED, &sent_after.0, out);
+}
+
+/// Returns the time before which no copy of the write was sent, if the command is dated, and the
+/// inner command. Any other wrapper must have been removed.
+#[inline]
+pub fn split_sent_after(input: &[u8]) -> (Option<ClusterTime>, &[u8]) {
+    let [LAYOUT, DATED, fields @ ..] = input else { return (None, input) };
+    let mut rest = fields;
+    match u64::unpack(&mut rest) {
+        Some(nanos) => (Some(ClusterTime(nanos)), rest),
+        None => (None, input),
+    }
+}
+
+/// Returns the command without its wrappers.
 #[inline]
 pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
-    match input.get(1) {
+    let inner = match input.get(1) {
         Some(&(TIMED | TIMED_EXCLUSIVE)) => split_time_left(input).1,
         _ => unwrap_mark(input).map_or(input, |(_, command)| command),
-    }
+    };
+    split_sent_after(inner).1
 }
 
 /// Encodes an internal command (`Upkeep`) as the payload of a log entry.
@@ -245,6 +267,22 @@ mod tests {
             assert_eq!(split_time_left(&large), split_time_left(&timed));
             assert_eq!(unwrapped(&large), command);
             assert_eq!([is_exclusive(&large), is_exclusive(&timed)], [true, false]);
+        }
+    }
+
+    #[test]
+    fn a_dated_command_is_found_inside_the_other_wrappers() {
+        let mut dated = Vec::new();
+        begin_dated(ClusterTime(256), &mut dated);
+        assert_eq!(split_sent_after(&dated[..4]).0, None);
+        dated.extend_from_slice(b"\x01x");
+        assert_eq!(dated, b"\x02\x0a\xcd\x01\x00\x01x");
+        assert_eq!(split_sent_after(&dated), (Some(ClusterTime(256)), &b"\x01x"[..]));
+        let mut timed = Vec::new();
+        begin_timed(Duration::from_secs(5), &mut timed);
+        timed.extend_from_slice(&dated);
+        for wrapped in [&dated[..], &timed, &marked(mark(1), &dated)] {
+            assert_eq!(unwrapped(wrapped), b"\x01x");
         }
     }
 

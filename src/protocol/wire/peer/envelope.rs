@@ -72,6 +72,7 @@ pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     match input.get(1) {
         Some(
             store_call::FIRST_KIND..=store_call::LAST_KIND
+            | store_call::GET_TIME..=store_call::TIME
             | store_call::REQUEST..=store_call::RESPONSE,
         ) => store_call::decode_either(input).map(|either| match either {
             CallOrResponse::Call(call) => PeerMessage::Call(call),

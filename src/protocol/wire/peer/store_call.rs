@@ -10,6 +10,7 @@
 //! same rules as its own reads.
 
 use super::store_question::{self, WireQuery, WireResponse};
+use crate::paxos::ballot::ClusterTime;
 use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
 use crate::store::outcome::Refusal;
@@ -49,11 +50,14 @@ const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
+/// `GET_TIME` and `TIME` require peer protocol 8.
+pub(super) const GET_TIME: u8 = 46;
+pub(super) const TIME: u8 = 47;
 /// `REQUEST` and `RESPONSE` require peer protocol 3.
 pub(super) const REQUEST: u8 = 80;
 pub(super) const RESPONSE: u8 = 81;
 
-/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], plus `REQUEST` and `RESPONSE`.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], and the four kinds above.
 pub(super) const FIRST_KIND: u8 = GET_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
@@ -109,6 +113,8 @@ pub enum StoreCall {
         /// The view's token.
         token: u64,
     },
+    /// Requests the replicated time, which a node without a log cannot read from log entries.
+    AskTime,
 }
 
 /// The key or keys that a `StoreCall::Read` requests.
@@ -171,6 +177,17 @@ pub enum StoreAnswer {
         /// An error message for the user, including advice.
         why: String,
     },
+    /// The response to `StoreCall::AskTime`.
+    Time(TimeReport),
+}
+
+/// What a node without a log needs to know about a learner's store in order to date writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TimeReport {
+    /// The replicated time.
+    pub time: ClusterTime,
+    /// The cluster version, which shows whether writes may be dated.
+    pub cluster_version: u16,
 }
 
 /// The result of a `StoreCall::Read`.
@@ -314,6 +331,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
         }
         StoreCall::Keep { token } => encode(VERSION, KEEP, token, out),
         StoreCall::Leave { token } => encode(VERSION, RELEASE, token, out),
+        StoreCall::AskTime => encode(VERSION, GET_TIME, &(), out),
     }
 }
 
@@ -351,6 +369,9 @@ pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec
         }
         StoreAnswer::Unreadable { token, page, busy, why } => {
             encode(VERSION, UNREADABLE, &(token, page, busy, why), out);
+        }
+        StoreAnswer::Time(TimeReport { time, cluster_version }) => {
+            encode(VERSION, TIME, &(time.0, cluster_version), out);
         }
     }
 }
@@ -402,6 +423,15 @@ pub(super) fn decode_either(input: &Bytes) -> Result<CallOrResponse, DecodeError
         UNREADABLE => {
             let (token, page, busy, why) = decode(STORE_CALL, fields)?;
             CallOrResponse::Response(StoreAnswer::Unreadable { token, page, busy, why })
+        }
+        GET_TIME => {
+            decode::<()>(STORE_CALL, fields)?;
+            CallOrResponse::Call(StoreCall::AskTime)
+        }
+        TIME => {
+            let (nanos, cluster_version) = decode(STORE_CALL, fields)?;
+            let time = ClusterTime(nanos);
+            CallOrResponse::Response(StoreAnswer::Time(TimeReport { time, cluster_version }))
         }
         found => return Err(DecodeError::Kind { what: STORE_CALL, found }),
     })

@@ -20,7 +20,7 @@ use crate::wire::peer::link_test::TestTransfer;
 use crate::wire::peer::member_call::*;
 use crate::wire::peer::sites::{Basis, Comparison, Distances, Placed, Reason, SiteMessage};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
-use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall, TimeReport};
 use crate::wire::peer::store_claim::{HeldSnapshot, StoreClaim};
 use crate::wire::peer::trace_call::TraceMessage;
 use crate::wire::show::event::{Direction, Moment, ProtocolEvent, What};
@@ -67,6 +67,7 @@ generators! {
         Ask { token, patience, question },
         Keep { token },
         Leave { token },
+        AskTime,
     }
     enum Query { Get { key }, List { prefix, after, limit, keys_only } }
     struct Question { request, purpose, requester, visibility, context = set_by_receiver }
@@ -78,7 +79,9 @@ generators! {
         Found { token, page, found },
         Answered { token, answer },
         Unreadable { token, page, busy, why },
+        Time(report),
     }
+    struct TimeReport { time, cluster_version }
     struct Found { revision, records, ended }
     enum Answer { Response(response), Refused(refusal), Passed { cluster_version }, NoSpace(why) }
     enum Outcome {
@@ -90,7 +93,7 @@ generators! {
     struct TxnOutcome { revision = packed, succeeded, wrote }
     enum Refusal {
         Compacted { oldest = packed }, Future { newest = packed }, NoLease, LeaseExists, NoKey,
-        NoSession, Version(version), OverBudget(budget), ForeignLease(id),
+        NoSession, Version(version), OverBudget(budget), ForeignLease(id), TooLate,
     }
     enum Budget { ComparedRows, ComparedBytes, KeptBytes }
 

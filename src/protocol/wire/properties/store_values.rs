@@ -41,7 +41,7 @@ generators! {
     enum Dialect { First, Second }
     struct RequestFrame { id, timeout = timeout, client_request, credit = no_credit }
     struct Credit { pages, bytes }
-    struct ClientRequest { request, request_id }
+    struct ClientRequest { request, request_id, sent_after }
     enum Request {
         Put { key = not_empty, value, condition, lease },
         Get { key = not_empty, consistency, at },

@@ -35,7 +35,7 @@ impl DataCommand {
         reads_stdin: bool,
     ) -> Result<Self, Failure> {
         let id = sorted.value("--request-id").map(|word| parse_id(word, "--request-id"));
-        let client_request = ClientRequest { request, request_id: id.transpose()? };
+        let client_request = ClientRequest { request_id: id.transpose()?, ..request.into() };
         Ok(DataCommand { client_request, raw: sorted.has("--raw"), sorted, reads_stdin })
     }
 

@@ -226,7 +226,7 @@ impl Verb {
         match self {
             Verb::Data(DataCommand {
                 client_request:
-                    ClientRequest { request: Request::DeleteRange(keys), request_id: None },
+                    ClientRequest { request: Request::DeleteRange(keys), request_id: None, .. },
                 sorted,
                 ..
             }) => Verb::Recipe(Recipe::Delete { keys, is_dry: false }, sorted),

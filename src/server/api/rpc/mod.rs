@@ -62,6 +62,9 @@ const OUTPUT_BYTES: usize = 64 << 10;
 /// The approximate size of a response, excluding its value.
 const RESPONSE_BYTES: usize = 64;
 
+/// How often the greeting is repeated, to tell the client the current replicated time.
+const GREETING_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The result of decoding a large frame.
 enum Decoded {
     /// The request, its memory use, and the result of the limit and permission checks.
@@ -459,6 +462,14 @@ impl<B: Backend> Calls<B> {
     }
 }
 
+/// Sends a greeting, if the dialect has one.
+async fn greet(node: &impl Backend, dialect: Dialect, output: &Output) {
+    let (cluster, time) = (node.cluster_id(), node.replicated_time());
+    if let Some(greeting) = dialect.greeting_with(cluster, Some(rpc::OFFERS_PUSH), time) {
+        let _gone = send(output, greeting).await;
+    }
+}
+
 /// Serves a channel until its input ends and all responses have been sent.
 pub(super) async fn serve<B: Backend>(
     executor: Arc<Executor<B>>,
@@ -467,10 +478,8 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: Output,
 ) {
-    let cluster = executor.backend().cluster_id();
-    if let Some(greeting) = dialect.greeting_with(cluster, Some(rpc::OFFERS_PUSH)) {
-        let _gone = send(&output, greeting).await;
-    }
+    greet(executor.backend(), dialect, &output).await;
+    let mut next_greeting = std::pin::pin!(tokio::time::sleep(GREETING_INTERVAL));
     let state = Mutex::new(State::new(&output));
     let (wake_task, mailbox) = (Notify::new(), Mailbox::own());
     let calls =
@@ -522,6 +531,10 @@ pub(super) async fn serve<B: Backend>(
                 }
             }
             Some(()) = lists.next(), if !lists.is_empty() => {}
+            () = &mut next_greeting => {
+                greet(calls.executor.backend(), dialect, &output).await;
+                next_greeting.set(tokio::time::sleep(GREETING_INTERVAL));
+            }
             () = calls.wake_task.notified() => {}
             () = stdin.changed() => {}
             () = std::future::ready(()), if has_sent => {}

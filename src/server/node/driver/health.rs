@@ -36,7 +36,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
         let (unready, placement) = (self.readiness.unready(), self.reasons.report.clone());
-        NodeStatus { durable, autopilot, unready, placement, ..status }
+        let is_current = status.leader.is_some() && unready.is_none() && !self.node.lacks_entries();
+        let time = if is_current { self.proposals.arrivals.latest() } else { None };
+        NodeStatus { durable, autopilot, unready, placement, time, ..status }
     }
 
     fn evidence(&self) -> Evidence<'_, W, P> {

@@ -95,8 +95,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.proposals.requests.wait_for_history(is_over);
     }
 
-    /// Drives the periodic maintenance commands, such as compacting the history.
+    /// Drives the periodic maintenance, such as tracking the time and compacting the history.
     pub(super) fn tick_upkeep(&mut self) {
+        self.proposals.arrivals.tick(&self.node, &mut self.network);
         let budget = self.history_budget();
         let is_urgent = budget.as_ref().is_some_and(HistoryBudget::is_urgent);
         let history = budget.and_then(|budget| budget.upkeep(self.history_keep, &self.node));

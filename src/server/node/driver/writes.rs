@@ -14,11 +14,16 @@ use crate::store::answer::Answer;
 use crate::store::outcome::Refusal;
 use crate::store::versions::BUDGET_VERSION;
 use crate::store::versions::TENANTS_VERSION;
+use crate::wire::client_request::is_stored_id;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Handles a write from a client of this node.
-    pub(super) fn on_write(&mut self, write: Write, now: Duration) {
+    pub(super) fn on_write(&mut self, mut write: Write, now: Duration) {
+        if write.request_id.as_deref().is_some_and(is_stored_id) {
+            let own_date = self.proposals.arrivals.date(&write.caller);
+            write.sent_after = write.sent_after.into_iter().chain(own_date).min();
+        }
         let version = self.node.applied.writable_version();
         // Below `BUDGET_VERSION`, the state machine enforces neither transaction costs nor lease
         // permissions, so a store must check such a write first. A store is also asked if the write

@@ -14,7 +14,7 @@ use super::status::{
 use crate::config::{QuorumSizes, live};
 use crate::disk::LOG_WRITER_LOOP;
 use crate::node::health::readiness::Unready;
-use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
+use crate::paxos::ballot::{Ballot, ClusterId, ClusterTime, NodeId, Slot};
 use crate::paxos::message::DiskHealth;
 use crate::telemetry::watchdog::Stall;
 use crate::transport::pki::keyring::Standing;
@@ -56,6 +56,8 @@ pub struct NodeStatus {
     pub durable: Slot,
     /// The store's revision, or `None` if this node has no store.
     pub revision: Option<u64>,
+    /// The replicated time, or `None` if this node's knowledge of it may be outdated.
+    pub time: Option<ClusterTime>,
     /// Phase-1 quorum size.
     pub phase1: usize,
     /// Phase-2 quorum size.
@@ -146,6 +148,7 @@ impl NodeStatus {
             applied: Slot(0),
             durable: Slot(0),
             revision: None,
+            time: None,
             phase1: 0,
             phase2: 0,
             acceptors: 0,

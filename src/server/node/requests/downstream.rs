@@ -31,7 +31,7 @@ use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
 use crate::transport::pki::identity::node_principal;
 use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
+use crate::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall, TimeReport};
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
@@ -140,6 +140,10 @@ pub(crate) struct Downstreams {
     /// Completed queries, pushed by their reply callbacks: the node, the token and the response.
     responses: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
     budget: ResponseBudget,
+}
+
+fn report_time(store: &Store<MemoryEngine>) -> StoreAnswer {
+    StoreAnswer::Time(TimeReport { time: store.time(), cluster_version: store.cluster_version() })
 }
 
 impl Downstreams {
@@ -288,6 +292,7 @@ impl Downstreams {
             // This arm is not reached: the event loop passes `Ask` to `Downstreams::start_query`
             // instead.
             StoreCall::Ask { .. } => None,
+            StoreCall::AskTime => node.applied.store().map(report_time),
             StoreCall::Keep { token } => {
                 if let Some(kept) = self.views.get_mut(&(from, token)) {
                     kept.until = kept.until.max(now + VIEW_TTL);

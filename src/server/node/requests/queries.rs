@@ -274,11 +274,11 @@ impl Queries {
     /// Converts a client's request to a `Write`. Once the write is applied, its callback builds the
     /// client's response from the outcome, and queries the history for any missing results.
     pub(crate) fn write_of(&self, call: Asked) -> Write {
-        let Asked { caller, request, request_id, deadline, reply } = call;
+        let Asked { caller, request, request_id, sent_after, deadline, reply } = call;
         let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
         let pending = PendingWrite { mailbox, caller: caller.clone(), request, deadline, reply };
         let reply = Box::new(move |outcome| pending.on_outcome(outcome));
-        Write { caller, operation, request_id, deadline, reply }
+        Write { caller, operation, request_id, sent_after, deadline, reply }
     }
 
     /// Sends a client's write to a store for checking. The write proceeds if it passes.

@@ -9,6 +9,7 @@ use super::session::NodeSession;
 use super::waiting::{Requests, overloaded};
 use super::write_window::Demand;
 use crate::node::state::applied::Applied;
+use crate::node::state::arrivals::Arrivals;
 use crate::node::state::events::{Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
@@ -19,11 +20,11 @@ use crate::paxos::effects::Rejection;
 use crate::store::command::SessionId;
 use crate::store::leases::scope::{Requester, Scope};
 use crate::store::operation::{Command, Operation};
-use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
+use crate::store::outcome::{Outcome, Refusal};
 use crate::store::request::Request;
-use crate::store::versions::BUDGET_VERSION;
-use crate::wire::log::command::encode_command;
+use crate::store::versions::{BUDGET_VERSION, LATE_WRITES_VERSION};
+use crate::wire::log::command::{encode_command, encode_dated_command};
 use crate::wire::log::marks::mark_exclusive;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
@@ -59,6 +60,7 @@ fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
 /// The pending requests of this node's clients, and the session under which writes are submitted.
 pub(crate) struct ProposalQueue {
     pub(crate) requests: Requests,
+    pub(crate) arrivals: Arrivals,
     session: NodeSession,
     late: LateWrites,
     /// The leader and ballot to which requests were last submitted.
@@ -74,6 +76,7 @@ impl ProposalQueue {
     pub(crate) fn new(principal: String, base: u64) -> ProposalQueue {
         ProposalQueue {
             requests: Requests::new(base),
+            arrivals: Arrivals::default(),
             session: NodeSession::new(principal),
             late: LateWrites::default(),
             leadership: None,
@@ -275,11 +278,13 @@ impl ProposalQueue {
         // The leader proposes an exclusive write only after the previous one has been applied.
         let goes_alone =
             waiting.demand.fills_window() && node.applied.writable_version() >= BUDGET_VERSION;
+        let has_dates = node.applied.writable_version() >= LATE_WRITES_VERSION;
+        let sent_after = if has_dates { waiting.write.sent_after } else { None };
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.set_sequence(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
-        let command = encode_command(&command, left);
+        let command = encode_dated_command(&command, left, sent_after);
         node.propose(token, if goes_alone { mark_exclusive(command) } else { command });
     }
 
@@ -476,7 +481,10 @@ impl ProposalQueue {
         }
         applied.publish();
         for (reply, outcome) in self.completed.drain(..) {
-            reply(Ok(outcome));
+            reply(match outcome {
+                Outcome::Refused(Refusal::TooLate) => Err(RequestError::too_late()),
+                outcome => Ok(outcome),
+            });
         }
     }
 

@@ -499,8 +499,7 @@ impl Upstream {
         proposals: &mut ProposalQueue,
         network: &mut Network<impl Peers>,
     ) {
-        let newest = node.newest();
-        if !newest.is_some_and(|newest| newest.learners().any(|learner| learner == from)) {
+        if !node.newest().is_some_and(|newest| newest.learners().any(|learner| learner == from)) {
             return;
         }
         let is_upstream = self.id == Some(from);
@@ -544,6 +543,7 @@ impl Upstream {
             StoreAnswer::Answered { token, answer: response } => {
                 self.on_query_result(token.wrapping_sub(self.base), response, is_upstream, now);
             }
+            StoreAnswer::Time(report) => proposals.arrivals.on_report(report, node),
             StoreAnswer::Unreadable { token, page, busy, why } => {
                 let token = token.wrapping_sub(self.base);
                 if !is_upstream || !self.awaits(token, page) {

@@ -31,7 +31,7 @@ use crate::node::state::events::{
     Asked, CallResult, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
     TakeSnapshot, Trace, Transfer, Write,
 };
-use crate::paxos::ballot::{ClusterId, NodeId, Slot};
+use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
@@ -55,6 +55,9 @@ use tokio::sync::oneshot;
 /// gives the driver time to report the timeout itself. The driver's error is more useful, because
 /// only the driver knows whether the request may have been applied.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
+
+/// The time in a published status counts as current for this long.
+const TIME_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A handle to a running node, for use by other tasks.
 #[derive(Clone)]
@@ -168,6 +171,7 @@ impl NodeHandle {
             caller: Caller::named(principal),
             operation,
             request_id,
+            sent_after: None,
             deadline: self.on_node_clock(deadline),
             reply,
         };
@@ -183,27 +187,22 @@ impl NodeHandle {
     pub(crate) fn start_write(
         &self,
         caller: &Caller,
-        ClientRequest { request, request_id }: ClientRequest,
+        ClientRequest { request, request_id, sent_after }: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
         let Some(reply) = with_permits(self.pools.take(caller, &request), reply) else { return };
         let (caller, operation) = (caller.clone(), Operation::Request(request));
         let (deadline, reply) = (self.on_node_clock(deadline), Box::new(reply));
-        self.inbox.push_admitted(Event::Write(Write {
-            caller,
-            operation,
-            request_id,
-            deadline,
-            reply,
-        }));
+        let write = Write { caller, operation, request_id, sent_after, deadline, reply };
+        self.inbox.push_admitted(Event::Write(write));
     }
 
     /// Submits a request of any kind to the driver, which calls `reply` with the result.
     pub(crate) fn start_request(
         &self,
         caller: &Caller,
-        ClientRequest { request, request_id }: ClientRequest,
+        ClientRequest { request, request_id, sent_after }: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
@@ -217,13 +216,8 @@ impl NodeHandle {
         let Some(reply) = with_permits(self.pools.take(caller, &request), reply) else { return };
         let (caller, deadline, reply) =
             (caller.clone(), self.on_node_clock(deadline), Box::new(reply));
-        self.inbox.push_admitted(Event::Request(Asked {
-            caller,
-            request,
-            request_id,
-            deadline,
-            reply,
-        }));
+        let call = Asked { caller, request, request_id, sent_after, deadline, reply };
+        self.inbox.push_admitted(Event::Request(call));
     }
 
     /// Reads one key. `reply` is called exactly once, possibly before this function returns.
@@ -328,6 +322,13 @@ impl NodeHandle {
 
     pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
         self.status.latest().cluster_id
+    }
+
+    /// Returns the replicated time, unless this node is behind or has just been paused.
+    pub(crate) fn replicated_time(&self) -> Option<ClusterTime> {
+        let status = self.status.latest();
+        let age = self.started.elapsed().saturating_sub(status.uptime);
+        if age < TIME_AGE_MAX { status.time } else { None }
     }
 
     /// Returns the status for a client. On a node that is neither an acceptor nor a proposer, this

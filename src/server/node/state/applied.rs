@@ -37,7 +37,7 @@ use crate::store::versions::COORDINATION_VERSION;
 use crate::transport::pki::succession::Published;
 use crate::wire::build::Build;
 use crate::wire::log::command::{decode_command, publishes_bundle, written_key};
-use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark};
+use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark, split_sent_after};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -508,6 +508,12 @@ impl Applied {
         self.clock.read(now)
     }
 
+    /// Returns the replicated time after the last applied slot. Unlike the estimate that `time`
+    /// returns, this is never ahead of the time in the stores that are up to date.
+    pub(crate) fn applied_time(&self) -> ClusterTime {
+        self.time
+    }
+
     pub(crate) fn store(&self) -> Option<&Store<MemoryEngine>> {
         self.store.as_ref()
     }
@@ -565,16 +571,17 @@ impl Applied {
 fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
     let (mark, inner) = split_mark(bytes);
+    let (sent_after, _) = split_sent_after(inner);
     // Decoding should never fail, because the submitting node has validated the command. If it does
     // fail, every node treats the command as a no-op.
     let inner = bytes.slice_ref(inner);
     if (has_store || publishes_bundle(&inner))
         && let Ok(command) = decode_command(&inner)
     {
-        return Contents { mark, command: Some(command), upkeep: None, renewal: None };
+        return Contents { mark, command: Some(command), upkeep: None, renewal: None, sent_after };
     }
     let renewal = decode_renewal(&inner);
-    Contents { mark, command: None, upkeep: decode_upkeep(&inner).ok(), renewal }
+    Contents { mark, command: None, upkeep: decode_upkeep(&inner).ok(), renewal, sent_after: None }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! connected. Load is tracked per *tenant*. A tenant is a client certificate, or one of several
 //! users that share a certificate through a proxy.
 
+use crate::paxos::ballot::ClusterTime;
 use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::{LoginName, Requester, Scope};
 use crate::store::range::KeyRange;
@@ -9,7 +10,7 @@ use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::tenants::fair_queue::ConnectionKey;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The next connection number.
 ///
@@ -33,6 +34,17 @@ struct State {
     connection: u64,
     is_gone: AtomicBool,
     renewals: AtomicUsize,
+    burst: Mutex<Option<Burst>>,
+}
+
+/// A series of writes that arrive on one connection in quick succession, and so may all have been
+/// waiting for the node. See `arrivals`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Burst {
+    /// A replicated time before which none of the writes was sent.
+    pub(super) sent_after: ClusterTime,
+    /// The tick at which the latest write arrived.
+    pub(super) latest: u64,
 }
 
 impl Caller {
@@ -68,10 +80,16 @@ impl Caller {
 
     /// Creates a caller with the given connection number.
     pub(crate) fn on(connection: u64, requester: Requester, visibility: Visibility) -> Caller {
-        let (tenant, (activity, is_gone, renewals)) = (requester.tenant(), Default::default());
-        let state =
-            State { requester, tenant, activity, visibility, connection, is_gone, renewals };
-        Caller(Arc::new(state))
+        Caller(Arc::new(State {
+            tenant: requester.tenant(),
+            requester,
+            activity: OnceLock::new(),
+            visibility,
+            connection,
+            is_gone: AtomicBool::new(false),
+            renewals: AtomicUsize::new(0),
+            burst: Mutex::new(None),
+        }))
     }
 
     pub(crate) fn tenant(&self) -> &Tenant {
@@ -112,6 +130,11 @@ impl Caller {
 
     pub(crate) fn is_gone(&self) -> bool {
         self.0.is_gone.load(Ordering::Relaxed)
+    }
+
+    /// Returns the connection's latest burst of writes.
+    pub(super) fn burst(&self) -> MutexGuard<'_, Option<Burst>> {
+        self.0.burst.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the counter of reserved permits that this connection is using. Each connection has a

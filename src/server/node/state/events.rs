@@ -12,7 +12,7 @@ use crate::disk::ReadBack;
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::trace::Traced;
-use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::paxos::message::Message;
 use crate::paxos::record::LogPosition;
@@ -108,6 +108,13 @@ impl RequestError {
         ))
     }
 
+    /// Builds the error for a write that the store has refused as too late.
+    pub(crate) fn too_late() -> RequestError {
+        let why = "the write may have been delayed for longer than the cluster keeps request ids; \
+            this attempt was not applied, but another with the same id may have been";
+        RequestError::UnknownOutcome(why.to_owned())
+    }
+
     /// Builds the error for when the driver's queue is full.
     pub(crate) fn inbox_full() -> RequestError {
         let why = "this node's request queue is full; nothing was applied: try again shortly";
@@ -152,6 +159,9 @@ pub struct Write {
     pub operation: Operation,
     /// An idempotency key: a retry with the same id gets the outcome of the first attempt.
     pub request_id: Option<String>,
+    /// A replicated time before which no copy of the write was sent. The client may supply it. When
+    /// the write arrives, the driver lowers it to what the node itself can vouch for.
+    pub sent_after: Option<ClusterTime>,
     /// The deadline, on the node's clock.
     pub deadline: Duration,
     /// Receives the outcome.
@@ -183,6 +193,8 @@ pub struct Asked {
     pub request: Request,
     /// An idempotency key: a retry with the same id gets the outcome of the first attempt.
     pub request_id: Option<String>,
+    /// See [`Write::sent_after`].
+    pub sent_after: Option<ClusterTime>,
     /// The deadline, on the node's clock.
     pub deadline: Duration,
     /// Receives the response. It may be called on a thread other than the driver's.

@@ -6,6 +6,7 @@
 
 pub(crate) mod acceptor_log;
 pub(crate) mod applied;
+pub(crate) mod arrivals;
 pub mod backlog;
 pub mod caller;
 mod cluster_clock;

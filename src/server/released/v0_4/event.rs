@@ -315,10 +315,10 @@ pub(crate) fn adapt<T, E, F: From<E>>(
 /// Implements `From` in both directions between the released and the current version of each
 /// request type. The two versions differ only in the error type of their `reply`.
 macro_rules! convert_requests {
-    ($($name:ident { $($field:ident)* })*) => {$(
+    ($($name:ident { $($field:ident)* $(+ $added:ident)* })*) => {$(
         impl From<$name> for new::$name {
             fn from(it: $name) -> Self {
-                Self { $($field: it.$field,)* reply: adapt(it.reply) }
+                Self { $($field: it.$field,)* $($added: None,)* reply: adapt(it.reply) }
             }
         }
 
@@ -331,7 +331,7 @@ macro_rules! convert_requests {
 }
 
 convert_requests! {
-    Asked { caller request request_id deadline }
+    Asked { caller request request_id deadline + sent_after }
     Read { deadline }
     Lookup { token linearizable page query deadline }
     Transfer { to deadline }

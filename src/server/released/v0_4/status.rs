@@ -120,7 +120,10 @@ macro_rules! convert_status {
         impl From<NodeStatus> for new::NodeStatus {
             fn from(it: NodeStatus) -> Self {
                 let (relay, unready, placement, margin, fails_with_leader) = Default::default();
-                Self { $($field: it.$field,)* relay, unready, placement, margin, fails_with_leader }
+                Self {
+                    $($field: it.$field,)*
+                    relay, unready, placement, margin, fails_with_leader, time: None,
+                }
             }
         }
     };

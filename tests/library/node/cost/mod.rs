@@ -76,6 +76,7 @@ impl Node {
             caller: caller("operator"),
             operation: Operation::RaiseVersion { to },
             request_id: None,
+            sent_after: None,
             deadline: self.driver.now() + WAIT_TIMEOUT,
             reply: Box::new(drop),
         }));
@@ -148,6 +149,7 @@ impl Node {
             caller: caller.clone(),
             request,
             request_id: id.map(str::to_owned),
+            sent_after: None,
             deadline: self.driver.now() + timeout,
             reply,
         }));

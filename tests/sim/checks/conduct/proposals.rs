@@ -9,6 +9,7 @@ use super::{Input, Step};
 use crate::checks::digest;
 use crate::scenarios::members::addresses::is_correct_address;
 use bytes::Bytes;
+use paxos_ssh::internal::wire::split_sent_after;
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
 use paxos_ssh::paxos::message::{Entry, Payload, Statement, Value};
@@ -117,7 +118,7 @@ impl Proposals {
             step.fail(&format!("gives slot {slot} a timestamp that does not follow its clock"));
         }
         // The remaining rules only apply to commands that belong to a session.
-        if command.first() != Some(&SESSION_LAYOUT) {
+        if split_sent_after(command).1.first() != Some(&SESSION_LAYOUT) {
             return;
         }
         if mark.applied < step.before.status.chosen {

@@ -52,7 +52,7 @@ pub fn start_write(world: &mut World, at: NodeId, number: u64) {
     world.checks.validity.record_operation(&operation);
     let deadline = world.default_deadline(at);
     let (caller, reply) = (caller("client"), Box::new(|_| ()));
-    let write = Write { caller, operation, request_id: None, deadline, reply };
+    let write = Write { caller, operation, request_id: None, sent_after: None, deadline, reply };
     world.deliver_event(at, Event::Write(write));
 }
 

@@ -56,6 +56,7 @@ fn send(world: &mut World, to: Machine, id: Option<String>, operation: Operation
         caller: caller("client"),
         operation,
         request_id: id,
+        sent_after: None,
         deadline: driver.now() + WRITE_TIMEOUT,
         reply: Box::new(move |outcome| *slot.lock().unwrap() = Some(outcome)),
     };

@@ -143,7 +143,7 @@ fn a_waiting_write_runs_once(seed: u64, trace: &Trace) {
     let destination = Arc::clone(&response);
     let reply = Box::new(move |outcome| *destination.lock().unwrap() = Some(outcome));
     let caller = caller("client");
-    let write = Write { caller, operation, request_id: None, deadline, reply };
+    let write = Write { caller, operation, request_id: None, sent_after: None, deadline, reply };
     fixture.world.deliver_event(laggard, Event::Write(write));
     fixture.world.run_for(DRAIN_TIME);
     fixture.write_until_truncated(last_applied);

@@ -183,6 +183,7 @@ impl World {
             caller: caller(&format!("client{id}")),
             operation: request.operation.clone(),
             request_id: request.request_id.clone(),
+            sent_after: None,
             deadline: self.default_deadline(machine),
             reply,
         };

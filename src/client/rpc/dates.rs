@@ -1,0 +1,105 @@
+//! Dates writes with the replicated time from a node's greeting.
+//!
+//! All attempts of a write carry the time that the client knew before the first of them. The
+//! cluster can then recognize a copy that was delayed on the network, or in this process, for
+//! longer than request ids are kept.
+
+use super::RpcClient;
+use crate::wire::client_request::{ClientRequest, LATE_WRITES_VERSION};
+use crate::wire::rpc::ClusterTime;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// An older time is not used, because a new write would look delayed. Nodes repeat their greeting
+/// every ten seconds.
+const TIME_AGE_MAX: Duration = Duration::from_secs(30);
+
+impl RpcClient {
+    /// Returns a copy of `call` with the date in `first`, which is set now if an earlier attempt
+    /// has not set it. Waits up to `limit` for the server's greeting. Returns `None` if no time is
+    /// known, or if the server does not accept dates.
+    pub(crate) async fn dated(
+        &self,
+        call: &ClientRequest,
+        first: &OnceLock<ClusterTime>,
+        limit: Duration,
+    ) -> Option<Box<ClientRequest>> {
+        if !self.supports_version(LATE_WRITES_VERSION, limit).await.ok()? {
+            return None;
+        }
+        let greeted = self.shared.lock().time;
+        if let Some((time, arrived)) = greeted
+            && arrived.elapsed() < TIME_AGE_MAX
+        {
+            first.get_or_init(|| time);
+        }
+        Some(Box::new(ClientRequest { sent_after: Some(*first.get()?), ..call.clone() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Cluster, Open, Opens};
+    use crate::rpc::{Receives, Sends};
+    use crate::transport::client::ChannelEvent;
+    use crate::wire::client_request::{Condition, Request};
+    use crate::wire::frame::{FrameDecoder, HEADER_BYTES};
+    use crate::wire::rpc::{self, ClusterId, Dialect};
+    use bytes::Bytes;
+    use tokio::sync::mpsc;
+
+    /// A node that reports the date of each request that it gets, and never responds.
+    #[derive(Clone)]
+    struct Node {
+        version: u16,
+        time: u64,
+        dates: mpsc::Sender<Option<u64>>,
+    }
+
+    impl Sends for Node {
+        async fn send(&mut self, bytes: Bytes) -> bool {
+            let frame = FrameDecoder::new().next(&mut &bytes[..]).unwrap().unwrap();
+            let request = rpc::decode_framed(&frame.body).unwrap().client_request;
+            self.dates.send(request.sent_after.map(|time| time.0)).await.is_ok()
+        }
+    }
+
+    impl Receives for Node {
+        async fn next(&mut self) -> ChannelEvent {
+            std::future::pending().await
+        }
+    }
+
+    impl Opens for Node {
+        async fn open(&self, _limit: Duration) -> Result<Open, String> {
+            let time = Some(ClusterTime(self.time));
+            let greeting = Dialect::Second.greeting_with(Some(ClusterId(1)), Some(0), time);
+            let mut greeting = greeting.unwrap().to_vec();
+            greeting[HEADER_BYTES..][..2].copy_from_slice(&self.version.to_be_bytes());
+            let client = RpcClient::start(self.clone(), self.clone()).greeted_by(&greeting.into());
+            Ok(Open { client, connection: None })
+        }
+
+        fn name(&self) -> &str {
+            "node"
+        }
+    }
+
+    #[tokio::test]
+    async fn a_hedge_keeps_the_first_date_unless_its_node_is_too_old() {
+        let (dates, mut received) = mpsc::channel(8);
+        let node = |(version, time)| Node { version, time, dates: dates.clone() };
+        let cluster = Cluster::new([(8, 5), (7, 6), (8, 9)].map(node).into());
+        let delete = Request::Delete { key: "k".into(), condition: Condition::Always };
+        let call = ClientRequest { request_id: Some("id".to_owned()), ..delete.into() };
+        let three_attempts = async {
+            [received.recv().await, received.recv().await, received.recv().await]
+                .map(Option::unwrap)
+        };
+        tokio::select! {
+            result = cluster.send(&call, Duration::from_secs(4)) => panic!("{result:?}"),
+            dates = three_attempts => assert_eq!(dates, [Some(5), None, Some(5)]),
+        }
+    }
+}

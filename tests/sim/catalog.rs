@@ -93,6 +93,8 @@ pub const SCENARIOS: &[Scenario] = named![
     requests::overload::large_writes_do_not_hold_up_a_change_of_the_members,
     requests::overload::a_follower_that_is_slower_than_the_writes_is_reported,
     requests::overload::a_store_that_is_behind_its_log_is_reported,
+    requests::late_writes::a_write_is_applied_once_wherever_a_copy_waits,
+    requests::late_writes::new_writes_are_served_after_an_outage_and_after_idling,
     requests::replicated_time::a_new_leader_continues_from_the_stamps_that_phase_1_finds,
     requests::replicated_time::restarts_neither_lose_replicated_time_nor_make_it_jump,
     requests::replicated_time::replicated_time_keeps_up_with_real_time,

@@ -8,7 +8,8 @@ use crate::scenarios::health::loads;
 use crate::scenarios::links::{laggard, large_packets, lossy_links, slow_links, thin_line};
 use crate::scenarios::members::{addresses, changes, survivors, voters};
 use crate::scenarios::requests::{
-    coordination, lost_proposal, old_writes, overload, replicated_time, request_ids, worst_client,
+    coordination, late_writes, lost_proposal, old_writes, overload, replicated_time, request_ids,
+    worst_client,
 };
 use crate::scenarios::sites::round_trips;
 use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
@@ -62,6 +63,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
         &[Bug::SentTwiceAtOnce, Bug::ForwardedTwiceAtOnce, Bug::ValuesDelayVotes],
     ),
     (request_ids::schedule, &[Bug::RequestIdDroppedYoung]),
+    (late_writes::schedule, &[Bug::LateWriteApplied]),
     (replicated_time::schedule, &[Bug::TimeStartsAgain]),
     (replicated_time::restarts, &[Bug::ClockNeverSetBack, Bug::NoTicks]),
     (replicated_time::recovered_timestamp, &[Bug::StampsBeforeApplied]),

@@ -109,6 +109,7 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         assert!(total.joined > 0, "no node joined");
         assert!(total.coordination.contains_key("large leases"), "no lease grew large");
         assert!(total.faults.contains_key("damage at rest"), "no log was damaged at rest");
+        assert!(total.faults.contains_key("long delay"), "no write was delayed for minutes");
         assert!(total.confirmed >= total.seeds, "too few completed requests were retried");
     }
 }

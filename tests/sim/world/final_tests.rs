@@ -4,6 +4,7 @@
 use crate::checks::{Machine, violated};
 use crate::world::World;
 use crate::world::coordination::worst_client::{put_keys, restricted_user};
+use crate::world::faults::long_delays::LongDelay;
 use crate::world::node::snapshots::snapshot_path;
 use crate::world::node::{LOG_DIRECTORY, SimNode};
 use crate::world::requests::{Pending, TIMEOUT, put};
@@ -51,6 +52,8 @@ pub enum FinalTest {
     BitRot,
     /// A user puts thousands of keys under one lease, and sends expensive writes.
     ExpensiveUser,
+    /// A copy of a write is delayed for longer than its request id is kept.
+    LongDelay(LongDelay),
 }
 
 impl World {
@@ -77,6 +80,7 @@ impl World {
                 // so `has_leader_marks` tests for it.
                 _ if !has_store || !self.checks.time.has_leader_marks() => {}
                 FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),
+                FinalTest::LongDelay(delay) => self.check_long_delay(delay),
                 FinalTest::ExpensiveUser => {
                     if self.check_large_lease(learner) {
                         self.check_cheap_write_overtakes(learner);

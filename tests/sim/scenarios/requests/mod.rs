@@ -3,6 +3,7 @@
 pub mod bounds;
 pub mod coordination;
 pub mod expiry;
+pub mod late_writes;
 pub mod lost_proposal;
 pub mod old_writes;
 pub mod overload;

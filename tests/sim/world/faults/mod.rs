@@ -7,6 +7,7 @@
 pub mod damage;
 mod disks;
 pub mod episodes;
+pub mod long_delays;
 
 use crate::checks::Machine;
 use crate::world::network::Link;

@@ -26,6 +26,8 @@ pub type Outbox = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;
 #[derive(Default)]
 pub struct MachineState {
     pub monotonic_micros: AtomicU64,
+    /// The simulation time for which the machine was suspended, with its monotonic clock stopped.
+    pub stopped_micros: AtomicU64,
     pub wall_micros: AtomicU64,
     /// The simulation time, without drift.
     pub simulation_micros: AtomicU64,

@@ -137,7 +137,8 @@ impl World {
         // The speed of the machine's clock, where 1000 means no drift.
         let rate = self.clock_rates.get(&machine).copied().unwrap_or(1_000);
         let state = &self.nodes[&machine].state;
-        state.monotonic_micros.store(self.now_micros * rate / 1_000, Ordering::Relaxed);
+        let running_micros = self.now_micros - state.stopped_micros.load(Ordering::Relaxed);
+        state.monotonic_micros.store(running_micros * rate / 1_000, Ordering::Relaxed);
         state.simulation_micros.store(self.now_micros, Ordering::Relaxed);
         let offset = self.wall_offsets.get(&machine).copied().unwrap_or(0);
         state.wall_micros.store(self.now_micros + offset, Ordering::Relaxed);

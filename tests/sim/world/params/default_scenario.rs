@@ -9,8 +9,10 @@
 use crate::checks::versions::BUDGETS;
 use crate::world::faults::FaultKind;
 use crate::world::faults::episodes::Episode;
+use crate::world::faults::long_delays::LongDelay;
 use crate::world::final_tests::FinalTest;
 use crate::world::params::{COORDINATION_VERSION, MemberChanges, NodeRoles, Params};
+use paxos_ssh::internal::store::LATE_WRITES_VERSION;
 use paxos_ssh::paxos::ballot::NodeId;
 use support::random::Random;
 
@@ -39,6 +41,11 @@ const STARVED_PER_MILLE: u64 = 400;
 const LOG_RECOVERY_PER_MILLE: u64 = 700;
 const BIT_ROT_PER_MILLE: u64 = 270;
 const EXPENSIVE_USER_PER_MILLE: u64 = 220;
+
+/// From cluster version 8: the probability of a final [`LongDelay`], and the value that derives the
+/// seed of its random numbers.
+const LONG_DELAY_PER_MILLE: u64 = 120;
+const LONG_DELAY_STREAM: u64 = 0x1A7E << 48;
 
 /// The probability of a multi-site cluster, and the range of round-trip times from each node to a
 /// central hub.
@@ -84,6 +91,7 @@ impl Params {
         }
         params.draw_silent_loss(random);
         params.draw_final_tests(random);
+        params.draw_long_delay(&mut Random::new(seed ^ LONG_DELAY_STREAM));
         params
     }
 
@@ -194,6 +202,12 @@ impl Params {
         }
         if self.speed.large_slot_every.is_some() && random.per_mille(STARVED_PER_MILLE) {
             self.episodes.push((random.between(300, 1_500), Episode::CpuStarvation));
+        }
+    }
+
+    fn draw_long_delay(&mut self, random: &mut Random) {
+        if self.version >= LATE_WRITES_VERSION && random.per_mille(LONG_DELAY_PER_MILLE) {
+            self.final_tests.push(FinalTest::LongDelay(LongDelay::draw(random)));
         }
     }
 

@@ -2,7 +2,7 @@
 //! from a report fetched from one node. If that node fails, the view fails over to the next node.
 
 use super::output::{self, Written};
-use super::paxos::relay::stdin_chunks;
+use super::paxos::input::stdin_chunks;
 use super::paxos::signals::Signals;
 use crate::advice::rounded;
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};

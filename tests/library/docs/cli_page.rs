@@ -276,7 +276,8 @@ fn write_exit_codes(page: &mut String) {
         "\n`paxos health` exits with 0 while requests are served, even when the cluster is \
          degraded.\nAfter exit code 74, the write may still be applied later, so reading the \
          key does not tell you the outcome. Retry with the same `--request-id` as in the \
-         first attempt.\n",
+         first attempt. The local `paxos` command generates one if you give none, and shows it in \
+         the error.\n",
     );
 }
 

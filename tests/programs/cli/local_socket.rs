@@ -178,7 +178,50 @@ fn each_error_of_the_node_has_its_own_exit_code() {
         [(Behaviour::NoQuorum, 69), (Behaviour::Unknown, 74), (Behaviour::Busy, 75)]
     {
         node.fake.set_behaviour(behaviour);
-        assert_eq!(exit_code(&node.run(&["put", "k", "v"])), exit);
+        assert_eq!(exit_code(&node.run(&["put", "k", "v", "--timeout", "1s"])), exit);
+    }
+}
+
+#[test]
+fn an_unknown_outcome_shows_the_request_id_with_which_the_write_applies_once() {
+    let node = SocketNode::start();
+    for (format, revision) in [("table", "revision 1\n"), ("json", "revision 2\n")] {
+        node.fake.set_behaviour(Behaviour::Unknown);
+        let output = node.run(&["put", "k", "v", "--timeout", "400ms", "-o", format]);
+        assert_eq!(exit_code(&output), 74);
+        let printed = text(if format == "json" { &output.stdout } else { &output.stderr });
+        let (_, rest) = printed.split_once("--request-id ").expect(printed);
+        let id: String = rest.chars().take_while(char::is_ascii_hexdigit).collect();
+        assert_eq!(id.len(), 32, "{printed}");
+        node.fake.set_behaviour(Behaviour::Healthy);
+        for _ in 0..2 {
+            assert_eq!(text(&node.run(&["put", "k", "v", "--request-id", &id]).stdout), revision);
+        }
+    }
+}
+
+/// Starts a put, and changes the node's behaviour once an attempt has had an unknown outcome.
+fn put_after_unknown_outcome(then: Behaviour, timeout: &str) -> Output {
+    let node = SocketNode::start();
+    node.fake.set_behaviour(Behaviour::Unknown);
+    let mut command = node.command(&["put", "k", "v", "--timeout", timeout]);
+    let put = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    poll_until("a second attempt", || (node.fake.proposed() >= 2).then_some(()));
+    node.fake.set_behaviour(then);
+    put.wait_with_output().unwrap()
+}
+
+#[test]
+fn a_write_is_retried_after_an_unknown_outcome() {
+    let output = put_after_unknown_outcome(Behaviour::Healthy, "30s");
+    assert_eq!((exit_code(&output), text(&output.stdout)), (0, "revision 1\n"), "{output:?}");
+    assert_eq!(text(&output.stderr), "");
+}
+
+#[test]
+fn a_refused_retry_does_not_claim_that_nothing_was_applied() {
+    for refusal in [Behaviour::Busy, Behaviour::NoQuorum] {
+        assert_eq!(exit_code(&put_after_unknown_outcome(refusal, "3s")), 74, "{refusal:?}");
     }
 }
 

@@ -192,6 +192,17 @@ impl Printer {
         self.buffer.is_some()
     }
 
+    /// Returns the failure in the buffered output, if there is one.
+    pub(super) fn failure(&self) -> Option<Failure> {
+        let (stdout, stderr) = self.buffer.as_ref()?;
+        if !stdout.starts_with(JSON_FAILURE) {
+            return Failure::from_text(str::from_utf8(stderr).ok()?);
+        }
+        let object: serde_json::Value = serde_json::from_slice(stdout).ok()?;
+        let field = |name| object["error"][name].as_str();
+        Some(Failure::new(Code::from_name(field("code")?)?, field("message")?, field("hint")?))
+    }
+
     /// Prints the buffered output and stops buffering.
     pub(super) fn flush(&mut self) -> Written {
         let Some((stdout, stderr)) = self.buffer.take() else { return Written::Done };

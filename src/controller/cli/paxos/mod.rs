@@ -15,9 +15,11 @@ mod attempts;
 mod backup;
 pub(super) mod child;
 mod follow;
+pub(crate) mod input;
 mod recipes;
 mod register;
 pub(super) mod relay;
+mod retries;
 pub(super) mod signals;
 mod sockets;
 

@@ -2,7 +2,7 @@
 //! import. They run in the local process on top of the client library, so they can fail over to
 //! another node.
 
-use super::relay::stdin_chunks;
+use super::input::stdin_chunks;
 use super::signals::Signals;
 use crate::cli::backups::read::each_page;
 use crate::cli::output::{self, Written};

@@ -4,6 +4,9 @@
 //! tried. A refusal from a node without a quorum is always safe to retry, because that node has not
 //! applied the request.
 //!
+//! A write to keys or leases gets a request id unless the user gave one, so it is safe to retry.
+//! If its outcome stays unknown, the error shows the id.
+//!
 //! If no node is reachable, requests that read or write keys are retried until their timeout,
 //! because a restarting cluster may be back within a second. Status requests fail immediately,
 //! because the user wants to know that the nodes are unreachable.
@@ -12,13 +15,13 @@
 //! reads from the connection, which applies backpressure to the node without extra buffering.
 
 use super::attempts::{self, Printer, SkipReason};
+use super::input::{Input, feed, stdin_chunks};
+use super::retries::{RetryPeriod, is_inconclusive, random_id, retry_hint};
 use crate::advice::rounded;
 use crate::cli::{exit, output};
 use crate::client::backoff::Backoff;
 use crate::client::dialling::failure_at_bastion;
-use crate::client::endpoint::{
-    AskError, ChannelEvent, CommandStream, NodeEndpoint, OpenEndpoint, StreamInput,
-};
+use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint, OpenEndpoint};
 use crate::client::first::{First, first};
 use crate::client::node_errors;
 use crate::wire::error::{Code, Failure};
@@ -27,10 +30,9 @@ use crate::wire::words::request::{Format, SnapshotCommand, Verb};
 use bytes::Bytes;
 use output::Written;
 use std::future::Future;
-use std::io::Read;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 
 /// Extra time after the request's timeout for the node's response to arrive.
 const RESPONSE_GRACE: Duration = Duration::from_secs(2);
@@ -50,26 +52,13 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 /// both the protocol and the kernel limit the length of a command line.
 const INLINE_VALUE_BYTES_MAX: usize = 8 << 10;
 
-/// The chunk size for reading standard input.
-const STDIN_BYTES: usize = 32 << 10;
-
-/// The maximum number of chunks queued for sending.
-const STDIN_CHUNKS: usize = 4;
-
-/// The standard input of the remote command.
-enum Input {
-    Nothing,
-    Value(Bytes),
-    Stream(mpsc::Receiver<Bytes>),
-}
-
 /// The outcome of running the command on one node.
 enum AttemptOutcome {
     /// Exit with this status, which comes from the remote command or from a local error or
     /// interrupt.
     Exit(u8),
-    /// The node has no quorum. Its error message is buffered and has not been printed.
-    Refused(Printer),
+    /// The command failed with this exit status. Its error message is buffered.
+    Failed(u8, Printer),
     /// The reader of standard output closed the pipe.
     StdoutClosed,
     /// The connection closed or timed out before an exit status arrived.
@@ -81,9 +70,19 @@ enum AttemptOutcome {
 }
 
 /// Sends the request, prints the response, and returns the exit status.
-pub(crate) fn run(endpoints: &[NodeEndpoint], request: ParsedCommand, format: Format) -> u8 {
-    let result = runtime().and_then(|runtime| runtime.block_on(send_request(endpoints, request)));
-    result.unwrap_or_else(|failure| output::print_failure(&failure, format))
+pub(crate) fn run(endpoints: &[NodeEndpoint], mut request: ParsedCommand, format: Format) -> u8 {
+    let request_id = match &mut request.verb {
+        Verb::Data(command) => command.ensure_request_id(random_id).map(str::to_owned),
+        _ => None,
+    };
+    let sending = send_request(endpoints, request, request_id.is_some());
+    let result = runtime().and_then(|runtime| runtime.block_on(sending));
+    result.unwrap_or_else(|mut failure| {
+        if let (Code::UnknownOutcome, Some(id)) = (failure.code, &request_id) {
+            failure.hint = retry_hint(id, endpoints);
+        }
+        output::print_failure(&failure, format)
+    })
 }
 
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
@@ -96,6 +95,7 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 async fn send_request(
     endpoints: &[NodeEndpoint],
     mut request: ParsedCommand,
+    has_id: bool,
 ) -> Result<u8, Failure> {
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
@@ -104,27 +104,24 @@ async fn send_request(
     let is_endless = is_batch || request.verb.ignores_timeout();
     let mut search = Search::new(endpoints, &request);
     while let Some((endpoint, opened)) = search.next(&request.verb).await? {
-        let left = timeout.saturating_sub(search.started.elapsed());
+        let left = search.left();
+        if search.errors.may_be_applied && left.is_zero() {
+            break;
+        }
+        search.retries.begin();
         // Send the node the remaining time as its timeout. Commands without an overall deadline get
         // the full timeout instead. `paxos batch`, for example, applies the timeout separately to
         // each request that it reads from standard input.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
-        let mut printer =
-            Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
+        let may_retry = has_id || (request.verb.needs_quorum() && endpoints.len() > 1);
+        let mut printer = Printer::new(&request, may_retry);
         let (line, limit) = (request.to_line(), left.max(ACCEPT_TIMEOUT_MIN));
         let needs_quorum = search.state.wants_quorum() && !endpoint.forces_command();
         let stream =
             match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer).await {
                 Ok(stream) => stream,
                 Err(why) => {
-                    let error = match why {
-                        SkipReason::Closed(error) => error,
-                        SkipReason::NoQuorum => {
-                            search.state = RetryState::SkippedNode;
-                            AskError::Unreachable("it has no quorum".to_owned())
-                        }
-                    };
-                    search.errors.record(endpoint, error, &request.verb)?;
+                    search.skip(endpoint, why, &request.verb)?;
                     continue;
                 }
             };
@@ -140,7 +137,16 @@ async fn send_request(
         match end {
             AttemptOutcome::Exit(exit) => return Ok(exit),
             AttemptOutcome::StdoutClosed => return closed_stdout_result(&request.verb),
-            AttemptOutcome::Refused(response) => search.errors.refusal = Some(response),
+            AttemptOutcome::Failed(exit, response) if exit == Code::NoQuorum.exit() => {
+                search.errors.refusal = Some(response);
+            }
+            AttemptOutcome::Failed(exit, response) => match response.failure() {
+                Some(failure) if has_id && is_inconclusive(exit, search.errors.may_be_applied) => {
+                    search.errors.may_be_applied = true;
+                    search.errors.unknown = Some(failure.message);
+                }
+                _ => return Ok(finish(response, exit)),
+            },
             AttemptOutcome::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
                 if was_shown || !request.verb.is_retryable() {
@@ -155,6 +161,11 @@ async fn send_request(
         return search.errors.interrupted();
     }
     search.errors.into_result(endpoints, search.started.elapsed())
+}
+
+/// Prints any buffered output, and returns the exit status.
+fn finish(mut printer: Printer, exit: u8) -> u8 {
+    if printer.flush() == Written::Failed { Code::Internal.exit() } else { exit }
 }
 
 /// Returns the command's result if the reader of standard output has closed the pipe. This is a
@@ -194,6 +205,7 @@ struct Search<'a> {
     waiting: Vec<&'a NodeEndpoint>,
     started: Instant,
     timeout: Duration,
+    retries: RetryPeriod,
     state: RetryState,
     backoff: Backoff,
     errors: AttemptErrors,
@@ -208,10 +220,34 @@ impl<'a> Search<'a> {
             waiting: endpoints.iter().collect(),
             started: Instant::now(),
             timeout: request.timeout,
+            retries: RetryPeriod::default(),
             state: if wants_quorum { RetryState::SeekingQuorum } else { RetryState::AnyNode },
             backoff: Backoff::default(),
             errors: AttemptErrors::default(),
         }
+    }
+
+    /// Returns the time that is left for further attempts.
+    fn left(&self) -> Duration {
+        let left = self.timeout.saturating_sub(self.started.elapsed());
+        if self.errors.may_be_applied { left.min(self.retries.left()) } else { left }
+    }
+
+    /// Records why `endpoint` did not run the command. Fails if no other endpoint may be tried.
+    fn skip(
+        &mut self,
+        endpoint: &NodeEndpoint,
+        why: SkipReason,
+        verb: &Verb,
+    ) -> Result<(), Failure> {
+        let error = match why {
+            SkipReason::Closed(error) => error,
+            SkipReason::NoQuorum => {
+                self.state = RetryState::SkippedNode;
+                AskError::Unreachable("it has no quorum".to_owned())
+            }
+        };
+        self.errors.record(endpoint, error, verb)
     }
 
     /// Connects to the next endpoint. Returns `None` if the search has given up or was interrupted.
@@ -220,7 +256,7 @@ impl<'a> Search<'a> {
         verb: &Verb,
     ) -> Result<Option<(&'a NodeEndpoint, OpenEndpoint)>, Failure> {
         loop {
-            let left = self.timeout.saturating_sub(self.started.elapsed());
+            let left = self.left();
             if left.is_zero() {
                 return Ok(None);
             }
@@ -330,6 +366,8 @@ struct AttemptErrors {
     previous: RoundErrors,
     /// Whether an attempt in any round may have applied the write.
     may_be_applied: bool,
+    /// The message of the last response that left the write's outcome unknown.
+    unknown: Option<String>,
     /// The buffered response of the last node that had no quorum.
     refusal: Option<Printer>,
 }
@@ -370,13 +408,18 @@ impl AttemptErrors {
         if self.current.reasons.is_empty() { &self.previous } else { &self.current }
     }
 
+    /// Builds the error for a write that may have been applied.
+    fn unknown_outcome(&self) -> Failure {
+        let mut failure = lost(&node_errors::combine(&self.latest().reasons), true);
+        if let Some(message) = &self.unknown {
+            failure.message = format!("the outcome of the write is not known: {message}");
+        }
+        failure
+    }
+
     /// The result after an interrupt.
     fn interrupted(self) -> Result<u8, Failure> {
-        if self.may_be_applied {
-            Err(lost(&node_errors::combine(&self.latest().reasons), true))
-        } else {
-            Ok(Code::Interrupted.exit())
-        }
+        if self.may_be_applied { Err(self.unknown_outcome()) } else { Ok(Code::Interrupted.exit()) }
     }
 
     /// Ends a search in which no node ran the command. Prints a node's own "no quorum" error if
@@ -392,10 +435,10 @@ impl AttemptErrors {
     }
 
     fn into_failure(self, endpoints: &[NodeEndpoint], tried: Duration) -> Failure {
-        let reasons = node_errors::combine(&self.latest().reasons);
         if self.may_be_applied {
-            return lost(&reasons, true);
+            return self.unknown_outcome();
         }
+        let reasons = node_errors::combine(&self.latest().reasons);
         if self.latest().denied == endpoints.len() {
             if let Some(failure) = failure_at_bastion(&reasons) {
                 return failure;
@@ -469,12 +512,10 @@ async fn relay_streams(
                 ChannelEvent::Stderr(bytes) => printer.stderr(&bytes),
                 ChannelEvent::Exit(status) => {
                     let exit = exit::from_remote(status);
-                    if exit == Code::NoQuorum.exit() && printer.is_buffered() && !is_stopping {
-                        return AttemptOutcome::Refused(printer);
+                    if exit != exit::DONE && printer.is_buffered() && !is_stopping {
+                        return AttemptOutcome::Failed(exit, printer);
                     }
-                    let is_written = printer.flush() != Written::Failed;
-                    let exit = if is_written { exit } else { Code::Internal.exit() };
-                    return AttemptOutcome::Exit(exit);
+                    return AttemptOutcome::Exit(finish(printer, exit));
                 }
                 ChannelEvent::Closed(_) if is_stopping => {
                     return AttemptOutcome::Exit(Code::Interrupted.exit());
@@ -502,59 +543,4 @@ async fn relay_streams(
             }
         }
     }
-}
-
-/// Sends the command's input, and forwards an interrupt if one occurs. A failure to send is
-/// ignored, because `relay_streams` detects a lost connection when it reads the command's output.
-async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
-    let giving = async {
-        match given {
-            Input::Nothing => {}
-            Input::Value(value) => input.send(value).await?,
-            Input::Stream(mut chunks) => {
-                while let Some(chunk) = chunks.recv().await {
-                    input.send(chunk).await?;
-                }
-            }
-        }
-        input.end().await
-    };
-    let gave = tokio::select! {
-        gave = giving => gave,
-        () = interrupted.notified() => {
-            let _may_be_closed = input.interrupt().await;
-            return;
-        }
-    };
-    if gave.is_ok() {
-        interrupted.notified().await;
-        let _may_be_closed = input.interrupt().await;
-    }
-}
-
-/// Reads standard input in chunks on a detached thread. A blocking read cannot be cancelled, and
-/// must not prevent the process from exiting.
-pub(crate) fn stdin_chunks() -> mpsc::Receiver<Bytes> {
-    let (chunks, receiver) = mpsc::channel(STDIN_CHUNKS);
-    std::thread::spawn(move || {
-        let mut stdin = std::io::stdin().lock();
-        let mut buffer = vec![0; STDIN_BYTES];
-        loop {
-            let read = match stdin.read(&mut buffer) {
-                Ok(read) => read,
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-                Err(error) => {
-                    output::stderr(
-                        format!("paxos: cannot read standard input: {error}\n").as_bytes(),
-                    );
-                    0
-                }
-            };
-            let chunk = Bytes::copy_from_slice(&buffer[..read]);
-            if read == 0 || chunks.blocking_send(chunk).is_err() {
-                return;
-            }
-        }
-    });
-    receiver
 }

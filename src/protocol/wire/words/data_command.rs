@@ -5,6 +5,7 @@
 
 use super::data;
 use super::grammar::Sorted;
+use super::keys::REQUEST_ID;
 use super::operands::{Arguments, large_value, parse_id};
 use super::recipe::RequestOrRecipe;
 use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
@@ -47,6 +48,20 @@ impl DataCommand {
     fn value_mut(&mut self) -> Option<&mut Vec<u8>> {
         let input = data::verb(self.kind()).input?;
         self.sorted.operands.get_mut(input.operand)
+    }
+
+    /// Returns the request id of a write, and first adds the one from `generate` if the user gave
+    /// none. Returns `None` for a read, and for a subcommand that takes no request id.
+    pub fn ensure_request_id(&mut self, generate: impl FnOnce() -> String) -> Option<&str> {
+        let flag = self.sorted.verb?.flags.iter().find(|flag| flag.long == REQUEST_ID.long)?;
+        if !self.client_request.writes() {
+            return None;
+        }
+        Some(self.client_request.request_id.get_or_insert_with(|| {
+            let id = generate();
+            self.sorted.flags.push((flag, id.clone().into_bytes()));
+            id
+        }))
     }
 
     pub fn reads_stdin(&self) -> bool {

@@ -263,6 +263,10 @@ impl SharedLog {
 
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
         let state = self.state();
+        if state.is_directory_missing {
+            // `damage` reports that.
+            return None;
+        }
         state.writer_obstacle.as_ref().or(state.scrub_obstacle.as_ref()).cloned()
     }
 

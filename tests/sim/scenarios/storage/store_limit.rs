@@ -90,22 +90,31 @@ pub fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
 }
 
 /// The leader refuses the id of a forwarded write while its pipeline is full, so the refusal has to
-/// wait for a slot. It must be dropped at the client's deadline, which the checks of each step
-/// verify. A refusal whose client still waits must be delivered.
+/// wait for a slot. It must be dropped at the client's deadline, and use no slot.
 pub fn a_refused_request_id_keeps_its_deadline() {
+    // Both runs have a timeout, because a node may react to one with a write of its own.
+    assert_eq!(slots_used_by_refusals(1), slots_used_by_refusals(5));
+}
+
+/// Fills the leader's pipeline, and forwards writes whose ids the leader refuses: one whose client
+/// waits, and `abandoned` whose clients give up. Returns the number of slots that were chosen.
+fn slots_used_by_refusals(abandoned: u64) -> u64 {
     const DISKS_HANG: Duration = Duration::from_millis(400);
     const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
+    // The clients use a witness. It has no store to check the budget itself, but it follows the
+    // log, and so knows that the cluster version allows it to forward deadlines.
     let mut params = Params::fault_free(3);
-    params.roles.push(NodeRoles::CLIENT);
+    params.roles[2] = NodeRoles::ACCEPTOR;
     params.store_limit = Some(STORE_LIMIT);
-    params.checks_each_step = true;
     let mut world = World::new(0, params, &Trace::off());
     let leader = world.run_until_version_raised();
-    let client = *world.nodes.keys().last().expect("there are four nodes");
+    let client = *world.nodes.keys().last().expect("there are three nodes");
     // Open the leader's session, and use up the budget for request ids.
     world.write_at(leader, put("key", "value")).expect("the cluster has no fault");
     let is_refused = |id| write_with_id(&mut world, client, id) == Ok(Outcome::RequestIdsFull);
     assert!((0..IDS).any(is_refused), "the ids never reached their budget");
+    let chosen = |world: &World| world.status_at(leader).expect("the leader runs").chosen.0;
+    let chosen_before = chosen(&world);
 
     for machine in world.machines() {
         world.disk_hangs_until.insert(machine, world.now_micros() + DISKS_HANG.as_micros() as u64);
@@ -114,14 +123,18 @@ pub fn a_refused_request_id_keeps_its_deadline() {
         world.send_write(leader, put("key", "value"), None, TIMEOUT);
         world.run_for(Duration::from_millis(10));
     }
-    let mut send = |id: &str, timeout| {
-        world.send_write(client, put("counter", "v"), Some(id.to_owned()), timeout)
-    };
-    let abandoned = send("abandoned", SHORT_TIMEOUT);
-    let awaited = send("awaited", TIMEOUT);
-    assert!(abandoned.wait(&mut world).is_err(), "the refusal did not wait for a slot");
+    let mut send =
+        |id: String, timeout| world.send_write(client, put("counter", "v"), Some(id), timeout);
+    let abandoned =
+        Vec::from_iter((0..abandoned).map(|n| send(format!("late-{n}"), SHORT_TIMEOUT)));
+    let awaited = send("awaited".to_owned(), TIMEOUT);
+    for write in abandoned {
+        let result = write.wait(&mut world);
+        assert!(matches!(result, Err(RequestError::UnknownOutcome(_))), "{result:?}");
+    }
     assert_eq!(awaited.wait(&mut world), Ok(Outcome::RequestIdsFull));
     assert_eq!(world.newest_leader(), Some(leader), "another leader got the refusals");
+    chosen(&world) - chosen_before
 }
 
 /// A flood of request ids must be rejected at its budget, and must leave space for data.

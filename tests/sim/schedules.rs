@@ -6,7 +6,7 @@
 use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
 use crate::scenarios::health::loads;
 use crate::scenarios::links::{laggard, large_packets, lossy_links, slow_links, thin_line};
-use crate::scenarios::members::{addresses, changes, survivors, voters};
+use crate::scenarios::members::{addresses, changes, restores, survivors, voters};
 use crate::scenarios::requests::{
     coordination, late_writes, lost_proposal, old_writes, overload, replicated_time, request_ids,
     worst_client,
@@ -56,6 +56,8 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (stores::an_unreadable_entry_is_replaced, &[Bug::DamagedEntryStays]),
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),
     (slow_disk::a_session_is_opened_once, &[Bug::SessionOpenedTwice]),
+    (restores::a_copy_waits, &[Bug::CopyVotesAtOnce, Bug::ReportedVotesNotAdopted]),
+    (restores::two_histories, &[Bug::HistoriesNotCompared]),
     (addresses::schedule, &[Bug::NewAddressUnchecked]),
     (full_votes::schedule, &[Bug::OldVotesRefused]),
     (

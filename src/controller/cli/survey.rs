@@ -7,6 +7,7 @@ use crate::config::Settings;
 use crate::disk::LogOwner;
 use crate::disk::log::{scan, survey};
 use crate::host::remains::Remains;
+use crate::node::rollback::identity;
 use crate::node::start::restored::SNAPSHOTS;
 use crate::paxos::ballot::Slot;
 use crate::paxos::message::{Payload, Vote};
@@ -17,6 +18,7 @@ use crate::wire::agent_frame::write_frame;
 use crate::wire::error::Code;
 use crate::wire::log::command::decode_command;
 use crate::wire::log::marks::decode_upkeep;
+use crate::wire::show::report::HISTORIES_RUNBOOK;
 use bytes::Bytes;
 use serde::Serialize;
 use std::ffi::OsString;
@@ -47,6 +49,11 @@ pub(super) fn run<T: Serialize>(args: &[OsString], read: fn(&Path, &LogOwner) ->
 /// Returns a summary of the log in the data directory `data`, for a recovery from quorum loss.
 pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
     let directory = data.join("log");
+    if identity::doubts(&directory)?.diverged_at.is_some() {
+        let problem = "its history differs from the majority's, so export its data, and move its \
+            log/ and store/ away";
+        return Err(format!("{problem}: {HISTORIES_RUNBOOK}").into());
+    }
     let recovered = survey(&directory, owner)?;
     Ok(Remains { idle: idle_time(&directory), ..Remains::of(&recovered) })
 }
@@ -87,9 +94,10 @@ fn version_in(record: &Record<Bytes>) -> Option<u16> {
     }
 }
 
-/// Returns the time since the most recent modification of any file in the directory.
+/// Returns the time since the most recent modification of any log file in the directory.
 fn idle_time(directory: &Path) -> Option<Duration> {
     let entries = fs::read_dir(directory).ok()?.flatten();
+    let entries = entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "log"));
     let newest = entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()?;
     SystemTime::now().duration_since(newest).ok()
 }

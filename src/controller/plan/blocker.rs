@@ -320,7 +320,8 @@ fn describe_lost_credentials() -> (String, String) {
 fn describe_no_vote(node: &str) -> (String, String) {
     let message = format!("{node} cannot vote, because its log is outdated or was lost");
     let hint = ctl_hint!(
-        "find the cause, then let it rejoin as a new voter: {}",
+        "if its status says that it waits to vote, do what the status says; otherwise find the \
+         cause, then let it rejoin as a new voter: {}",
         "deploy --replace {node}"
     );
     (message, hint)

@@ -108,6 +108,56 @@ impl<V: Value> Acceptor<V> {
         self.votes.len()
     }
 
+    /// Returns the open votes from slot `first` on.
+    pub(super) fn votes_from(&self, first: Slot) -> impl Iterator<Item = &Vote<V>> {
+        self.votes.rows_from(first).map(|(_, vote)| vote)
+    }
+
+    /// Returns as many votes from slot `first` on as fit in one message, and the last slot that has
+    /// a vote.
+    pub(super) fn page(&self, first: Slot) -> (Vec<Vote<V>>, Slot) {
+        let mut bytes = 0;
+        let votes = self.votes_from(first).take_while(|vote| {
+            let fits = bytes <= PROMISE_PART_BYTES;
+            bytes += vote.entry.weight();
+            fits
+        });
+        let last = self.votes.values().next_back().map_or(Slot(0), |vote| vote.slot);
+        (votes.cloned().collect(), last)
+    }
+
+    /// Raises the promise to `ballot` without a request from a candidate, which is always safe.
+    pub(super) fn raise_promise(&mut self, ballot: Ballot, out: &mut Outbox<'_, V>) {
+        if ballot > self.promised {
+            self.promised = ballot;
+            out.append(Record::Promised(ballot));
+        }
+    }
+
+    /// Logs the votes of other acceptors as its own, in case it has cast and lost them.
+    ///
+    /// A vote below the promise is skipped. It could only have been cast before the promise, and
+    /// would then still be in the log.
+    pub(super) fn adopt_votes(&mut self, mut votes: Vec<Vote<V>>, out: &mut Outbox<'_, V>) {
+        votes.sort_by_key(|vote| (vote.ballot, vote.slot));
+        for vote in votes {
+            let is_newer = self.votes.get(vote.slot).is_none_or(|own| own.ballot < vote.ballot);
+            if is_newer && vote.ballot >= self.promised {
+                self.promised = vote.ballot;
+                self.record_vote(vote, out);
+            }
+        }
+    }
+
+    #[inline]
+    fn record_vote(&mut self, vote: Vote<V>, out: &mut Outbox<'_, V>) {
+        self.vote_bytes += vote.entry.weight();
+        if let Some(replaced) = self.votes.insert(vote.slot, vote.clone()) {
+            self.vote_bytes -= replaced.entry.weight();
+        }
+        out.append(Record::Accepted(vote));
+    }
+
     /// Handles `Prepare` (phase 1b), and returns whether the ballot was promised. `first_unchosen`
     /// is the first slot that this node does not know to be chosen.
     pub(super) fn on_prepare(
@@ -233,11 +283,7 @@ impl<V: Value> Acceptor<V> {
             let already = self.votes.get(slot).is_some_and(|vote| vote.ballot == batch.ballot);
             if slot > chosen && !already {
                 let vote = Vote { slot, ballot: batch.ballot, entry: Arc::clone(entry) };
-                self.vote_bytes += entry.weight();
-                if let Some(replaced) = self.votes.insert(slot, vote.clone()) {
-                    self.vote_bytes -= replaced.entry.weight();
-                }
-                out.append(Record::Accepted(vote));
+                self.record_vote(vote, out);
                 recorded = true;
             }
             slot = slot.next();

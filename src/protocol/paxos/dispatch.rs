@@ -9,7 +9,6 @@ use super::acceptor::{Acceptor, ProposedBatch};
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::catch_up::FetchedChunk;
 use super::effects::{ConfirmedRead, Effects, Note, Offence, StepDown, Token};
-use super::election::ElectionStep;
 use super::follower::direct_read::token_in;
 use super::message::{DiskHealth, Entry, Message, Pledge, Statement, Value};
 use super::outbox::Outbox;
@@ -142,19 +141,34 @@ impl<V: Value> Replica<V> {
                 self.on_read_request(reader, hops, effects);
             }
             Statement::ReadIndex { origin, token, index } => {
-                if origin == self.id {
-                    effects.confirm(ConfirmedRead { token: Token(token), index });
-                } else if self.configurations.member(origin).is_some() {
-                    effects.send(origin, Statement::ReadIndex { origin, token, index });
-                }
+                self.deliver_read_index(origin, token, index, effects);
             }
             Statement::Fetch { first } => self.on_fetch(from, first, effects)?,
             Statement::Fetched { first, entries, chosen, truncation_point, more } => {
                 let piece = FetchedChunk { first, entries, chosen, more, truncation_point };
                 self.on_fetched(from, piece, effects)?;
             }
+            Statement::StateRequest { incarnation, seal, first } => {
+                self.on_state_request(from, incarnation, seal, first, effects)?;
+            }
+            Statement::StateReport(report) => self.on_state_report(from, *report, effects)?,
         }
         Ok(())
+    }
+
+    /// Confirms a read of this node, or relays the index to the node that asked for it.
+    fn deliver_read_index(
+        &self,
+        origin: NodeId,
+        token: u64,
+        index: Slot,
+        effects: &mut Effects<V>,
+    ) {
+        if origin == self.id {
+            effects.confirm(ConfirmedRead { token: Token(token), index });
+        } else if self.configurations.member(origin).is_some() {
+            effects.send(origin, Statement::ReadIndex { origin, token, index });
+        }
     }
 
     pub(super) fn outbox<'a>(&'a mut self, effects: &'a mut Effects<V>) -> Outbox<'a, V> {
@@ -197,7 +211,11 @@ impl<V: Value> Replica<V> {
 
     /// Checks that a known configuration lists the acceptor with this voter generation. Whether a
     /// vote counts for a particular slot is decided later, by that slot's configuration.
-    fn check_voter(&self, from: NodeId, generation: VoterGeneration) -> Result<(), Offence> {
+    pub(super) fn check_voter(
+        &self,
+        from: NodeId,
+        generation: VoterGeneration,
+    ) -> Result<(), Offence> {
         if self.configurations.is_voter(from, generation) || planted!(StaleGenerationCounts) {
             Ok(())
         } else {
@@ -212,7 +230,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// Records a ballot that an acceptor has promised.
-    fn observe_promise(
+    pub(super) fn observe_promise(
         &mut self,
         promised: Ballot,
         effects: &mut Effects<V>,
@@ -246,7 +264,9 @@ impl<V: Value> Replica<V> {
             return Ok(());
         }
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
-        if let Some(acceptor) = &mut self.acceptor {
+        if let Some(acceptor) = &mut self.acceptor
+            && self.wait.is_none()
+        {
             if acceptor.on_prepare(from, ballot, first, first_unchosen, &mut out) {
                 self.promised_at = out.effects.end();
                 self.promising = Some((ballot, from)).filter(|_| self.promised_at > self.durable);
@@ -351,7 +371,7 @@ impl<V: Value> Replica<V> {
     /// the slots' configuration is known and does not list this acceptor's generation. Such a vote
     /// would waste a disk sync, because every receiver would reject it.
     fn may_vote_count(&self, first: Slot, last: Slot) -> bool {
-        let Some(acceptor) = &self.acceptor else { return false };
+        let Some(acceptor) = self.voter() else { return false };
         let known = self.learner.chosen();
         let is_governed = first > known && last.0 - known.0 <= self.configurations.window();
         let counts =
@@ -396,7 +416,7 @@ impl<V: Value> Replica<V> {
         let ack = Statement::HeartbeatAck {
             ballot,
             round,
-            generation: self.acceptor.as_ref().and_then(|a| a.durable_generation(self.durable)),
+            generation: self.voter().and_then(|a| a.durable_generation(self.durable)),
             promised: self.promised(),
             // A member without a role always reports which ballot it follows. Once it reports the
             // leader's ballot, the leader sends it fewer heartbeats.
@@ -492,75 +512,6 @@ impl<V: Value> Replica<V> {
             Phase::Leading(_) => self.defend(effects),
             Phase::Preparing(_) => self.step_down(StepDown::Superseded, effects),
             Phase::Idle => {}
-        }
-        Ok(())
-    }
-
-    fn on_pre_vote_request(&mut self, from: NodeId, round: u64, effects: &mut Effects<V>) {
-        let acceptor = self.acceptor.as_ref().filter(|_| self.can_promise());
-        let report = Statement::PreVoteAnswer {
-            round,
-            generation: acceptor.and_then(|a| a.durable_generation(self.durable)),
-            promised: self.promised(),
-            hears: self.live_ballot().or_else(|| self.pending_ballot(from)),
-            chosen: self.learner.chosen(),
-        };
-        self.outbox(effects).send(from, report);
-    }
-
-    /// Returns whether this node should report, in a pre-vote response, that it can write a promise
-    /// to disk. It normally does so even if its disk is stalled, because the candidate can wait.
-    /// The exception is a leadership transfer: the successor must be able to win without this disk.
-    fn can_promise(&self) -> bool {
-        let transfers = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
-        match self.disk {
-            DiskHealth::Healthy => true,
-            DiskHealth::Stalled => !transfers || planted!(TransfersInVain),
-            DiskHealth::Full => planted!(TransfersInVain),
-        }
-    }
-
-    /// Returns the ballot of a campaign in progress: either this node's own, or one for which this
-    /// node is still writing a promise to disk. A pre-vote response reports this ballot to keep
-    /// `sender` from starting a rival campaign. Returns `None` if the ballot belongs to `sender`.
-    fn pending_ballot(&self, sender: NodeId) -> Option<Ballot> {
-        let mine = self.proposer.as_ref().and_then(Proposer::preparing);
-        let others = self.promising.map(|(ballot, _)| ballot);
-        let is_senders =
-            |ballot: &Ballot| self.configurations.is_proposer(sender, ballot.number.proposer());
-        mine.max(others).filter(|ballot| !is_senders(ballot) && !planted!(SlowPromiseGivenUp))
-    }
-
-    fn on_pre_vote_reply(
-        &mut self,
-        from: NodeId,
-        report: Statement<V>,
-        effects: &mut Effects<V>,
-    ) -> Result<(), Offence> {
-        let Statement::PreVoteAnswer { round, generation, promised, hears, chosen } = report else {
-            return Err(Offence::Malformed);
-        };
-        self.learner.on_report(from, chosen);
-        // The sender can reach a leader, so it could relay this node's requests.
-        if let Some(ballot) = hears.filter(|_| from != self.id) {
-            let is_poor = self.election.relay().is_some_and(|(it, _)| !self.is_good_relay(it));
-            self.election.offer_relay(from, ballot, is_poor && self.is_good_relay(from));
-        }
-        let Some(generation) = generation else { return Ok(()) };
-        self.check_voter(from, generation)?;
-        self.observe_promise(promised, effects)?;
-        if let Some(proposer) = &mut self.proposer {
-            proposer.on_promise_syncing(from, promised);
-        }
-        let idle = self.proposer.as_ref().is_some_and(|p| matches!(p.phase, Phase::Idle));
-        let governing = self.configurations.governing(self.learner.chosen().next());
-        let call = self.election.on_pre_vote_reply((from, generation), round, hears, governing);
-        let is_called = idle && call == Some(ElectionStep::Campaign);
-        // A node that would be a poor leader lets other candidates go first, a few times.
-        let is_unfit = || self.needs_snapshot().is_some() || self.would_be_stuck();
-        let waits = is_called && is_unfit() && self.election.skip_election();
-        if is_called && !waits {
-            self.start_campaign(effects);
         }
         Ok(())
     }

@@ -12,7 +12,7 @@
 //! The names follow "Paxos Made Simple" and "Paxos Made Moderately Complex". These types are not
 //! the wire format; the `wire` module has separate, versioned types.
 
-use super::ballot::{Ballot, ClusterTime, NodeId, Slot, VoterGeneration};
+use super::ballot::{Ballot, ClusterTime, Incarnation, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, ConfigurationNumber};
 use super::proposer::mark::Mark;
 use std::fmt::Debug;
@@ -317,6 +317,39 @@ pub enum Statement<V> {
         /// Whether another chunk follows without a further request.
         more: bool,
     },
+    /// Requests the receiver's promise and votes, because the sender's log may have lost its own.
+    /// See [`super::rollback::wait`].
+    StateRequest {
+        /// Identifies the sender's process.
+        incarnation: Incarnation,
+        /// A ballot that the receiver must promise durably before it responds.
+        seal: Option<Ballot>,
+        /// The first slot whose vote is requested.
+        first: Slot,
+    },
+    /// The response to `StateRequest`.
+    StateReport(Box<StateReport<V>>),
+}
+
+/// One page of an acceptor's state.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct StateReport<V> {
+    /// The `incarnation` of the request.
+    pub incarnation: Incarnation,
+    /// The `seal` of the request.
+    pub seal: Option<Ballot>,
+    /// The `first` of the request.
+    pub first: Slot,
+    /// The sender's voter generation. `None` if it has none, or if it waits to check its own log.
+    pub generation: Option<VoterGeneration>,
+    /// The highest promise.
+    pub promised: Ballot,
+    /// The end of the sender's chosen prefix.
+    pub chosen: Slot,
+    /// The first open votes from slot `first` on.
+    pub votes: Vec<Vote<V>>,
+    /// The last slot with an open vote, or 0 if there is none.
+    pub last: Slot,
 }
 
 /// Any Paxos message from a peer.

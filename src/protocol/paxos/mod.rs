@@ -23,6 +23,7 @@ pub mod members;
 pub mod message;
 mod observed;
 mod outbox;
+mod pre_vote;
 pub mod proposer;
 pub mod quorum;
 pub mod record;

@@ -65,6 +65,7 @@ impl<V: Value> Replica<V> {
         self.catch_up.linked();
         self.lanes.linked(peer);
         self.greet(peer);
+        self.hasten_wait(peer);
         if let Some(proposer) = &mut self.proposer {
             proposer.schedule_resend(peer);
             if let Some(leading) = proposer.leading_mut() {

@@ -32,6 +32,7 @@ use super::proposer::reads::{Reader, Reads};
 use super::proposer::stamps::Stamps;
 use super::proposer::{Follower, Phase, Proposer};
 use super::record::{LogPosition, Record, Recovered};
+use super::rollback::wait::Wait;
 use super::timing::Timing;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,6 +98,11 @@ pub struct Replica<V> {
     pub(super) disk: DiskHealth,
     /// Whether the acceptor has stopped voting because its log lost a promise or a vote.
     pub(super) fenced: bool,
+    /// Set while the acceptor may not vote, because its log may have been rolled back.
+    pub(super) wait: Option<Box<Wait<V>>>,
+    /// The highest ballot that a waiting peer has made this node promise, and the end of the log at
+    /// that time.
+    pub(super) sealed: (Ballot, LogPosition),
     /// The newest configuration that any peer has reported.
     pub(super) newest_reported: ConfigurationNumber,
     /// The first slot that the log holds.
@@ -155,6 +161,8 @@ impl<V: Value> Replica<V> {
             catch_up: CatchUp::default(),
             disk: DiskHealth::Healthy,
             fenced: recovered.fenced,
+            wait: None,
+            sealed: (Ballot::ZERO, LogPosition(0)),
             newest_reported: configurations.newest().number,
             truncation_point: recovered.truncation_point,
             forwards: Vec::new(),
@@ -292,6 +300,7 @@ impl<V: Value> Replica<V> {
             self.tick_following(effects);
         }
         self.tick_catch_up(effects);
+        self.tick_wait(effects);
         self.settle(effects);
         self.flush(effects);
     }
@@ -491,6 +500,9 @@ impl<V: Value> Replica<V> {
             let Some(message) = self.loopback.now.pop_front() else { break };
             self.deliver(self.id, message, effects);
         }
+        if self.wait.is_some() {
+            self.advance_wait(effects);
+        }
         self.awaited = self.awaited.max(effects.awaited());
         self.invariants();
     }
@@ -540,6 +552,11 @@ impl<V: Value> Replica<V> {
     /// Returns the configurations that this node knows.
     pub fn configurations(&self) -> &Configurations {
         &self.configurations
+    }
+
+    /// Returns the acceptor if it may promise, vote and confirm reads.
+    pub(super) fn voter(&self) -> Option<&Acceptor<V>> {
+        if self.wait.is_some() { None } else { self.acceptor.as_ref() }
     }
 
     /// Returns a summary of the replica's current state.

@@ -399,5 +399,13 @@ mod switch {
         RenewalWaitsForPlace = "renewal-waits-for-place",
         /// The leader keeps four batches in flight, regardless of how long they take.
         FlightUnbounded = "flight-unbounded",
+        /// An acceptor whose log is a copy votes without asking its peers.
+        CopyVotesAtOnce = "copy-votes-at-once",
+        /// An acceptor whose log is a copy hears from its peers, but does not adopt their votes.
+        ReportedVotesNotAdopted = "reported-votes-not-adopted",
+        /// An acceptor whose log is a copy lets a quorum with its lost pledges complete later.
+        CopyNotSealed = "copy-not-sealed",
+        /// Nodes take entries from their peers without comparing the entries that both have.
+        HistoriesNotCompared = "histories-not-compared",
     }
 }

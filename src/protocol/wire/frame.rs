@@ -63,6 +63,10 @@ pub const HEALTH_PROTOCOL: u16 = 7;
 /// The first protocol version in which a node without a log can ask for the replicated time.
 pub const TIME_PROTOCOL: u16 = 8;
 
+/// The first protocol version in which nodes compare their chosen entries, and report their state
+/// to an acceptor whose log may have been rolled back.
+pub const HISTORIES_PROTOCOL: u16 = 8;
+
 /// The size of a frame's header.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;
 

@@ -154,6 +154,7 @@ impl<B: Backend> Executor<B> {
             Verb::Leader => self.leader(),
             Verb::Transfer { to } => self.transfer(access, to, deadline).await,
             Verb::ChangeMembers(change) => self.change_members(access, change, deadline).await,
+            Verb::AcceptLog(name) => self.accept_log(access, &name, deadline).await,
             Verb::Metrics(format) => Ok(self.metrics(format)),
             Verb::Logs(query) => self.logs(access, query, deadline).await,
             Verb::Trace { slot } => self.trace(access, slot, deadline).await,
@@ -342,6 +343,41 @@ impl<B: Backend> Executor<B> {
         changed
             .map_err(|error| failure(error, Attempt::MemberChange))?
             .map(CommandResult::MembersChanged)
+    }
+
+    async fn accept_log(
+        &self,
+        access: &Access,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<CommandResult, Failure> {
+        access.check_admin("accept a copied log")?;
+        let status = self.backend().status();
+        if !status.members.iter().any(|member| member.name == name) {
+            let message = format!("no member is named \"{}\"", printable(name.as_bytes()));
+            return Err(Failure::new(Code::NotFound, message, "\"paxos members\" lists them"));
+        }
+        if name != status.node {
+            // This code makes the `paxos` command try its next node.
+            let message = format!("this node is {}, not {name}; nothing was changed", status.node);
+            return Err(Failure::new(
+                Code::NoQuorum,
+                message,
+                format!("run the command at {name}"),
+            ));
+        }
+        info!(principal = access.name(), "asked to accept this node's log unchecked");
+        let accepted = self.backend().accept_log(deadline).await;
+        let text = if accepted.map_err(|error| failure(error, Attempt::MemberChange))? {
+            format!(
+                "{name} votes again with an unchecked log; if that log is outdated, writes that \
+                 were acknowledged since it was copied may be lost, and their revisions and \
+                 fencing tokens may be issued again\n"
+            )
+        } else {
+            format!("{name} is not waiting to check its log; nothing was changed\n")
+        };
+        Ok(CommandResult::Text { name: "message", text })
     }
 
     /// Returns the last log lines or protocol events as a single in-memory response. Longer output

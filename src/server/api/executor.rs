@@ -10,6 +10,7 @@ use super::node::Backend;
 use super::register_verb_metrics;
 use super::top::samples::Samples;
 use super::top::views::Views;
+use crate::node::rollback::problems;
 use crate::node::state::events::RequestError;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{Metrics, VerbMetrics};
@@ -144,6 +145,11 @@ pub(super) enum Attempt {
 /// Converts the node's error into an error for the client, with a hint on what to do next.
 pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
     match error {
+        RequestError::NoQuorum(text) if text == problems::REFUSAL => Failure::new(
+            Code::NoQuorum,
+            text,
+            "nothing was changed; use another node, and run \"paxos status\" on this one",
+        ),
         RequestError::NoQuorum(text) => Failure::new(
             Code::NoQuorum,
             text,

@@ -114,7 +114,7 @@ fn disk(status: &NodeStatus) -> Check {
 
 fn vote(status: &NodeStatus) -> Check {
     let problem = if status.voteless.contains(&status.node) {
-        Some("its log is lost or outdated, so this node does not vote")
+        Some("its log is lost or may be outdated, so this node does not vote")
     } else if status.disk == DiskHealth::Full && status.roles.contains(&RoleName::Acceptor) {
         Some("its disk is full, so this node does not vote")
     } else {

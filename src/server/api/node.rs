@@ -117,6 +117,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send;
 
+    /// Lets this node vote although its log may be an old copy. Returns whether it was waiting.
+    fn accept_log(
+        &self,
+        _deadline: Instant,
+    ) -> impl Future<Output = Result<bool, RequestError>> + Send {
+        std::future::ready(Ok(false))
+    }
+
     /// Returns one page of the protocol events that this node has recorded. The events are
     /// numbered, and the page starts at event number `since`. If that event has been discarded, the
     /// page starts at the oldest remaining event.
@@ -270,6 +278,13 @@ impl Backend for NodeHandle {
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send {
         NodeHandle::request_change(self, change, deadline)
+    }
+
+    fn accept_log(
+        &self,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<bool, RequestError>> + Send {
+        NodeHandle::end_wait(self, deadline)
     }
 
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send {

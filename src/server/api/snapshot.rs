@@ -137,7 +137,8 @@ async fn begin<B: Backend>(
     // The snapshot keeps old values in memory while clients overwrite them. `OldView` lets the node
     // abort the backup if those values use too much memory. The node estimates that memory from the
     // writes since `origin`. Use the store's current state as `origin`, because the snapshot was
-    // taken only a moment ago.
-    let origin = executor.view(Consistency::Local, deadline).await?.origin();
+    // taken only a moment ago. A node whose history differs from the majority's shows no view, but
+    // its store no longer changes, and the backup is the only way to save its data.
+    let origin = executor.view(Consistency::Local, deadline).await.ok().and_then(|it| it.origin());
     Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), permit))
 }

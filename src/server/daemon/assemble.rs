@@ -3,6 +3,7 @@
 
 use super::instruments::Instruments;
 use super::internal;
+use super::log_identity;
 use super::open::StartupState;
 use super::sd_notify::LogProgress;
 use crate::api::server::Api;
@@ -147,8 +148,7 @@ pub(super) async fn assemble(
     instruments: Instruments,
     server_runtime: &Handle,
 ) -> Result<Assembled, Failure> {
-    let StartupState { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress } =
-        startup;
+    let StartupState { keyring, log, recovered, snapshots, loaded, inbox, watchdog, .. } = startup;
     let Instruments { metrics, counters, http, .. } = instruments;
     let gossip = GossipTask::new(metrics.gossip.clone());
     let arrivals = Arc::new(Arrivals::new(inbox.clone(), gossip.inbox(), metrics.clone()));
@@ -177,7 +177,8 @@ pub(super) async fn assemble(
         loaded,
         snapshot_after: SNAPSHOT_AFTER,
     };
-    let driver = rebuild(parts, &progress)?;
+    let mut driver = rebuild(parts, &startup.progress)?;
+    log_identity::check_and_record(&mut driver, startup.doubts, settings.data_dir.join("log"));
     follow_published(driver.bundles(), &keyring);
     let identity = identity(settings, cluster_id);
     let status = Arc::new(ArcSwap::from_pointee(driver.node_status(&identity)));

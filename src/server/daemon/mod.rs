@@ -23,6 +23,7 @@
 mod assemble;
 mod instruments;
 mod live_settings;
+mod log_identity;
 mod open;
 mod pod;
 mod sd_notify;
@@ -199,7 +200,7 @@ async fn serve(
     info!(waited = ?waited, took = ?read, "the log was read");
     let (inbox, watchdog) = (Arc::clone(&startup.inbox), startup.watchdog.clone());
     let keyring = Arc::clone(&startup.keyring);
-    let assembled = assemble(&settings, startup, instruments, threads.server()).await?;
+    let assembled = Box::pin(assemble(&settings, startup, instruments, threads.server())).await?;
     let Assembled { handle, api, server, links, runner, contacts } = assembled;
     let socket = sockets::bind_own(&settings, threads)?;
     let accounts = sockets::bind_for_accounts(&settings, &keyring, &server, threads);

@@ -12,6 +12,7 @@ use crate::disk::log::{self, DiskLog, LogSettings};
 use crate::disk::snapshots::reader::SnapshotError;
 use crate::disk::snapshots::{Loaded, NoSnapshots, Snapshots, thread};
 use crate::disk::{self, LogError, LogEvent, LogOwner};
+use crate::node::rollback::{LogDoubts, identity};
 use crate::node::runtime::inbox::Inbox;
 use crate::node::start::genesis::{self, GENESIS_FILE, may_pass};
 use crate::node::start::restored::SNAPSHOTS;
@@ -60,6 +61,7 @@ pub(crate) struct StartupState {
     pub(crate) snapshots: Box<dyn Snapshots>,
     /// The newest snapshot from which the log can be replayed, if there is one.
     pub(super) loaded: Option<Loaded>,
+    pub(super) doubts: LogDoubts,
     pub(super) inbox: Arc<Inbox>,
     pub(super) watchdog: Watchdog,
     pub(crate) progress: Arc<LogProgress>,
@@ -117,13 +119,8 @@ fn missing(settings: &Settings) -> Option<String> {
     Keyring::open(&settings.keys_dir, &settings.data_dir).err().map(|error| error.to_string())
 }
 
-/// Reads the keys and the log.
-pub(crate) fn prepare(
-    settings: &Settings,
-    instruments: &Instruments,
-    progress: Arc<LogProgress>,
-    disk: Arc<dyn Storage>,
-) -> Result<StartupState, Failure> {
+/// Reads the keys, and checks that they belong to this cluster.
+fn open_keyring(settings: &Settings) -> Result<Keyring, Failure> {
     let keyring = Keyring::open(&settings.keys_dir, &settings.data_dir);
     let keyring = keyring.map_err(|error| match &error {
         // The disk error may be transient, so use a code that makes the supervisor restart the
@@ -142,6 +139,17 @@ pub(crate) fn prepare(
         );
         return Err(Failure::new(Code::BadSettings, message, "deploy again"));
     }
+    Ok(keyring)
+}
+
+/// Reads the keys and the log.
+pub(crate) fn prepare(
+    settings: &Settings,
+    instruments: &Instruments,
+    progress: Arc<LogProgress>,
+    disk: Arc<dyn Storage>,
+) -> Result<StartupState, Failure> {
+    let keyring = open_keyring(settings)?;
     let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
     let inbox = Arc::new(Inbox::default());
     // Startup may append records to the log, and waits on this channel until they are durable. The
@@ -159,6 +167,13 @@ pub(crate) fn prepare(
     let (mut log, mut recovered) = opened.map_err(|error| log_failure(&error))?;
     let me = settings.node_id();
     let here = (settings.data_dir.as_path(), me);
+    let identity_failure = |action| {
+        let path = directory.clone();
+        move |source| log_failure(&LogError::Io { action, path, source })
+    };
+    if recovered.genesis.is_none() {
+        identity::forget(&directory).map_err(identity_failure("delete the identity of"))?;
+    }
     // On the first start, copy the genesis file into the log.
     genesis::found(here, &mut log, &mut recovered, &startup_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
@@ -170,10 +185,21 @@ pub(crate) fn prepare(
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &startup_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     drop(startup_events);
+    let doubts = identity::doubts(&directory).map_err(identity_failure("read the identity of"))?;
     keyring.set_members(member_names(&recovered));
     let keyring = Arc::new(keyring);
     keyring.show_in(metrics);
-    Ok(StartupState { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress })
+    Ok(StartupState {
+        keyring,
+        log,
+        recovered,
+        snapshots,
+        loaded,
+        doubts,
+        inbox,
+        watchdog,
+        progress,
+    })
 }
 
 /// Returns a callback that forwards the log's events to the node's inbox. During startup, it also

@@ -5,6 +5,8 @@ use crate::node::state::caller::Caller;
 use crate::wire::error::Code;
 
 pub use crate::node::observe::node_status::NodeStatus;
+pub use crate::node::rollback::LogDoubts;
+pub use crate::node::rollback::comparison::Standing;
 pub use crate::node::runtime::departures::{Departures, lane};
 pub use crate::node::runtime::event_loop::Runner;
 pub use crate::node::state::events::{
@@ -12,6 +14,8 @@ pub use crate::node::state::events::{
     TakeSnapshot, Trace, Transfer, Write,
 };
 pub use crate::node::state::peers::Peers;
+pub use crate::paxos::message::StateReport;
+pub use crate::paxos::rollback::wait::{RollbackRisk, SEAL_COUNTERS};
 
 /// Creates a caller that has the given user name and permission to write all keys.
 pub fn caller(user: &str) -> Caller {

@@ -12,6 +12,7 @@
 //! * [`requests`] tracks pending client requests.
 //! * [`snapshots`] takes, transfers and compares snapshots.
 //! * [`members`] handles membership changes.
+//! * [`rollback`] recognises a copied log, and compares this node's history with its peers'.
 //! * [`start`] initializes the log.
 //! * [`observe`] produces status reports, metrics and traces.
 //! * `health` determines whether the node and its peers are healthy.
@@ -24,6 +25,7 @@ pub(crate) mod health;
 pub mod members;
 pub mod observe;
 pub mod requests;
+pub mod rollback;
 pub mod runtime;
 mod sites;
 pub mod snapshots;

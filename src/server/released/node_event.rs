@@ -204,6 +204,8 @@ impl Event {
             | new::Event::TenantLimits(_)
             | new::Event::Condition(..)
             | new::Event::LinkTest(..)
+            | new::Event::History(..)
+            | new::Event::AcceptLog(_)
             | new::Event::Sites(..)
             | new::Event::Leader(_)
             | new::Event::ProbeSlowAfter(_)

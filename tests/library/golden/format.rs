@@ -213,6 +213,8 @@ fn format_statement(statement: &Statement<u64>) -> String {
         Statement::Forward { commands, .. } => format!("Forward {commands:?}"),
         Statement::ReadIndexRequest { token, .. } => format!("ReadIndexRequest {token}"),
         Statement::ReadIndex { token, index, .. } => format!("ReadIndex {token}: {}", index.0),
+        Statement::StateRequest { .. } => "StateRequest".to_owned(),
+        Statement::StateReport(_) => "StateReport".to_owned(),
         Statement::Fetch { first } => format!("Fetch from slot {}", first.0),
         Statement::Fetched { first, entries, chosen, more, .. } => {
             let entries = format_entries(entries.iter().map(AsRef::as_ref));

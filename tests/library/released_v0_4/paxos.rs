@@ -86,19 +86,6 @@ enums! {
     [V] Pledge<V> { Promise { ballot: Ballot, generation: VoterGeneration, first_unchosen: Slot,
         votes: Vec<Vote<V>>, part: u32, parts: u32 }, Accepted { ballot: Ballot,
         generation: VoterGeneration, first: Slot, last: Slot } }
-    [V] Statement<V> { Prepare { ballot: Ballot, configuration: ConfigurationNumber, first: Slot },
-        Accept { ballot: Ballot, configuration: ConfigurationNumber, first: Slot,
-        entries: Vec<Arc<MessageEntry<V>>>, chosen: Slot }, Refused { ballot: Ballot,
-        promised: Ballot, hears: Option<Ballot> }, Chosen { ballot: Ballot, chosen: Slot },
-        Heartbeat { ballot: Ballot, round: u64, chosen: Slot, configuration: ConfigurationNumber },
-        HeartbeatAck { ballot: Ballot, round: u64, generation: Option<VoterGeneration>,
-        promised: Ballot, hears: Option<Ballot>, disk: DiskHealth, chosen: Slot }, PreVoteRequest {
-        round: u64 }, PreVoteAnswer { round: u64, generation: Option<VoterGeneration>,
-        promised: Ballot, hears: Option<Ballot>, chosen: Slot }, TransferLeadership { ballot: Ballot
-        }, RequestTransfer { to: Option<NodeId> }, Forward { commands: Vec<V>, hops: u8 },
-        ReadIndexRequest { origin: NodeId, token: u64, hops: u8 }, ReadIndex { origin: NodeId,
-        token: u64, index: Slot }, Fetch { first: Slot }, Fetched { first: Slot,
-        entries: Vec<Arc<MessageEntry<V>>>, chosen: Slot, truncation_point: Slot, more: bool } }
     QuorumError { NoAcceptors, OutOfRange { acceptors: u16, phase1: u16, phase2: u16 }, Disjoint {
         acceptors: u16, phase1: u16, phase2: u16 } }
     [V] PaxosRecordRecord<V> { Genesis { genesis: Genesis, generation: Option<VoterGeneration> },

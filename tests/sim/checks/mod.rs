@@ -92,6 +92,8 @@ pub fn digest(value: &impl Hash) -> u64 {
 
 /// The state of all checks for one simulation.
 pub struct Checks {
+    /// Set once the simulator has forced a second history, which most checks cannot describe.
+    pub are_off: bool,
     pub agreement: agreement::Agreement,
     pub chosen: chosen::Chosen,
     /// Shared with the simulated clients, which report their results to these checks.
@@ -118,6 +120,7 @@ impl Checks {
     /// Creates the checks for a simulation with the given parameters.
     pub fn new(params: &Params) -> Checks {
         Checks {
+            are_off: false,
             agreement: Default::default(),
             chosen: Default::default(),
             coordination: Rc::new(RefCell::new(coordination::Coordination::new(params))),
@@ -235,6 +238,9 @@ impl Checks {
 
     /// Handles a report that the machine's log is durable up to `position`.
     pub fn on_durable(&mut self, machine: Machine, position: LogPosition) {
+        if self.are_off {
+            return;
+        }
         let newly_durable = self.durability.mark_durable(machine, position);
         self.dispatch_durable_records(machine, newly_durable);
     }
@@ -249,7 +255,9 @@ impl Checks {
                 Record::Accepted(vote) => {
                     let entry = entry_digest(&vote.entry);
                     self.promises.record_vote(machine, vote.slot, vote.ballot, entry);
-                    if let Some(voter) = self.members.voter(machine) {
+                    if let Some(voter) = self.members.voter(machine)
+                        && !self.promises.is_below_lost_promise(machine, vote.ballot)
+                    {
                         let governing = self.members.governing(vote.slot);
                         self.chosen.count_vote(voter, (vote.slot, vote.ballot), entry, governing);
                     }
@@ -282,6 +290,7 @@ impl Checks {
     /// Checks a message that a process sends.
     pub fn on_message_sent(&mut self, machine: Machine, message: &Message<Bytes>) {
         match message {
+            _ if self.are_off => {}
             Message::Pledge(pledge) => self.promises.check_sent_pledge(machine, pledge),
             Message::Statement(Statement::Accept { ballot, first, entries, .. }) => {
                 let mut slot = *first;

@@ -43,6 +43,8 @@ pub struct Promises {
     promised: BTreeMap<Ballot, BTreeSet<Voter>>,
     /// The first slot in each ballot's `Prepare`.
     prepared_from: BTreeMap<Ballot, Slot>,
+    /// The promise that each machine had made when it was restored from a recognisable copy.
+    lost: BTreeMap<Machine, Ballot>,
 }
 
 impl Promises {
@@ -113,6 +115,17 @@ impl Promises {
             let message = format!("{machine} leads under {ballot}, with only {count} promises");
             violated("promises", &message);
         }
+    }
+
+    /// Notes that the machine is about to lose its promise, which still binds it.
+    pub fn remember_lost_promise(&mut self, machine: Machine) {
+        self.lost.insert(machine, self.highest(machine).0);
+    }
+
+    /// Returns whether a logged vote is below a promise that the machine has lost. The machine may
+    /// adopt such a vote from a peer, but no node may count it.
+    pub fn is_below_lost_promise(&self, machine: Machine, ballot: Ballot) -> bool {
+        self.lost.get(&machine).is_some_and(|promised| ballot < *promised)
     }
 
     /// Discards the machine's state after a data loss that the quorums can tolerate.

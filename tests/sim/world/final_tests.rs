@@ -54,6 +54,8 @@ pub enum FinalTest {
     ExpensiveUser,
     /// A copy of a write is delayed for longer than its request id is kept.
     LongDelay(LongDelay),
+    /// Starts a second history, and brings the two together. This must be the last test.
+    SecondHistory,
 }
 
 impl World {
@@ -75,6 +77,7 @@ impl World {
                     self.nodes.keys().for_each(|machine| self.check_logged_promise(*machine));
                     self.check_log_recovery(learner);
                 }
+                FinalTest::SecondHistory => self.check_second_history(),
                 // The other tests need a store at the target cluster version, and that version must
                 // be at least 4. Leaders mark their entries with their ballot only from version 4,
                 // so `has_leader_marks` tests for it.

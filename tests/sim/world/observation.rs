@@ -4,7 +4,7 @@
 use crate::checks::conduct::{Input, Observed};
 use crate::checks::{Machine, violated};
 use crate::world::World;
-use paxos_ssh::internal::node::{Event, Recall};
+use paxos_ssh::internal::node::{Event, Recall, Standing};
 use paxos_ssh::node::observe::recorder::Recalled;
 use paxos_ssh::paxos::effects::Note;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ impl World {
     /// Checks that a process's latest step followed the protocol's rules.
     pub fn check_step(&mut self, machine: Machine, input: &Input, notes: &[Note]) {
         // Only some scenarios enable these checks, which are in `checks::conduct`.
-        if !self.params.checks_each_step {
+        if !self.params.checks_each_step || self.checks.are_off {
             return;
         }
         let node = &self.nodes[&machine];
@@ -55,6 +55,9 @@ impl World {
         let process_id = node.process_id;
         self.checks.time.set_real_time(self.now_micros);
         let records = std::mem::take(&mut *node.appended.lock().unwrap());
+        if self.checks.are_off {
+            return;
+        }
         if !records.is_empty() {
             if self.damage.is_wiped(machine) {
                 violated("durability", &format!("{machine} writes to its log after a wipe"));
@@ -63,6 +66,9 @@ impl World {
             self.checks.on_appended(machine, records);
         }
         let Some(driver) = &self.nodes[&machine].driver else { return };
+        if driver.standing() != Standing::Serving {
+            violated("histories", &format!("{machine} sees a second history, but there is none"));
+        }
         if let Some(store) = driver.store() {
             let learned =
                 driver.replica().map_or(store.applied(), |replica| replica.status().chosen);
@@ -117,7 +123,7 @@ impl World {
             self.roles(machine).acceptor.is_some() && !self.damage.is_reinitialized(machine);
         if let Some(replica) = node.replica().filter(|_| is_voter) {
             let status = replica.status();
-            if !status.fenced {
+            if !status.fenced && !self.checks.are_off {
                 self.checks.check_reported_promise(machine, status.promised);
             }
         }

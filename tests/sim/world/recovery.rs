@@ -83,6 +83,7 @@ impl World {
         self.clients.stop_all();
         self.wait_for_watches_and_leases(bound);
         self.wait_for_equal_logs();
+        self.wait_for_all_votes();
         self.check_stores(Completeness::AllWrites);
     }
 
@@ -194,6 +195,20 @@ impl World {
             are_equal = self.run(deadline + self.time_for_transfers(), &mut are_logs_equal);
         }
         assert!(are_equal, "[liveness] the logs differ after healing: {:?}", self.statuses());
+    }
+
+    /// Runs until no acceptor waits to check its log with its peers.
+    fn wait_for_all_votes(&mut self) {
+        let is_waiting = |world: &World, machine: Machine| {
+            let replica = world.nodes[&machine].replica();
+            world.roles(machine).acceptor.is_some()
+                && replica.is_some_and(|it| it.waits_for().is_some())
+        };
+        let members = self.surviving_members();
+        let have_ended = |world: &mut World| !members.iter().any(|it| is_waiting(world, *it));
+        let deadline = self.now() + LIVENESS_BOUND + self.slowest_sync() * SYNCS_UNTIL_SERVED;
+        let is_done = have_ended(self) || self.run(deadline, have_ended);
+        assert!(is_done, "[liveness] an acceptor still waits after healing: {:?}", self.statuses());
     }
 
     /// Checks the learners' stores and log sizes, and the responses that the clients received.

@@ -3,6 +3,7 @@
 
 use crate::checks::Machine;
 use crate::world::faults::episodes::EpisodeStep;
+use crate::world::faults::restores::Restore;
 use crate::world::network::Link;
 use crate::world::node::ProcessId;
 use crate::world::{World, tcp};
@@ -62,6 +63,8 @@ pub enum Action {
     Crash { machine: Machine, duration_micros: u64 },
     /// A machine's disk is wiped, just as the lagging node `laggard` reconnects.
     Wipe { machine: Machine, laggard: Machine, duration_micros: u64 },
+    /// A machine is given an old copy of its data directory.
+    Restore(Box<Restore>),
     /// The connection between two nodes breaks for the duration.
     BreakConnection { link: Link, duration_micros: u64 },
     /// A random fault is injected.
@@ -195,6 +198,7 @@ impl World {
                     self.break_connection(link, duration_micros);
                 }
             }
+            Action::Restore(restore) => self.restore(*restore),
             Action::Fault => self.inject_random_fault(),
             Action::Episode(step) => self.step_episode(step),
             Action::OperatorStep => self.step_operator(),

@@ -20,9 +20,10 @@ use crate::facts::placement::host_records::recorded_paths;
 use crate::facts::trust::must_be_one_cluster;
 use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::host::{Layout, NodePaths, names, unit};
+use crate::node::rollback::BOOT_WAIT_MAX;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::margin::MarginReport;
-use crate::wire::show::report::StatusReport;
+use crate::wire::show::report::{HAS_BOOTED, StatusReport};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -363,12 +364,20 @@ impl<'a> NodeManager<'a> {
     /// waits at most `grace`.
     pub(crate) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut responses = BTreeMap::new();
-        let poll = || -> Result<Option<()>, Failure> {
-            responses = self.client.query(nodes, QUERY_TIMEOUT);
-            Ok(responses.values().flatten().any(has_quorum).then_some(()))
-        };
-        if poll_unless_stopped(grace, LEADER_TIMEOUT, POLL_INTERVAL, poll)?.is_some() {
-            return Ok(());
+        let mut waited = Duration::ZERO;
+        // After a boot of their hosts, nodes may wait for a missing peer before they vote.
+        for limit in [LEADER_TIMEOUT, BOOT_WAIT_MAX] {
+            let poll = || -> Result<Option<()>, Failure> {
+                responses = self.client.query(nodes, QUERY_TIMEOUT);
+                Ok(responses.values().flatten().any(has_quorum).then_some(()))
+            };
+            if poll_unless_stopped(grace, limit, POLL_INTERVAL, poll)?.is_some() {
+                return Ok(());
+            }
+            waited += limit;
+            if !responses.values().flatten().any(|status| status.why.contains(HAS_BOOTED)) {
+                break;
+            }
         }
         let why = responses.iter().map(|(name, response)| match response {
             Ok(status) => format!("{name}: {}", status.why),
@@ -376,7 +385,7 @@ impl<'a> NodeManager<'a> {
         });
         let why = why.collect::<Vec<_>>().join("\n  ");
         let message =
-            format!("the nodes are running, but have no leader after {LEADER_TIMEOUT:?}:\n  {why}");
+            format!("the nodes are running, but have no leader after {waited:?}:\n  {why}");
         let responds = |node: &NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
         let hint = if self.cluster.topology.nodes.iter().all(responds) {
             ctl_hint!("test the links between them ({}), or see their logs ({})", "check", "logs")

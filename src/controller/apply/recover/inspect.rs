@@ -254,7 +254,9 @@ impl<'a> Recovery<'a> {
                 .map_or(0, |report| report.leader.as_ref().map_or(report.chosen_slot, |_| led_to));
             // Count a node that has lost its vote as *fenced* (barred from voting) only if the
             // cluster has no working quorum.
-            let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
+            let is_voteless = statuses().any(|status| status.voteless.contains(&node.name));
+            let is_waiting = report.is_some_and(|report| report.waits_to_vote());
+            let fenced = !serves && is_voteless && !is_waiting;
             let remains = Remains { fenced, ..estimated_log(&known, &node.name, chosen) };
             extents.insert(
                 node.name.clone(),

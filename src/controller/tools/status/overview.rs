@@ -9,7 +9,7 @@ use crate::facts::placement::homes::Elsewhere;
 use crate::host::HostState;
 use crate::plan::Blocker;
 use crate::wire::error::Failure;
-use crate::wire::show::report::{JsonId, StatusReport, status_exit, table};
+use crate::wire::show::report::{HISTORIES_RUNBOOK, JsonId, StatusReport, status_exit, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -198,6 +198,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
             advice(&nodes, seen),
         ),
     };
+    let next = history_advice(seen).unwrap_or(next);
     let leader = if serving || seen.has_quorum() { leader(&seen.responses) } else { None };
     let (cluster, health, exists) = (topology.cluster.clone(), health.to_owned(), seen.exists);
     Overview { cluster, leader, health, why, next, exists, nodes }
@@ -284,6 +285,13 @@ fn is_are(names: &[&str]) -> String {
     }
 }
 
+/// Returns advice if nodes have different histories. Such nodes also report each other as down.
+fn history_advice(seen: &Observed) -> Option<String> {
+    let mut statuses = seen.responses.values().flatten();
+    let differ = statuses.any(|status| status.next.contains(HISTORIES_RUNBOOK));
+    differ.then(|| format!("some nodes have different histories: {HISTORIES_RUNBOOK}"))
+}
+
 /// Returns advice to check the network if one node reports a peer as down, although that peer
 /// responds to `paxos-ctl`.
 fn link_advice(seen: &Observed) -> Option<String> {
@@ -291,6 +299,15 @@ fn link_advice(seen: &Observed) -> Option<String> {
     members.any(|it| it.state == "down" && seen.status(&it.name).is_some()).then(|| {
         ctl_hint!("some running nodes cannot connect to each other; find out why: {}", "check")
     })
+}
+
+/// Returns the hint of a blocker. A node that only waits to vote has its own advice.
+fn blocker_advice(blocker: &Blocker, seen: &Observed) -> String {
+    let Blocker::NoVote(name) = blocker else { return blocker.hint() };
+    match seen.status(name).filter(|status| status.waits_to_vote()) {
+        Some(status) => format!("{name}: {}", status.next),
+        None => blocker.hint(),
+    }
 }
 
 /// Returns advice for unresponsive nodes. Never suggests an action that `deploy` would refuse.
@@ -324,7 +341,7 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if !seen.starting.is_empty() {
         advice.push("wait until the starting nodes have read their logs".to_owned());
     }
-    advice.extend(seen.blockers.iter().map(Blocker::hint));
+    advice.extend(seen.blockers.iter().map(|blocker| blocker_advice(blocker, seen)));
     if advice.is_empty() {
         ctl_hint!("{} shows the log of a node", "logs NODE")
     } else {

@@ -45,7 +45,7 @@ impl<V: Value> Replica<V> {
     /// must be an acceptor in the current configuration, and two acceptors must be enough to
     /// confirm a read.
     fn as_confirmer(&self) -> Option<VoterGeneration> {
-        let generation = self.acceptor.as_ref()?.durable_generation(self.durable)?;
+        let generation = self.voter()?.durable_generation(self.durable)?;
         let governing = self.governing();
         let are_two_enough = governing.quorums().confirmation() <= CONFIRMERS;
         (are_two_enough && governing.is_voter(self.id, generation)).then_some(generation)

@@ -34,6 +34,7 @@ use crate::paxos::message::{Payload, Statement, Value};
 use crate::paxos::proposer::{Phase, Proposer};
 use crate::paxos::record::Record;
 use crate::paxos::replica::Replica;
+use crate::paxos::rollback::wait::RollbackRisk;
 use std::fmt;
 
 /// The reason why a node refuses to propose a configuration.
@@ -155,10 +156,10 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns the voter generation of this node's acceptor. Returns `None` if the node has no
-    /// acceptor or is fenced (barred from voting because its log was rolled back).
+    /// acceptor, or may not vote because its log was or may have been rolled back.
     #[doc(hidden)] // Internal.
     pub fn own_generation(&self) -> Option<VoterGeneration> {
-        Some(self.acceptor.as_ref()?.generation())
+        Some(self.voter()?.generation())
     }
 
     /// Returns the slot up to which node `id` knows all chosen values, as reported to this leader
@@ -169,13 +170,14 @@ impl<V: Value> Replica<V> {
         leading.positions.get(&id).copied()
     }
 
-    /// Starts a new voter generation, if this node has no acceptor or its acceptor is fenced.
-    /// `generation` must be random and never used before. The new acceptor's votes count once a
-    /// configuration lists that generation.
+    /// Starts a new voter generation, if this node has no acceptor, or its acceptor is fenced or
+    /// has an unchecked copy of a log. `generation` must be random and never used before. The new
+    /// acceptor's votes count once a configuration lists that generation.
     pub fn become_voter(&mut self, generation: VoterGeneration, effects: &mut Effects<V>) {
-        if self.acceptor.is_some() {
+        if self.acceptor.is_some() && self.waits_for() != Some(RollbackRisk::Copy) {
             return;
         }
+        self.wait = None;
         self.fenced = false;
         // The new acceptor starts by promising the highest ballot that this node has seen.
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);

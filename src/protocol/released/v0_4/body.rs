@@ -62,6 +62,7 @@ impl PeerMessage {
             new::PeerMessage::Members(it) => Ok(Self::Members(it)),
             new::PeerMessage::Condition(it) => Err(Report::Condition(it)),
             new::PeerMessage::LinkTest(it) => Err(Report::Padding(it.bytes)),
+            new::PeerMessage::History(_) => Err(Report::Padding(0)),
             new::PeerMessage::Padding(it) => Err(Report::Padding(it)),
             new::PeerMessage::Sites(it) => Err(Report::Sites(it)),
         }

@@ -3,6 +3,7 @@
 //! message, and thus the module that decodes it.
 
 use super::condition::Condition;
+use super::history::{self, HistoryMessage};
 use super::link_test::{self, TestTransfer};
 use super::member_call::MemberMessage;
 use super::message::{decode_message, encode_message};
@@ -24,6 +25,8 @@ pub enum PeerMessage {
     /// Tells a node the highest promise or vote that it is known to have sent. If that promise or
     /// vote is missing from the node's own log, the node knows that its log was rolled back.
     RollbackCheck(HighestPledge),
+    /// A request or response with which two nodes compare their chosen entries.
+    History(HistoryMessage),
     /// A request to a learner (a node that stores the data) from a node that stores no data.
     Call(StoreCall),
     /// A learner's response to a `Call`.
@@ -51,6 +54,7 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
     match message {
         PeerMessage::Paxos(message) => return encode_message(message),
         PeerMessage::RollbackCheck(seen) => rollback::encode_rollback_check(*seen, &mut out),
+        PeerMessage::History(message) => history::encode_history(*message, &mut out),
         PeerMessage::Call(call) => store_call::encode_call(call, protocol, &mut out),
         PeerMessage::Answer(answer) => store_call::encode_response(answer, protocol, &mut out),
         PeerMessage::Trace(message) => trace_call::encode_trace(message, &mut out),
@@ -89,6 +93,9 @@ pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
         }
         Some(&rollback::KIND) => {
             rollback::decode_rollback_check(input).map(PeerMessage::RollbackCheck)
+        }
+        Some(history::REQUEST..=history::RESPONSE) => {
+            history::decode_history(input).map(PeerMessage::History)
         }
         Some(&condition::CONDITION) => {
             condition::decode_condition(input).map(PeerMessage::Condition)

@@ -4,9 +4,11 @@
 //! are documented on `Pledge` and `Statement` in `paxos::message`. A *pledge* is a promise or a
 //! vote, which must be durable before it is sent. A *statement* is any other message.
 
-use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
+use crate::paxos::ballot::{Ballot, Incarnation, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::ConfigurationNumber;
-use crate::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement, Vote};
+use crate::paxos::message::{
+    DiskHealth, Entry, Message, Payload, Pledge, StateReport, Statement, Vote,
+};
 use crate::wire::flat::{self, Flat, flat_struct};
 use crate::wire::log::entry::{WireBallot, WireEntry, WireVote};
 use crate::wire::{DecodeError, decode, encode, split};
@@ -37,6 +39,8 @@ const READ_INDEX: u8 = 13;
 const FETCH: u8 = 14;
 const FETCHED: u8 = 15;
 const REQUEST_TRANSFER: u8 = 16;
+const STATE_REQUEST: u8 = 17;
+const STATE_REPORT: u8 = 18;
 
 const HEALTHY: u8 = 0;
 const STALLED: u8 = 1;
@@ -91,6 +95,23 @@ flat_struct!(WireHeartbeatAck: 0 1 2 3 4 5 6);
 #[derive(Serialize, Deserialize)]
 struct WirePreVoteResponse(u64, Option<u64>, WireBallot, Option<WireBallot>, u64);
 
+/// Fields: `incarnation`, `seal`, `first`.
+#[derive(Serialize, Deserialize)]
+struct WireStateRequest(u64, Option<WireBallot>, u64);
+
+/// Fields: `incarnation`, `seal`, `first`, `generation`, `promised`, `chosen`, `votes`, `last`.
+#[derive(Serialize, Deserialize)]
+struct WireStateReport<'a>(
+    u64,
+    Option<WireBallot>,
+    u64,
+    Option<u64>,
+    WireBallot,
+    u64,
+    #[serde(borrow)] Vec<WireVote<'a>>,
+    u64,
+);
+
 /// A list that is serialised item by item, without building a list of wire types first.
 struct List<'a, T>(&'a [T]);
 
@@ -124,7 +145,7 @@ pub fn decode_message(input: &Bytes) -> Result<Message<Bytes>, DecodeError> {
     let (kind, fields) = split(MESSAGE, MESSAGE_VERSION, input)?;
     match kind {
         PROMISE | ACCEPTED => decode_pledge(kind, fields, input).map(Message::Pledge),
-        PREPARE..=REQUEST_TRANSFER => decode_statement(kind, fields, input).map(Message::Statement),
+        PREPARE..=STATE_REPORT => decode_statement(kind, fields, input).map(Message::Statement),
         found => Err(DecodeError::Kind { what: MESSAGE, found }),
     }
 }
@@ -198,6 +219,11 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
         Statement::Fetched { first, entries, chosen, truncation_point, more } => {
             put.fields(FETCHED, &(first.0, List(entries), chosen.0, truncation_point.0, more));
         }
+        Statement::StateRequest { incarnation, seal, first } => {
+            let request = WireStateRequest(incarnation.0, seal.as_ref().map(wire), first.0);
+            put.fields(STATE_REQUEST, &request);
+        }
+        Statement::StateReport(report) => put.fields(STATE_REPORT, &WireStateReport::of(report)),
     }
 }
 
@@ -298,6 +324,8 @@ fn decode_statement(
             let truncation_point = Slot(truncation_point);
             Statement::Fetched { first, entries, chosen, truncation_point, more }
         }
+        STATE_REQUEST => read::<WireStateRequest>(fields)?.statement(),
+        STATE_REPORT => read::<WireStateReport<'_>>(fields)?.check(input)?,
         found => return Err(DecodeError::Kind { what: MESSAGE, found }),
     })
 }
@@ -337,6 +365,48 @@ impl WireAccept<'_> {
             entries: checked(entries, input)?,
             chosen: Slot(chosen),
         })
+    }
+}
+
+impl WireStateRequest {
+    fn statement(self) -> Statement<Bytes> {
+        let WireStateRequest(incarnation, seal, first) = self;
+        Statement::StateRequest {
+            incarnation: Incarnation(incarnation),
+            seal: seal.map(Ballot::from),
+            first: Slot(first),
+        }
+    }
+}
+
+impl<'a> WireStateReport<'a> {
+    fn of(report: &'a StateReport<Bytes>) -> WireStateReport<'a> {
+        WireStateReport(
+            report.incarnation.0,
+            report.seal.as_ref().map(wire),
+            report.first.0,
+            report.generation.map(|generation| generation.0),
+            wire(&report.promised),
+            report.chosen.0,
+            report.votes.iter().map(WireVote::from).collect(),
+            report.last.0,
+        )
+    }
+
+    fn check(self, input: &Bytes) -> Result<Statement<Bytes>, DecodeError> {
+        let WireStateReport(incarnation, seal, first, generation, promised, chosen, votes, last) =
+            self;
+        let votes = votes.into_iter().map(|vote| vote.check(input));
+        Ok(Statement::StateReport(Box::new(StateReport {
+            incarnation: Incarnation(incarnation),
+            seal: seal.map(Ballot::from),
+            first: Slot(first),
+            generation: generation.map(VoterGeneration),
+            promised: promised.into(),
+            chosen: Slot(chosen),
+            votes: votes.collect::<Result<_, _>>()?,
+            last: Slot(last),
+        })))
     }
 }
 

@@ -5,6 +5,7 @@
 //!
 //! * `message`: the Paxos protocol.
 //! * `rollback`: the check that detects an acceptor whose log was rolled back.
+//! * `history`: the check that two nodes have the same chosen entries.
 //! * `store_call` and `store_question`: client requests that are forwarded to a node that stores
 //!   the data, and their responses.
 //! * `trace_call`: the recorded protocol events of a slot.
@@ -24,6 +25,7 @@ pub mod call_back;
 pub mod condition;
 pub mod envelope;
 pub mod gossip;
+pub mod history;
 pub mod link_test;
 pub mod member_call;
 pub mod message;

@@ -4,7 +4,9 @@ use super::generate::{Generate, Source, conversions, generators};
 use crate::paxos::ballot::*;
 use crate::paxos::checkpoint::Checkpoint;
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use crate::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement, Vote};
+use crate::paxos::message::{
+    DiskHealth, Entry, Message, Payload, Pledge, StateReport, Statement, Vote,
+};
 use crate::paxos::proposer::mark::{Leadership, Mark};
 use crate::paxos::quorum::QuorumSystem;
 use crate::paxos::record::Record;
@@ -47,7 +49,11 @@ generators! {
         ReadIndex { origin, token, index },
         Fetch { first },
         Fetched { first, entries, chosen, truncation_point, more },
+        StateRequest { incarnation, seal, first },
+        StateReport(report),
     }
+    struct StateReport<Bytes> { incarnation, seal, first, generation, promised, chosen, votes,
+        last }
     enum DiskHealth { Healthy, Stalled, Full }
     struct Ballot { number, incarnation }
 

@@ -16,6 +16,7 @@ use crate::wire::error::Failure;
 use crate::wire::peer::call_back::Offer;
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::history::{ComparedSlots, HistoryMessage};
 use crate::wire::peer::link_test::TestTransfer;
 use crate::wire::peer::member_call::*;
 use crate::wire::peer::sites::{Basis, Comparison, Distances, Placed, Reason, SiteMessage};
@@ -47,6 +48,7 @@ generators! {
     enum PeerMessage {
         Paxos(message),
         RollbackCheck(pledge),
+        History(message),
         Call(call),
         Answer(answer),
         Trace(message),
@@ -57,6 +59,8 @@ generators! {
         LinkTest(test),
         Sites(message),
     }
+    enum HistoryMessage { Request(slots), Response { slots, digest, stopped_at } }
+    struct ComparedSlots { first, last, is_search }
     struct TestTransfer { id, bytes = padding, is_response }
     struct HighestPledge { generation, ballot, last }
     struct Offer { calls_back, dialled }

@@ -212,6 +212,16 @@ pub struct AutopilotReport {
     pub last_change_seconds: Option<f64>,
 }
 
+/// The end of a node's advice if nodes have different histories. `paxos-ctl status` repeats it.
+pub const HISTORIES_RUNBOOK: &str =
+    "see \"The nodes have two histories\" in docs/repair/recovery.md";
+
+/// Part of a node's reason if its acceptor waits to check its log with the other acceptors.
+pub const WAITS_TO_VOTE: &str = "so the node waits to vote";
+
+/// Part of a node's reason if that wait follows a boot, and so has a time limit.
+pub const HAS_BOOTED: &str = "this node's host has booted";
+
 /// The output of `paxos health`. Text output shows only the `health` field.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HealthReport {
@@ -315,6 +325,11 @@ pub struct StatusReport {
 const STALE_SECONDS: f64 = 1.0;
 
 impl StatusReport {
+    /// Returns whether the node's acceptor waits to check its log with the other acceptors.
+    pub fn waits_to_vote(&self) -> bool {
+        self.why.contains(WAITS_TO_VOTE)
+    }
+
     /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         self.table_with(Vec::new())

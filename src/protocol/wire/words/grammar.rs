@@ -160,6 +160,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
             "demote NODE --to ROLE",
             "remove NODE",
             "replace NODE",
+            "accept-log NODE",
             "address NODE HOST:PORT",
             "quorums --phase1 N --phase2 N",
         ],
@@ -181,7 +182,10 @@ const FIRST_VERBS: &[VerbSpec] = &[
                   promote adds roles, and demote keeps only the given roles. A new node starts as\n\
                   a client: promote it to learner and, when it has caught up, to acceptor and\n\
                   proposer. replace lets an acceptor that has lost its log vote again.\n\
-                  Majority quorums adjust to the number of acceptors; custom sizes do not.",
+                  Majority quorums adjust to the number of acceptors; custom sizes do not.\n\
+                  accept-log lets a node vote whose copied data directory cannot be checked with\n\
+                  the other acceptors. Writes that were acknowledged after the copy was made may\n\
+                  be lost. It runs at that node, and needs no quorum.",
     },
 ];
 

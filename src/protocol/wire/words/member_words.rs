@@ -16,10 +16,9 @@ const FLAGS: [&str; 5] = ["--id", "--address", "--to", "--phase1", "--phase2"];
 pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operands: Vec<&[u8]> = sorted.operands.iter().map(Vec::as_slice).collect();
     let name = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-    // `taken` lists the flags that the subcommand accepts. Without a change, the members are
-    // listed.
+    // `taken` lists the flags that the subcommand accepts.
     let (taken, change): (&[&str], _) = match operands[..] {
-        [] => (&[], None),
+        [] | [b"accept-log", _] => (&[], None),
         [b"add", node] => {
             let id = NodeId(number(required(sorted, "--id", "N")?, "--id", 1, u64::MAX)?);
             let address = name(required(sorted, "--address", "HOST:PORT")?);
@@ -49,6 +48,9 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
         let message = format!("{flag} cannot be used with this subcommand");
         let hint = paxos_hint!("\"{}\" shows the flags of each subcommand", "help members");
         return Err(Failure::usage(message, hint));
+    }
+    if let [b"accept-log", node] = operands[..] {
+        return Ok(Verb::AcceptLog(name(node)));
     }
     let Some(change) = change else { return Ok(Verb::Members) };
     change.check().map_err(|error| refusal(&error))?;

@@ -77,6 +77,7 @@ impl ArgsBuilder {
             Verb::ChangeMembers(change) => {
                 member_words::to_args(change).iter().for_each(|arg| self.arg(arg.as_bytes()));
             }
+            Verb::AcceptLog(node) => self.option("accept-log", node.as_bytes()),
             Verb::Config(config) => self.config(config),
             Verb::Snapshot(snapshot) => self.snapshot(snapshot),
             Verb::Help(Some(about)) => self.arg(about.name.as_bytes()),

@@ -111,6 +111,8 @@ pub enum Verb {
     Members,
     /// Changes the members, their roles or addresses, or the quorum sizes.
     ChangeMembers(MemberChange),
+    /// Lets the node with this name vote, although its log may be an old copy.
+    AcceptLog(String),
     /// Runs one request for each line of standard input.
     Batch {
         /// The maximum number of concurrent requests. It is at least 1.
@@ -186,7 +188,7 @@ impl Verb {
             Verb::Users => "users",
             Verb::Status => "status",
             Verb::Health | Verb::Probe(_) => "health",
-            Verb::Members | Verb::ChangeMembers(_) => "members",
+            Verb::Members | Verb::ChangeMembers(_) | Verb::AcceptLog(_) => "members",
             Verb::Batch { .. } => "batch",
             Verb::Leader | Verb::Transfer { .. } => "leader",
             Verb::Metrics(_) => "metrics",
@@ -242,6 +244,7 @@ impl Verb {
             | Verb::Batch { .. }
             | Verb::Transfer { .. }
             | Verb::ChangeMembers(_)
+            | Verb::AcceptLog(_)
             | Verb::RaiseVersion { .. }
             | Verb::PublishTrust
             | Verb::Config(ConfigVerb::Reload) => true,

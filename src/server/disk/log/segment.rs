@@ -91,7 +91,7 @@ pub(crate) fn segment_path(directory: &Path, number: u64) -> PathBuf {
 }
 
 /// Parses the segment number from a file name. Returns `None` for other files.
-pub(super) fn segment_number(name: &OsStr) -> Option<u64> {
+pub(crate) fn segment_number(name: &OsStr) -> Option<u64> {
     name.to_str()?.strip_suffix(SEGMENT_SUFFIX)?.parse().ok()
 }
 

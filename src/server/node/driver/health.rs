@@ -19,8 +19,9 @@ use std::time::Duration;
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Returns everything that `paxos status` shows.
     pub fn node_status(&self, identity: &Identity) -> NodeStatus {
+        let Driver { snapshots, admission, histories, .. } = self;
         let mut status =
-            report::status(identity, &self.evidence(), &self.snapshots, &self.admission);
+            report::status(identity, &self.evidence(), snapshots, admission, histories);
         if self.log.lacks_inodes() {
             status.add_problem(
                 "this node's file system has no free inodes",
@@ -34,6 +35,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.readiness.reads_fail().is_some() {
             status.stop_serving();
         }
+        self.report_rollback(&mut status);
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
         let (unready, placement) = (self.readiness.unready(), self.reasons.report.clone());
         let is_current = status.leader.is_some() && unready.is_none() && !self.node.lacks_entries();

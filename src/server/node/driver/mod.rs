@@ -12,6 +12,7 @@
 mod health;
 mod log_reads;
 mod queries;
+mod rollback;
 mod sites;
 mod slots;
 mod stores;
@@ -42,6 +43,8 @@ use crate::node::requests::removal::{self, Removal, RemovedIds};
 use crate::node::requests::submit::ProposalQueue;
 use crate::node::requests::upkeep::UpkeepTimer;
 use crate::node::requests::upstream::Upstream;
+use crate::node::rollback::comparison::{Histories, Standing};
+use crate::node::rollback::problems;
 use crate::node::sites::placement::Placement;
 use crate::node::sites::reasons::Reasons;
 use crate::node::sites::survey::Survey;
@@ -63,14 +66,13 @@ use crate::paxos::effects::{Note, Token};
 use crate::paxos::message::{Message, Statement};
 use crate::paxos::record::LogPosition;
 use crate::paxos::replica::Replica;
-use crate::paxos::rollback::{HighestPledge, Memory};
+use crate::paxos::rollback::Memory;
 use crate::paxos::timing::Timing;
 use crate::store::Store;
 use crate::transport::pki::identity::node_principal;
 use crate::transport::pki::succession::Published;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::sites::Reason;
-use crate::wire::peer::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -86,6 +88,8 @@ pub struct Driver<L, P, W> {
     /// Must be dropped before `log`, whose file lock also protects the snapshot directory.
     snapshots: NodeSnapshots,
     log: AcceptorLog<L>,
+    doubts: rollback::Doubts,
+    histories: Histories,
     network: Network<P>,
     proposals: ProposalQueue,
     cooldown: Cooldown,
@@ -150,6 +154,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Ok(Driver {
             node,
             log: AcceptorLog::new(log, end, memory),
+            doubts: rollback::Doubts::default(),
+            histories: Histories::default(),
             network,
             proposals,
             cooldown: Cooldown::default(),
@@ -248,6 +254,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.traces.depth(),
             self.observer.depth(),
             self.log.depth(),
+            self.histories.depth(),
             self.upstream.depth(),
             self.transfers.depth(),
             self.members.depth(),
@@ -289,6 +296,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub fn step(&mut self, event: Event) {
         let now = self.now();
         let Some(event) = self.unless_refused(event, now) else { return };
+        let Some(event) = self.histories.admit(event, &self.node, &mut self.network) else {
+            return;
+        };
         let is_request = matches!(event, Event::Write(_) | Event::Read(_));
         // A query for recorded protocol events is diagnostic, so it must not trigger effects.
         let is_diagnostic = matches!(event, Event::Recall(_));
@@ -311,8 +321,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             }
             Event::ReadBack(read) => self.on_read_back(read),
             Event::RollbackCheck(from, seen) => self.on_rollback_check(from, seen, now),
+            Event::History(from, message) => self.on_history(from, message, now),
+            Event::AcceptLog(reply) => reply(Ok(self.accept_log())),
             Event::LinkUp(peer) => {
                 network.link_up(peer, now);
+                self.histories.link_up(peer, node, network);
                 proposals.on_reconnect(peer, node);
             }
             Event::LinkDown { peer, refused, error } => self.on_link_down(peer, refused, error),
@@ -363,24 +376,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
-        let Driver { node, network, proposals, downstreams, .. } = self;
-        network.peers.alive(from, now);
-        if let StoreCall::Ask { token, patience: timeout, question: query } = call {
-            if let Some(job) = downstreams.start_query(from, token, timeout, query, node) {
-                self.on_peer_query(job);
-            }
-        } else if let Some(response) =
-            downstreams.on_call(from, call, node, &mut proposals.requests)
-        {
-            downstreams.send(from, response, network);
-        }
-    }
-
-    /// Refuses a client's read or write if this node never joined a cluster or has been removed.
-    /// Returns the event if it was not refused.
+    /// Refuses a client's read or write if this node never joined a cluster, has been removed, or
+    /// may not serve its history. Returns the event if it was not refused.
     fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
         match self.node.replica() {
+            _ if self.histories.standing() != Standing::Serving => event.refuse(problems::refusal),
             // Refusing a request for the store's view would be pointless, because readers can also
             // get the view directly from `views`.
             _ if matches!(event, Event::View(_)) => Some(event),
@@ -457,20 +457,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Handles a peer's report of the highest pledge that it has seen from this acceptor. If the
-    /// local log lacks that pledge, the log has lost data, and the acceptor is fenced (stops
-    /// voting).
-    fn on_rollback_check(&mut self, from: NodeId, seen: HighestPledge, now: Duration) {
-        self.network.peers.alive(from, now);
-        let Some((replica, effects)) = self.node.protocol() else { return };
-        if !self.log.is_consistent_with(seen) && !planted!(RollbackIgnored) {
-            replica.fence(from, seen, effects);
-            if replica.status().fenced {
-                self.log.discard_pledges();
-            }
-        }
-    }
-
     /// Sends the pledges whose records are durable.
     #[inline]
     fn send_due_pledges(&mut self) {
@@ -492,16 +478,21 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn tick(&mut self, now: Duration) {
+        self.tick_rollback(now);
+        // A node with another history than the majority must leave its log and store as they are.
+        let takes_part = !self.histories.has_stopped();
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica, now);
         self.network.observe_lanes(replica);
         let mut backlogged = self.network.backlogged();
         backlogged.extend(replica.receiving_peers());
-        self.network.repeat_late_heartbeats(&mut self.node);
-        self.tick_upkeep();
-        self.tick_sites();
-        self.transfers.retry(self.network.election_timeout(), &mut self.node);
-        self.node.tick(backlogged.clone());
+        if takes_part {
+            self.network.repeat_late_heartbeats(&mut self.node);
+            self.tick_upkeep();
+            self.tick_sites();
+            self.transfers.retry(self.network.election_timeout(), &mut self.node);
+            self.node.tick(backlogged.clone());
+        }
         self.execute();
         // `why` is the explanation that any request gets if it times out in this tick.
         let is_idle = self.pending() + self.transfers.depth().length == 0;
@@ -529,6 +520,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.transfers.expire(now, &why);
         self.downstreams.expire(now);
         self.traces.expire(now, &self.node);
+        if !takes_part {
+            return self.members.expire(now);
+        }
         self.members.tick(&mut self.node, &mut self.network);
         self.members.expire(now);
         let can_report = self.members.can_report(&self.node);

@@ -10,9 +10,11 @@ use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
+use crate::paxos::ballot::NodeId;
 use crate::store::request::Request;
 use crate::store::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
+use crate::wire::peer::store_call::StoreCall;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
@@ -20,6 +22,20 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// revisions.
     pub fn set_history_limit(&mut self, bytes: u64) {
         self.history_limit = bytes;
+    }
+
+    pub(super) fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
+        let Driver { node, network, proposals, downstreams, .. } = self;
+        network.peers.alive(from, now);
+        if let StoreCall::Ask { token, patience: timeout, question: query } = call {
+            if let Some(job) = downstreams.start_query(from, token, timeout, query, node) {
+                self.on_peer_query(job);
+            }
+        } else if let Some(response) =
+            downstreams.on_call(from, call, node, &mut proposals.requests)
+        {
+            downstreams.send(from, response, network);
+        }
     }
 
     pub(super) fn on_request(&mut self, call: Asked, now: Duration) {

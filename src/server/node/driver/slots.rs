@@ -59,7 +59,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.recorder.learned(self.node.wall(), *first, *last);
         self.observer.chosen(*last, self.now());
         self.lag.learned(chosen.iter().map(|(_, entry)| entry.weight()).sum());
-        chosen.into_iter().for_each(|(slot, entry)| self.node.applied.backlog.push(slot, entry));
+        for (slot, entry) in chosen {
+            self.node.history.push(&entry);
+            self.node.applied.backlog.push(slot, entry);
+        }
     }
 
     /// Applies slots from the backlog, and returns whether it applied any.

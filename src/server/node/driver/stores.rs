@@ -4,6 +4,7 @@
 use super::Driver;
 use crate::disk::Log;
 use crate::disk::snapshots::Loaded;
+use crate::node::rollback::history::History;
 use crate::node::snapshots::Newest;
 use crate::node::state::applied::drop_in_background;
 use crate::node::state::peers::Peers;
@@ -19,7 +20,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// executed in those slots, so this method looks up their outcomes in the new store. The lookup
     /// must complete before any later slot is applied.
     pub(super) fn install(&mut self, loaded: Loaded) {
-        if self.snapshots.rejects(&loaded, &self.node) {
+        if self.histories.has_stopped() || self.snapshots.rejects(&loaded, &self.node) {
             return drop_in_background(loaded);
         }
         let source = self.snapshots.progress().map(|progress| progress.from);
@@ -47,6 +48,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         self.snapshots.installed(newest, effects.end());
         self.recorder.skipped(newest.slot);
+        self.node.history = History::after(newest.slot);
         let digest = loaded.digest;
         self.node.applied.resume_from(loaded, self.node.steady());
         if self.store().is_some() {

@@ -350,7 +350,9 @@ fn info<V>(message: &Message<V>) -> Option<EventInfo> {
                 Statement::Heartbeat { .. }
                 | Statement::HeartbeatAck { .. }
                 | Statement::ReadIndexRequest { .. }
-                | Statement::ReadIndex { .. } => return None,
+                | Statement::ReadIndex { .. }
+                | Statement::StateRequest { .. }
+                | Statement::StateReport(_) => return None,
             });
         }
     };

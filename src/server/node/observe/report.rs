@@ -7,6 +7,8 @@ use super::status::{
 };
 use crate::node::admission::Admission;
 use crate::node::health::faults::Evidence;
+use crate::node::rollback::comparison::Histories;
+use crate::node::rollback::problems::of_peer;
 use crate::node::snapshots::NodeSnapshots;
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
@@ -57,13 +59,15 @@ pub(crate) fn status(
     evidence: &Evidence<'_, impl World, impl Peers>,
     snapshots: &NodeSnapshots,
     admission: &Admission,
+    histories: &Histories,
 ) -> NodeStatus {
     let Evidence { node, network, .. } = *evidence;
     let blank = NodeStatus::blank(&identity.cluster, &identity.node, node.id(), node.now());
     let Some(replica) = node.replica() else { return without_log(blank) };
     let status = replica.status();
     let newest = replica.configurations().newest();
-    let members = members(newest, &status, node, network);
+    let mut members = members(newest, &status, node, network);
+    let diverged = exclude_other_histories(&mut members, histories);
     let roles = newest.member(node.id()).map_or_else(Vec::new, |m| role_names(m.roles));
     let voteless = voteless(newest, &status, node, &network.peers);
     let faults = evidence.faults(&members);
@@ -76,19 +80,17 @@ pub(crate) fn status(
     problems.extend(others.clone().map(|id| voteless_problem(&node.name(*id))));
     // While a learner rebuilds its store, report the rebuild's progress as its applied slot.
     let built = snapshots.rebuilt_slot().unwrap_or_default();
-    let problem = snapshots.problem();
-    problems.extend(snapshots.problems(node));
-    let snapshots = snapshot_status(node, snapshots);
-    problems.extend(snapshot_problems(&snapshots, problem));
+    let snapshots = describe_snapshots(node, snapshots, &mut problems);
     let space = admission.problems(node, &network.peers);
     // `is_ailing` means that this node itself has a problem, so count the problems that belong to
     // other nodes. These include the warnings in `space`, unless this node is low on space.
-    let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
+    let of_peers = diverged.len() + faults.iter().filter(|it| it.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
+    problems.extend(diverged);
     problems.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
     problems.extend_from_slice(&assessment.problems);
     let store = node.applied.store();
-    let advice = || evidence.advice_for_missing(&members);
+    let advice = || advice_for_missing(evidence, &members, histories);
     let (health, why, next) =
         diagnose(newest.quorums(), &problems, &members, electors.len(), &leader, &advice);
     // The leader ignores non-members, so a non-member cannot serve any request.
@@ -121,6 +123,46 @@ pub(crate) fn status(
         cluster_version: store.map(Store::cluster_version),
         ..blank
     }
+}
+
+/// Returns the status of the snapshots, and adds their problems to `problems`.
+fn describe_snapshots(
+    node: &Node<impl World>,
+    snapshots: &NodeSnapshots,
+    problems: &mut Vec<NodeProblem>,
+) -> SnapshotStatus {
+    let status = snapshot_status(node, snapshots);
+    problems.extend(snapshots.problems(node));
+    problems.extend(snapshot_problems(&status, snapshots.problem()));
+    status
+}
+
+/// Says what to do about members that are down. A member with another history has its own advice.
+fn advice_for_missing(
+    evidence: &Evidence<'_, impl World, impl Peers>,
+    members: &[MemberStatus],
+    histories: &Histories,
+) -> String {
+    match histories.excluded().next() {
+        Some(_) => String::new(),
+        None => evidence.advice_for_missing(members),
+    }
+}
+
+/// Marks the members that have another history as down, because they take no part in this one, and
+/// describes them.
+fn exclude_other_histories(
+    members: &mut [MemberStatus],
+    histories: &Histories,
+) -> Vec<NodeProblem> {
+    let mut problems = Vec::new();
+    for (id, slot) in histories.excluded() {
+        let Some(member) = members.iter_mut().find(|member| member.id == id) else { continue };
+        member.state = PeerState::Down;
+        member.error = Some(format!("its history differs from slot {slot} on"));
+        problems.push(of_peer(&member.name, slot));
+    }
+    problems
 }
 
 /// Returns the leader's id and name. If this node reaches the leader only through a peer (a relay),

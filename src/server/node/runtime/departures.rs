@@ -132,6 +132,7 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         | PeerMessage::Snapshot(_) => Lane::Bulk,
         PeerMessage::Paxos(_)
         | PeerMessage::RollbackCheck(_)
+        | PeerMessage::History(_)
         | PeerMessage::Call(_)
         | PeerMessage::Answer(_)
         | PeerMessage::Members(_) => Lane::Consensus,

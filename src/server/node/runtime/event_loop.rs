@@ -62,6 +62,7 @@ fn work(event: &Event) -> Work {
         | Event::Tick => Work::News,
         Event::Peer(..)
         | Event::RollbackCheck(..)
+        | Event::History(..)
         | Event::StoreCall(..)
         | Event::StoreResponse(..)
         | Event::TraceMessage(..)
@@ -81,6 +82,7 @@ fn work(event: &Event) -> Work {
         | Event::Trace(_)
         | Event::FindSlot(..)
         | Event::ChangeMembers(_)
+        | Event::AcceptLog(_)
         | Event::Transfer(_) => Work::Request,
     }
 }

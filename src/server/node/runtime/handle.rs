@@ -15,6 +15,7 @@ use super::gossip::GossipView;
 use super::inbox::Inbox;
 use super::key_reads::KeyReads;
 pub(crate) use super::key_reads::Stored;
+use super::replies::{NoResponse, channel, receive};
 use crate::config::live::LiveSettings;
 pub use crate::disk::engine::old_views::ViewOrigin;
 pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_REVOKED};
@@ -28,8 +29,8 @@ use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{
-    Asked, CallResult, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
-    TakeSnapshot, Trace, Transfer, Write,
+    Asked, CallResult, ChangeMembers, Event, Lookup, Read, Recall, RequestError, TakeSnapshot,
+    Trace, Transfer, Write,
 };
 use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
@@ -49,12 +50,6 @@ use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::oneshot;
-
-/// How long past a request's deadline to wait before the driver counts as stuck. This grace period
-/// gives the driver time to report the timeout itself. The driver's error is more useful, because
-/// only the driver knows whether the request may have been applied.
-const STUCK_AFTER: Duration = Duration::from_millis(500);
 
 /// The time in a published status counts as current for this long.
 const TIME_AGE_MAX: Duration = Duration::from_secs(5);
@@ -417,6 +412,19 @@ impl NodeHandle {
         })
     }
 
+    /// Ends the acceptor's wait for its peers, and returns whether it was waiting.
+    ///
+    /// # Errors
+    /// Fails if the driver does not respond by the deadline.
+    pub(crate) async fn end_wait(&self, deadline: Instant) -> Result<bool, RequestError> {
+        let (reply, receiver) = channel();
+        self.push(Event::AcceptLog(reply))?;
+        receive(receiver, deadline).await.unwrap_or_else(|why| {
+            let text = format!("{}; the log may have been accepted", why.describe());
+            Err(RequestError::UnknownOutcome(text))
+        })
+    }
+
     /// Returns one page of recorded protocol events, starting at number `since`.
     ///
     /// # Errors
@@ -547,49 +555,5 @@ impl Drop for Borrowed {
             // queue stays bounded, because each listing adds at most one event.
             self.node.inbox.push_news(Event::Leave(self.token));
         }
-    }
-}
-
-/// Why the driver did not respond.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NoResponse {
-    /// The driver has exited.
-    Stopped,
-    /// The driver did not respond within the grace period after the deadline.
-    Stuck,
-}
-
-impl NoResponse {
-    fn describe(self) -> &'static str {
-        match self {
-            NoResponse::Stopped => "the node stopped",
-            NoResponse::Stuck => "the node's thread did not respond in time (see `paxos status`)",
-        }
-    }
-}
-
-/// Converts to the error for a read-only request, which is safe to retry on another node.
-impl From<NoResponse> for RequestError {
-    fn from(why: NoResponse) -> RequestError {
-        RequestError::NoQuorum(format!("{}; use another node", why.describe()))
-    }
-}
-
-/// Returns a reply callback for the driver, and the receiver that gets its result.
-fn channel<T: Send + 'static>() -> (Reply<T>, oneshot::Receiver<Result<T, RequestError>>) {
-    let (sender, receiver) = oneshot::channel();
-    let reply = move |result| {
-        // The receiver is gone when the client went away.
-        let _ = sender.send(result);
-    };
-    (Box::new(reply), receiver)
-}
-
-/// Waits for the driver's response, until `STUCK_AFTER` past the deadline.
-async fn receive<T>(response: oneshot::Receiver<T>, deadline: Instant) -> Result<T, NoResponse> {
-    let limit = tokio::time::Instant::from_std(deadline + STUCK_AFTER);
-    match tokio::time::timeout_at(limit, response).await {
-        Ok(response) => response.map_err(|_| NoResponse::Stopped),
-        Err(_elapsed) => Err(NoResponse::Stuck),
     }
 }

@@ -12,6 +12,7 @@ use super::inbox::Inbox;
 use crate::node::state::events::Event;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::BulkLane;
+use crate::paxos::message::{Message, Statement};
 use crate::telemetry::log::{info, warn};
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Lane;
@@ -19,7 +20,8 @@ use crate::transport::peers::Peers as SshLinks;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::server::{LinkDown, PeerEvents};
 use crate::wire::frame::{
-    CONDITIONS_PROTOCOL, GOSSIP_PROTOCOL, HEADER_BYTES, PROTOCOL_VERSIONS, SITES_PROTOCOL,
+    CONDITIONS_PROTOCOL, GOSSIP_PROTOCOL, HEADER_BYTES, HISTORIES_PROTOCOL, PROTOCOL_VERSIONS,
+    SITES_PROTOCOL,
 };
 use crate::wire::peer::envelope::{PeerMessage, decode_peer};
 use crate::wire::peer::member_call::MemberMessage;
@@ -82,6 +84,9 @@ impl Arrivals {
             PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
             PeerMessage::Condition(_) | PeerMessage::Padding(_) => CONDITIONS_PROTOCOL,
             PeerMessage::Sites(_) => SITES_PROTOCOL,
+            PeerMessage::Paxos(Message::Statement(Statement::StateRequest { .. })) => {
+                HISTORIES_PROTOCOL
+            }
             _ => return true,
         };
         self.protocols().get(&peer).is_some_and(|version| *version >= least)

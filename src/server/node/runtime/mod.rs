@@ -18,4 +18,5 @@ mod key_reads;
 pub(crate) mod linking;
 pub mod links;
 pub(crate) mod low_priority;
+mod replies;
 pub mod runner;

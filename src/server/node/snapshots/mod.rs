@@ -75,6 +75,9 @@ pub(crate) struct NodeSnapshots {
     viewed: Option<ViewOrigin>,
     /// Why the last snapshot could not be written or installed, if it failed.
     problem: Option<String>,
+    /// Whether the store belongs to another history than the majority's, so that a different digest
+    /// is no sign of damage.
+    has_other_history: bool,
     metrics: SnapshotMetrics,
 }
 
@@ -99,6 +102,7 @@ impl NodeSnapshots {
             repair: LogRepair::default(),
             viewed: None,
             problem: None,
+            has_other_history: false,
             metrics,
         }
     }
@@ -452,8 +456,16 @@ impl NodeSnapshots {
         self.discard_if_outvoted(node);
     }
 
+    /// Exempts the store from repair, because it may hold the only copy of acknowledged writes.
+    pub(crate) fn keep_store(&mut self) {
+        self.has_other_history = true;
+    }
+
     /// Discards and rebuilds the store if it differs from a majority. Called for each new digest.
     fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
+        if self.has_other_history {
+            return;
+        }
         if let Some(slot) = self.held().outvoted_at() {
             error!(
                 %slot,

@@ -9,6 +9,7 @@
 use super::genesis::{FoundingError, append, consumed, read_optional};
 use crate::disk::LogEvent;
 use crate::disk::log::DiskLog;
+use crate::node::rollback::identity;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::unsafe_recovery::{
     UnsafeRecovery, UnsafeRecoveryError, recovery_records,
@@ -44,6 +45,13 @@ pub fn take_up(
             "unsafe recovery: the cluster continues with the surviving nodes"
         );
     }
+    // The operator has chosen this log, so it must not wait for the nodes that are lost.
+    let directory = data_dir.join("log");
+    identity::forget(&directory).map_err(|source| FoundingError::Io {
+        action: "delete the identity of",
+        path: directory,
+        source,
+    })?;
     consumed(&path)
 }
 

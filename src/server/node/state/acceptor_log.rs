@@ -224,6 +224,20 @@ impl<L: Log> AcceptorLog<L> {
         self.memory.bears_out(seen)
     }
 
+    /// See [`Memory::is_own`].
+    pub(crate) fn is_own(&self, seen: HighestPledge) -> bool {
+        self.memory.is_own(seen)
+    }
+
+    /// See [`Memory::has_pledged`].
+    pub(crate) fn has_pledged(&self) -> bool {
+        self.memory.has_pledged()
+    }
+
+    pub(crate) fn is_durable(&self, position: LogPosition) -> bool {
+        position <= self.durable
+    }
+
     /// Discards all unsent pledges, because they are based on a log that was rolled back.
     pub(crate) fn discard_pledges(&mut self) {
         self.held.clear();

@@ -110,6 +110,8 @@ pub(crate) struct Applied {
     /// the meantime, `withdraw` must keep the view published, or readers would conclude that the
     /// node has no store.
     is_store_new: bool,
+    /// Whether no view is published, because the node may not serve its history.
+    is_hidden: bool,
     bundles: watch::Sender<Option<Published>>,
     /// The snapshot schedule, or `None` if this node never joined a cluster.
     snapshots: Option<DueSnapshots>,
@@ -137,6 +139,7 @@ impl Applied {
             validator,
             views: Arc::default(),
             is_store_new: false,
+            is_hidden: false,
             bundles: watch::Sender::new(None),
             snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
             renewed: None,
@@ -206,13 +209,14 @@ impl Applied {
         }
     }
 
-    /// Replays the log up to slot `chosen`.
+    /// Replays the log up to slot `chosen`, and passes each entry to `visit`.
     pub(crate) fn rebuild<L: Log>(
         &mut self,
         log: &mut L,
         chosen: Slot,
         replica: &Replica<Bytes>,
         world: &impl World,
+        mut visit: impl FnMut(&Entry<Bytes>),
     ) -> Result<(), RebuildError> {
         // The snapshot must reach the last slot that was truncated from the log.
         let before = replica.truncation_point().previous();
@@ -239,6 +243,7 @@ impl Applied {
             for group in entries.chunks(PREFETCHED_MAX) {
                 self.prefetch(group.iter().map(|(_, entry)| entry));
                 for (contents, entry) in group {
+                    visit(entry);
                     self.apply_entry(self.slot.next(), entry, contents, None);
                     if let Some(version) = self.too_new() {
                         let runs = Build::own().cluster_versions;
@@ -548,8 +553,18 @@ impl Applied {
         self.is_store_new = false;
     }
 
+    /// Hides the store from readers, who then have to ask the driver, or shows it again.
+    pub(crate) fn set_hidden(&mut self, is_hidden: bool) {
+        self.is_hidden = is_hidden;
+        self.views.store(None);
+        self.publish();
+    }
+
     /// Publishes a view of the current store to readers.
     pub(crate) fn publish(&self) {
+        if self.is_hidden {
+            return;
+        }
         let shown = self.views.load().as_ref().map(|view| view.applied());
         if shown != self.store.as_ref().map(Store::applied) {
             self.views.store(self.view().map(Arc::new));

@@ -24,6 +24,7 @@ use crate::wire::error::Failure;
 use crate::wire::error::Reason;
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::history::HistoryMessage;
 use crate::wire::peer::link_test::TestTransfer;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::sites::SiteMessage;
@@ -279,6 +280,11 @@ pub enum Event {
     /// A peer reports the highest promise or vote that it has seen from this node's acceptor. This
     /// lets the node detect that its disk was rolled back.
     RollbackCheck(NodeId, HighestPledge),
+    /// A peer's request or response in a comparison of chosen entries.
+    History(NodeId, HistoryMessage),
+    /// An operator's request to vote although the log may be an old copy. The reply is whether the
+    /// acceptor was waiting.
+    AcceptLog(Reply<bool>),
     /// The log is durable up to this position. Also holds the duration of the sync.
     Persisted(LogPosition, Duration),
     /// The disk became full (`true`), or has free space again (`false`).
@@ -373,6 +379,7 @@ impl Event {
         Some(match message {
             PeerMessage::Paxos(message) => Event::Peer(from, message),
             PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
+            PeerMessage::History(message) => Event::History(from, message),
             PeerMessage::Call(call) => Event::StoreCall(from, call),
             PeerMessage::Answer(response) => Event::StoreResponse(from, response),
             PeerMessage::Trace(message) => Event::TraceMessage(from, message),

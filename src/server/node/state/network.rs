@@ -79,6 +79,11 @@ impl<P: Peers> Network<P> {
         self.links.protocol(peer) >= Some(protocol)
     }
 
+    /// Returns whether the peer is known not to support this version of the peer protocol.
+    pub(crate) fn is_older_than(&self, peer: NodeId, protocol: u16) -> bool {
+        self.links.protocol(peer).is_some_and(|newest| newest < protocol)
+    }
+
     /// Returns whether the peer understands the messages in which nodes report their faults. Peers
     /// that run an older version do not.
     pub(crate) fn takes_reports(&self, peer: NodeId) -> bool {

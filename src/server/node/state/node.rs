@@ -9,6 +9,7 @@ use super::backlog::Task;
 use super::rebuild_error::RebuildError;
 use super::world::{AppliedSlot, SlotTask, World};
 use crate::disk::Log;
+use crate::node::rollback::history::History;
 use crate::paxos::ballot::{ClusterTime, Incarnation, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, Member};
 use crate::paxos::effects::{Effects, Token};
@@ -59,6 +60,8 @@ pub(crate) struct Node<W> {
     /// The effects that the replica has requested and the driver has yet to carry out.
     pub(crate) effects: Effects<Bytes>,
     pub(crate) applied: Applied,
+    /// The digests of the chosen entries.
+    pub(crate) history: History,
     /// When the replica last sent its batched commands to the leader.
     flushed: Duration,
     /// The local time at which this node last applied an entry that it had timestamped as leader.
@@ -93,8 +96,9 @@ impl<W: World> Node<W> {
             is_to_keep_one && (has_rows || replica.truncation_point() <= Slot(1))
         });
         let mut applied = Applied::new(keeps_store, genesis.as_ref(), start);
+        let mut history = History::after(applied.slot());
         if let Some(replica) = &replica {
-            applied.rebuild(log, chosen, replica, &world)?;
+            applied.rebuild(log, chosen, replica, &world, |entry| history.push(entry))?;
         }
         let (effects, flushed) = (Effects::new(end), Duration::ZERO);
         Ok(Node {
@@ -104,6 +108,7 @@ impl<W: World> Node<W> {
             replica,
             effects,
             applied,
+            history,
             flushed,
             stamped: None,
         })

@@ -140,7 +140,9 @@ fn check_fencing_after_rollback(step: &Step<'_>) {
     let reporter = step.replica.configurations().member(*from);
     let is_trusted =
         reporter.is_some_and(|member| member.roles.proposer.is_some() || member.roles.learner);
-    if is_own && is_lost && is_trusted && !step.after.status.fenced {
+    // A voter that has pledged again first compares its history with the peer's.
+    let may_postpone = step.checks.promises.has_pledged(id);
+    if is_own && is_lost && is_trusted && !may_postpone && !step.after.status.fenced {
         step.fail(&format!("has lost {pledge:?}, but continues to vote"));
     }
 }

@@ -3,5 +3,6 @@
 pub mod addresses;
 pub mod amnesia;
 pub mod changes;
+pub mod restores;
 pub mod survivors;
 pub mod voters;

@@ -55,6 +55,11 @@ pub enum Episode {
     /// The leader is partitioned and receives a burst of writes. It returns when the new leader
     /// crashes, so the next phase 1 finds votes from several ballots.
     IsolatedLeaderReturns,
+    /// An acceptor's data directory is copied, and restored while the nodes that have its later
+    /// votes are down.
+    RestoredCopy,
+    /// The data directories of several nodes are moved to other disks.
+    MovedDirectories,
     /// An operator takes a backup at each node.
     Backups,
     /// An operator starts promoting this node to voter, but never finishes.
@@ -144,6 +149,8 @@ impl World {
             }
             Episode::CpuStarvation => self.starve_random_machine(),
             Episode::IsolatedLeaderReturns => self.isolate_leader(),
+            Episode::RestoredCopy => self.plan_restore(),
+            Episode::MovedDirectories => self.move_directories(),
             Episode::Backups => self.take_backups(),
             Episode::UnfinishedPromotion(machine) => self.start_promotion(machine),
         }

@@ -2,12 +2,14 @@
 //! while, unless it destroys data.
 //!
 //! This file implements the process and network faults, and `disks` implements the disk faults.
-//! `episodes` has scripted sequences of faults, and `damage` limits how much data may be lost.
+//! `episodes` has scripted sequences of faults, and `restores` gives nodes copies of their data
+//! directories. `damage` limits how much data may be lost.
 
 pub mod damage;
 mod disks;
 pub mod episodes;
 pub mod long_delays;
+pub mod restores;
 
 use crate::checks::Machine;
 use crate::world::network::Link;

@@ -8,6 +8,7 @@ use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::state::world::{SlotTask, World as Runtime};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::lanes::BulkLane;
+use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::transport::peers::PeerAddress;
 use paxos_ssh::transport::peers::routes::Reach;
 use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
@@ -58,6 +59,11 @@ pub struct SimPeers {
     pub(super) has_reports: bool,
 }
 
+/// Returns whether the transport would withhold the message from a peer of an older release.
+fn is_state_request(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Paxos(Message::Statement(Statement::StateRequest { .. })))
+}
+
 impl Peers for SimPeers {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
         let is_health_report = matches!(
@@ -70,7 +76,7 @@ impl Peers for SimPeers {
         if is_health_report {
             let to = to.iter().filter(|_| self.has_reports);
             self.state.reports.lock().unwrap().extend(to.map(|peer| (*peer, message.clone())));
-        } else {
+        } else if self.has_reports || !is_state_request(&message) {
             self.outbox.lock().unwrap().push((to.to_vec(), message));
         }
     }

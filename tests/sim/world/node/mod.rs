@@ -26,6 +26,7 @@ use paxos_ssh::disk::snapshots::reader::SnapshotError;
 use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots, thread};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
+use paxos_ssh::internal::node::LogDoubts;
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::record::{Record, Recovered};
@@ -54,6 +55,9 @@ pub const LOG_DIRECTORY: &str = "/log";
 
 /// The snapshot directory.
 pub const SNAPSHOT_DIRECTORY: &str = "/store";
+
+/// How long an acceptor waits for its peers after a boot. A minute would outlast a simulation.
+pub const BOOT_WAIT: Duration = Duration::from_secs(3);
 
 /// Why a process cannot start.
 #[derive(Debug)]
@@ -142,6 +146,8 @@ pub struct SimNode {
     pub metrics: ConsensusMetrics,
     /// If set, the next start corrupts a value in the loaded snapshot.
     pub damages_memory: bool,
+    /// What the next process finds out from the record of its log's identity.
+    pub doubts: LogDoubts,
 }
 
 /// A log's handle, its writer, and the recovered state.
@@ -190,6 +196,7 @@ impl SimNode {
             lookups: 0,
             metrics: ConsensusMetrics::default(),
             damages_memory: false,
+            doubts: LogDoubts::default(),
         }
     }
 
@@ -288,6 +295,7 @@ impl SimNode {
             snapshot_after: self.snapshot_after,
         };
         let driver = self.driver.insert(Driver::new(parts).map_err(StartError::Store)?);
+        driver.distrust_log(self.doubts, BOOT_WAIT);
         if self.large_stores {
             // With a threshold of 0 bytes, every store counts as large.
             driver.set_large_store(0);
@@ -307,7 +315,9 @@ impl SimNode {
 
     /// Stops the process. The caller decides what happens to unsynced data on the disk.
     pub fn kill(&mut self) {
-        self.driver = None;
+        if let Some(driver) = self.driver.take() {
+            self.doubts = *driver.log_doubts().borrow();
+        }
         self.running_threads = 0;
         self.writer = None;
         self.removals.clear();

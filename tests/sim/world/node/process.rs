@@ -5,7 +5,7 @@ use crate::checks::{Machine, violated};
 use crate::world::node::StartError;
 use crate::world::{Action, World};
 use paxos_ssh::config::StoreLimit;
-use paxos_ssh::internal::node::Event;
+use paxos_ssh::internal::node::{Event, RollbackRisk};
 
 /// The range of delays before a process starts again after a failed start or a disk error.
 const START_RETRY_MICROS: (u64, u64) = (20_000, 400_000);
@@ -28,7 +28,9 @@ impl World {
         };
         let process_id = node.process_id;
         // Normally, the log must contain every record that was reported as durable.
-        if self.damage.may_have_lost_records(machine) {
+        if self.checks.are_off {
+            // Nothing is expected of the log.
+        } else if self.damage.may_have_lost_records(machine) {
             let has_lost_records = self.checks.on_start_after_data_loss(machine, &recovered);
             if has_lost_records {
                 *self.stats.faults.entry("lost durable records").or_default() += 1;
@@ -106,6 +108,10 @@ impl World {
             disk.cut_power();
         } else {
             disk.process_exited();
+        }
+        if is_power_cut && self.params.recognises_boots {
+            let doubts = &mut self.nodes.get_mut(&machine).unwrap().doubts;
+            doubts.risk.get_or_insert(RollbackRisk::Boot);
         }
         true
     }

@@ -148,7 +148,7 @@ impl World {
         self.checks.copies.record_snapshot(machine, slot);
         let is_corrupted = self.memory.corrupted.contains(&machine)
             && file.windows(CORRUPTED_VALUE.len()).any(|bytes| bytes == CORRUPTED_VALUE);
-        if has_store && !self.damage.is_damaged(machine) && !is_corrupted {
+        if has_store && !self.checks.are_off && !self.damage.is_damaged(machine) && !is_corrupted {
             self.checks.snapshots.check_file(machine, slot, &file);
         }
     }

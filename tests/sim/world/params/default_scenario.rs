@@ -78,6 +78,16 @@ const ISOLATED_LEADER_PER_MILLE: u64 = 400;
 /// the main fault. The quorums are then sized to tolerate it at one acceptor.
 const SILENT_LOSS_PER_MILLE: u64 = 250;
 
+/// The probability that nodes recognise a boot, which they cannot on every system.
+const BOOTS_PER_MILLE: u64 = 500;
+
+/// If no disk loses data silently: the probability that data directories are copied. Such copies
+/// are restored when they are outdated, or moved without loss.
+const COPIES_PER_MILLE: u64 = 200;
+
+/// The probability of `FinalTest::SecondHistory`, if the other parameters allow it.
+const SECOND_HISTORY_PER_MILLE: u64 = 600;
+
 impl Params {
     /// Returns the parameters for `seed`. The search for deliberate bugs (`--hunt`) uses them too.
     pub fn for_default_scenario(seed: u64) -> Params {
@@ -92,7 +102,32 @@ impl Params {
         params.draw_silent_loss(random);
         params.draw_final_tests(random);
         params.draw_long_delay(&mut Random::new(seed ^ LONG_DELAY_STREAM));
+        params.draw_rollbacks(random);
         params
+    }
+
+    /// Adds disks that are rolled back, both recognisably and not.
+    fn draw_rollbacks(&mut self, random: &mut Random) {
+        self.recognises_boots = random.per_mille(BOOTS_PER_MILLE);
+        // Nodes of older releases neither report their state nor compare their histories.
+        if self.has_old_protocol() {
+            return;
+        }
+        let may_copy = !self.fault_kinds.contains(&FaultKind::SilentLoss)
+            && self.member_changes != Some(MemberChanges::Replacement)
+            && self.cloned_node.is_none();
+        if may_copy && random.per_mille(COPIES_PER_MILLE) {
+            // A copy waits for its witnesses, so none of them may lose its own data.
+            self.fault_kinds.retain(|kind| *kind != FaultKind::Damage);
+            self.episodes.push((random.between(1_000, 4_000), Episode::RestoredCopy));
+            if random.per_mille(500) {
+                self.episodes.push((random.between(500, 7_000), Episode::MovedDirectories));
+            }
+        }
+        let is_quick = self.large_value_every.is_none() && self.slow_disks.is_empty();
+        if is_quick && random.per_mille(SECOND_HISTORY_PER_MILLE) {
+            self.final_tests.push(FinalTest::SecondHistory);
+        }
     }
 
     fn draw_silent_loss(&mut self, random: &mut Random) {

@@ -158,6 +158,8 @@ pub struct Params {
     pub large_value_every: Option<u64>,
     /// Whether disk damage may exceed what the cluster can tolerate.
     pub allows_excess_damage: bool,
+    /// Whether a node can tell that its host has booted after a power cut.
+    pub recognises_boots: bool,
     /// The bandwidth of each link, or `None` for unlimited.
     pub bytes_per_second: Option<u64>,
     /// The minimum sync time of each slow disk in microseconds, by node id.
@@ -216,6 +218,7 @@ impl Params {
             batch_max_micros: 100,
             large_value_every: None,
             allows_excess_damage: false,
+            recognises_boots: false,
             bytes_per_second: None,
             slow_disks: BTreeMap::new(),
             cloned_node: None,

@@ -24,6 +24,10 @@
 //! * The acceptor votes again before a report reaches it.
 //!
 //! The check costs one message per new connection, and one per acceptor in each election.
+//!
+//! If the node can tell that its log may be old, [`wait`] covers both cases.
+
+pub mod wait;
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::effects::{Effects, Note, Offence, StepDown};
@@ -126,11 +130,20 @@ impl Memory {
         });
     }
 
+    /// Returns whether this process has made a pledge.
+    pub fn has_pledged(&self) -> bool {
+        self.since.is_some()
+    }
+
     /// Returns whether the reported pledge is consistent with the acceptor's state. A pledge of
     /// another voter generation cannot be checked, and always passes.
     pub fn bears_out(&self, seen: HighestPledge) -> bool {
-        let is_ours = self.generation == Some(seen.generation);
-        !is_ours || self.may_have_pledged(seen) || self.was_in_log(seen)
+        !self.is_own(seen) || self.may_have_pledged(seen) || self.was_in_log(seen)
+    }
+
+    /// Returns whether the pledge belongs to the acceptor's current voter generation.
+    pub fn is_own(&self, seen: HighestPledge) -> bool {
+        self.generation == Some(seen.generation)
     }
 
     /// Returns whether the current process may have made the pledge. `PledgedSinceStart` stores
@@ -172,6 +185,7 @@ impl<V: Value> Replica<V> {
         }
         effects.emit(Note::Fenced { by, ballot: seen.ballot, last: seen.last });
         self.acceptor = None;
+        self.wait = None;
         self.fenced = true;
         self.loopback.held.clear();
         self.learner.discard_votes_of(self.id);
@@ -183,6 +197,14 @@ impl<V: Value> Replica<V> {
             effects.append(Record::Fenced);
             effects.await_end();
         }
+        self.settle(effects);
+    }
+
+    /// Stops leading, campaigning and following, because this node's chosen entries contradict
+    /// those of the majority. The caller must pass no more messages or ticks to the replica.
+    pub fn withdraw(&mut self, effects: &mut Effects<V>) {
+        self.step_down(StepDown::Superseded, effects);
+        self.election.forget_leader();
         self.settle(effects);
     }
 

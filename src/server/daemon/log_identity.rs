@@ -1,0 +1,51 @@
+//! Keeps the record of the log's identity up to date while the node runs. See
+//! [`crate::node::rollback::identity`].
+
+use crate::disk::Log;
+use crate::node::driver::Driver;
+use crate::node::rollback::identity::LogIdentity;
+use crate::node::rollback::{BOOT_WAIT_MAX, LogDoubts};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
+use crate::telemetry::log::warn;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How often the record is compared with the log, which gets new segments as it grows. A failed
+/// write is repeated at the same interval.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Makes the driver act on the doubts about its log, and starts the task that records the identity.
+pub(super) fn check_and_record(
+    driver: &mut Driver<impl Log, impl Peers, impl World>,
+    doubts: LogDoubts,
+    directory: PathBuf,
+) {
+    driver.distrust_log(doubts, BOOT_WAIT_MAX);
+    tokio::spawn(keep_recorded(directory, driver.log_doubts()));
+}
+
+/// Records the identity of the log in `directory`, except while its acceptor has to check it.
+/// Returns when the node's thread exits.
+async fn keep_recorded(directory: PathBuf, mut doubts: watch::Receiver<LogDoubts>) {
+    let mut has_failed = false;
+    loop {
+        let LogDoubts { risk, diverged_at } = *doubts.borrow_and_update();
+        // A node that has diverged never votes again, so its check no longer matters.
+        if risk.is_none() || diverged_at.is_some() {
+            let directory = directory.clone();
+            let record = move || LogIdentity::of(&directory, diverged_at)?.record(&directory);
+            let Ok(recorded) = tokio::task::spawn_blocking(record).await else { return };
+            if let Err(error) = &recorded
+                && !has_failed
+            {
+                warn!(%error, "cannot write the file log/identity; trying again later");
+            }
+            has_failed = recorded.is_err();
+        }
+        if let Ok(Err(_closed)) = tokio::time::timeout(REFRESH_INTERVAL, doubts.changed()).await {
+            return;
+        }
+    }
+}

@@ -1,0 +1,364 @@
+//! Compares this node's chosen entries with those of its peers, so that the cluster never serves
+//! two histories.
+//!
+//! Two nodes compare when they connect, when one of them campaigns, and every few seconds. Until a
+//! peer is known to agree, this node holds back the messages from which it would learn entries or
+//! serve a read. The two histories therefore never mix in one log.
+//!
+//! If a peer differs, the acceptors decide:
+//!
+//! * If more than half of them differ from this node, it *stops* for good. It serves nothing, takes
+//!   no part in Paxos, and keeps its log and store for the operator.
+//! * If more than half of them agree with this node, it ignores the peer and continues.
+//! * Otherwise it refuses requests, but continues Paxos with the peers that do not differ. An
+//!   acceptor that was behind can then catch up, and break the tie.
+
+use super::history::History;
+use super::peer::{HELD_MAX, PeerHistory};
+use crate::node::state::events::Event;
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::peers::Peers;
+use crate::node::state::world::{TICK, World};
+use crate::paxos::ballot::{Ballot, NodeId, Slot};
+use crate::paxos::depths::Depth;
+use crate::paxos::message::{Message, Statement};
+use crate::paxos::rollback::HighestPledge;
+use crate::wire::frame::HISTORIES_PROTOCOL;
+use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::history::{ComparedSlots, HistoryMessage};
+use crate::wire::peer::snapshot_call::SnapshotMessage;
+use crate::wire::peer::store_claim::StoreClaim;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How often peers that agree are compared again.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often a request is repeated if the peer differs, or has not responded.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether this node may serve its history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Standing {
+    /// No peer differs, or the majority agrees with this node.
+    #[default]
+    Serving,
+    /// A peer differs at this slot, and neither history has a majority.
+    Undecided(Slot),
+    /// The majority differs at this slot.
+    Stopped(Slot),
+}
+
+/// The comparisons with all peers that keep a log.
+#[derive(Default)]
+pub(crate) struct Histories {
+    peers: BTreeMap<NodeId, PeerHistory>,
+    standing: Standing,
+    /// The peer that has most recently offered entries that this node lacked.
+    source: Option<NodeId>,
+}
+
+/// How a peer's message depends on the peer's history.
+struct Reliance {
+    from: NodeId,
+    /// The last slot that the message presents as chosen, or 0 if this node takes nothing from it.
+    slot: Slot,
+    /// The sender's ballot, if the sender campaigns or leads.
+    ballot: Option<Ballot>,
+}
+
+impl Reliance {
+    /// Returns `None` for events that do not come from a peer, or that concern only its health.
+    #[inline]
+    fn of(event: &Event) -> Option<Reliance> {
+        let (from, slot, ballot) = match event {
+            Event::Peer(from, Message::Statement(statement)) => match statement {
+                Statement::Accept { ballot, chosen, .. }
+                | Statement::Chosen { ballot, chosen }
+                | Statement::Heartbeat { ballot, chosen, .. } => (from, *chosen, Some(*ballot)),
+                Statement::Prepare { ballot, .. } => (from, Slot(0), Some(*ballot)),
+                Statement::Fetched { chosen, .. } => (from, *chosen, None),
+                Statement::ReadIndex { index, .. } => (from, *index, None),
+                _ => (from, Slot(0), None),
+            },
+            // A digest from another history would make this node's store look damaged.
+            Event::SnapshotMessage(from, SnapshotMessage::Held { slot, digest }) => {
+                match StoreClaim::of(*slot, *digest) {
+                    StoreClaim::Snapshot(held) => (from, held.slot, None),
+                    _ => (from, Slot(0), None),
+                }
+            }
+            Event::Peer(from, _)
+            | Event::SnapshotMessage(from, _)
+            | Event::RollbackCheck(from, _)
+            | Event::StoreResponse(from, _)
+            | Event::StoreCall(from, _)
+            | Event::Members(from, _) => (from, Slot(0), None),
+            _ => return None,
+        };
+        Some(Reliance { from: *from, slot, ballot })
+    }
+}
+
+/// Returns whether a node can learn entries from `event`.
+#[inline]
+fn offers_entries(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Peer(
+            _,
+            Message::Statement(
+                Statement::Accept { .. }
+                    | Statement::Chosen { .. }
+                    | Statement::Heartbeat { .. }
+                    | Statement::Fetched { .. }
+            )
+        )
+    )
+}
+
+/// Returns whether this node and `peer` compare their histories. Members without a role keep no
+/// entries. An unknown node may be a member that this node has not learned of yet.
+fn keep_logs(peer: NodeId, node: &Node<impl World>) -> bool {
+    let Some(replica) = node.replica() else { return false };
+    let clients = replica.configurations().clients();
+    !replica.is_client() && !clients.contains(&peer) && !planted!(HistoriesNotCompared)
+}
+
+/// Requests a peer's digest, unless the peer cannot respond.
+fn request(
+    id: NodeId,
+    peer: &mut PeerHistory,
+    node: &Node<impl World>,
+    network: &mut Network<impl Peers>,
+) {
+    peer.requested = node.now();
+    peer.is_awaited = network.supports(id, HISTORIES_PROTOCOL);
+    if peer.is_awaited {
+        let history = &node.history;
+        let all = ComparedSlots { first: history.first(), last: history.last(), is_search: false };
+        let slots = peer.next_search(history).unwrap_or(all);
+        network.send(&[id], PeerMessage::History(HistoryMessage::Request(slots)));
+    }
+}
+
+impl Histories {
+    /// Creates the state of a node that had stopped before its restart.
+    pub(crate) fn stopped_at(slot: Slot) -> Histories {
+        Histories { standing: Standing::Stopped(slot), ..Histories::default() }
+    }
+
+    #[inline]
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing
+    }
+
+    #[inline]
+    pub(crate) fn has_stopped(&self) -> bool {
+        matches!(self.standing, Standing::Stopped(_))
+    }
+
+    /// Returns the peers that have another history, each with a slot at which it differs.
+    pub(crate) fn excluded(&self) -> impl Iterator<Item = (NodeId, Slot)> {
+        self.peers
+            .iter()
+            .filter_map(|(id, peer)| Some((*id, peer.differs_at().or(peer.stopped_at)?)))
+    }
+
+    pub(crate) fn depth(&self) -> Depth {
+        let held = self.peers.values().map(PeerHistory::held).max().unwrap_or(0);
+        Depth::new("messages of a peer waiting for a comparison", held, HELD_MAX)
+    }
+
+    /// Returns the event if it may be handled now. Otherwise holds it back or drops it.
+    #[inline]
+    pub(crate) fn admit(
+        &mut self,
+        event: Event,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) -> Option<Event> {
+        let Some(Reliance { from, slot, ballot }) = Reliance::of(&event) else {
+            return Some(event);
+        };
+        let is_client_request = matches!(event, Event::StoreCall(..));
+        if self.has_stopped() || (is_client_request && self.standing != Standing::Serving) {
+            return None;
+        }
+        if !keep_logs(from, node) {
+            return Some(event);
+        }
+        let last = node.history.last();
+        let peer = self.peers.entry(from).or_insert_with(|| PeerHistory::new(last));
+        if peer.is_excluded() {
+            return None;
+        }
+        // The comparison with a candidate runs during its election, so it delays no failover.
+        if ballot.is_some_and(|ballot| peer.observe_ballot(ballot, last)) && peer.agreed < last {
+            request(from, peer, node, network);
+        }
+        // Entries that came from one peer must be compared with the next peer before it adds more.
+        if slot > last && offers_entries(&event) && self.source.replace(from) != Some(from) {
+            peer.meet(last);
+        }
+        if peer.agrees_up_to(slot) {
+            return Some(event);
+        }
+        if !network.supports(from, HISTORIES_PROTOCOL) {
+            peer.agreed = last;
+            return Some(event);
+        }
+        peer.hold(event, slot, node.now());
+        if !peer.is_awaited {
+            request(from, peer, node, network);
+        }
+        None
+    }
+
+    /// Compares with a peer to which this node has just connected.
+    pub(crate) fn link_up(
+        &mut self,
+        id: NodeId,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        if keep_logs(id, node) {
+            let peer = self.peers.entry(id).or_default();
+            peer.reconnected(node.history.last());
+            request(id, peer, node, network);
+        }
+    }
+
+    /// Handles a peer's message, and returns the held messages that may be handled now.
+    pub(crate) fn on_message(
+        &mut self,
+        from: NodeId,
+        message: HistoryMessage,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) -> Vec<Event> {
+        match message {
+            HistoryMessage::Request(slots) => {
+                network.send(&[from], PeerMessage::History(self.response(slots, &node.history)));
+                Vec::new()
+            }
+            HistoryMessage::Response { slots, digest, stopped_at } => {
+                let Some(peer) = self.peers.get_mut(&from) else { return Vec::new() };
+                let search = peer.next_search(&node.history);
+                peer.compare(slots, digest, &node.history);
+                peer.stopped_at = stopped_at;
+                if peer.next_search(&node.history).is_some_and(|next| Some(next) != search) {
+                    request(from, peer, node, network);
+                }
+                let released = peer.release();
+                self.decide(node, network);
+                released
+            }
+        }
+    }
+
+    fn response(&self, requested: ComparedSlots, history: &History) -> HistoryMessage {
+        let first = requested.first.max(history.first());
+        let last = requested.last.min(history.last());
+        HistoryMessage::Response {
+            slots: ComparedSlots { first, last, ..requested },
+            digest: history.digest(first, last).unwrap_or(0),
+            stopped_at: match self.standing {
+                Standing::Stopped(slot) => Some(slot),
+                Standing::Serving | Standing::Undecided(_) => None,
+            },
+        }
+    }
+
+    /// Updates this node's standing from the results of the comparisons.
+    fn decide(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        let Some(members) = node.newest() else { return };
+        let is_majority = |count: usize| count > members.quorums().acceptors() / 2;
+        let acceptors = || members.acceptors().filter_map(|id| self.peers.get(&id));
+        let against = || acceptors().filter_map(PeerHistory::differs_at);
+        if let Standing::Stopped(slot) = &mut self.standing {
+            *slot = against().fold(*slot, Slot::min);
+            return;
+        }
+        if let Some(slot) = against().min()
+            && is_majority(against().count())
+        {
+            self.standing = Standing::Stopped(slot);
+            return;
+        }
+        // An acceptor that has not reached the slot agrees with both sides, so it counts for none.
+        let own = usize::from(members.acceptors().any(|id| id == node.id()));
+        let has_majority = |slot: Slot| {
+            let agreeing = acceptors().filter(|peer| !peer.is_excluded() && peer.agreed >= slot);
+            is_majority(own + agreeing.count())
+        };
+        let rivals = self.peers.values().filter(|peer| peer.stopped_at.is_none());
+        let open = rivals.filter_map(PeerHistory::differs_at).filter(|slot| !has_majority(*slot));
+        let before = self.standing;
+        self.standing = open.min().map_or(Standing::Serving, Standing::Undecided);
+        if before == Standing::Serving && self.standing != before {
+            for id in members.acceptors().filter(|id| *id != node.id()) {
+                request(id, self.peers.entry(id).or_default(), node, network);
+            }
+        }
+    }
+
+    /// Postpones a peer's report of a lost pledge until that peer has been compared, and returns
+    /// whether it did. The peer may belong to the history that has to stop. Its report would then
+    /// take a vote from the history that continues.
+    pub(crate) fn postpone_fence(
+        &mut self,
+        from: NodeId,
+        seen: HighestPledge,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) -> bool {
+        let Some(peer) = self.peers.get_mut(&from) else { return false };
+        if !network.supports(from, HISTORIES_PROTOCOL) {
+            return false;
+        }
+        peer.lost_pledge.get_or_insert((seen, node.now() + network.election_timeout()));
+        peer.is_compared = false;
+        request(from, peer, node, network);
+        true
+    }
+
+    /// Takes a postponed report of a lost pledge that must now be acted on.
+    pub(crate) fn take_due_fence(&mut self, now: Duration) -> Option<(NodeId, HighestPledge)> {
+        self.peers.iter_mut().find_map(|(id, peer)| {
+            let is_compared = peer.is_compared;
+            let (seen, _) = peer.lost_pledge.take_if(|(_, due)| is_compared || now >= *due)?;
+            (!peer.is_excluded()).then_some((*id, seen))
+        })
+    }
+
+    /// Sends the requests that are due, and forgets former members.
+    pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        let now = node.now();
+        let heartbeat = TICK * network.timing().heartbeat;
+        let is_undecided = matches!(self.standing, Standing::Undecided(_));
+        self.peers.retain(|id, peer| {
+            peer.expire(now);
+            let is_linked = network.peers.link(*id) == Some(true);
+            let is_urgent = peer.held() > 0 || (is_undecided && is_linked);
+            let interval = if is_urgent {
+                heartbeat
+            } else if peer.is_awaited || peer.is_excluded() {
+                REPEAT_INTERVAL
+            } else {
+                COMPARE_INTERVAL
+            };
+            if now < peer.requested + interval {
+                return true;
+            }
+            if is_urgent || is_linked {
+                request(*id, peer, node, network);
+            }
+            is_urgent || is_linked || node.is_member(*id)
+        });
+        if is_undecided {
+            self.decide(node, network);
+        }
+    }
+}

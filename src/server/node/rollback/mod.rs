@@ -1,0 +1,31 @@
+//! The node's defences against a log that was rolled back to an older state.
+//!
+//! [`crate::paxos::rollback`] keeps such a log from voting whenever the rollback can be detected or
+//! suspected. `identity` supplies the suspicion: it recognises a copied log and a reboot.
+//!
+//! Some rollbacks look exactly like an ordinary restart. Two *histories* may then arise, in which
+//! the same slots hold different chosen entries. `comparison` finds that out when the nodes of the
+//! two sides meet, from the digests in `history`. `problems` describes all of this to the operator.
+
+pub(crate) mod comparison;
+pub(crate) mod history;
+pub mod identity;
+mod peer;
+pub(crate) mod problems;
+
+use crate::paxos::ballot::Slot;
+use crate::paxos::rollback::wait::RollbackRisk;
+use std::time::Duration;
+
+/// How long an acceptor waits for its peers after a boot. It then votes without their reports, so
+/// that a quorum recovers from a power cut even if the other hosts do not.
+pub const BOOT_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The reasons to distrust a log. They must be kept across restarts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct LogDoubts {
+    /// Set until the acceptor has checked its log with its peers, and the result is durable.
+    pub risk: Option<RollbackRisk>,
+    /// The first slot at which the log contradicts the majority's history, if it does.
+    pub diverged_at: Option<Slot>,
+}

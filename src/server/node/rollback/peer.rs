@@ -1,0 +1,179 @@
+//! What this node knows about one peer's history, and the peer's messages that wait for more
+//! knowledge.
+
+use super::history::History;
+use crate::node::state::events::Event;
+use crate::paxos::ballot::{Ballot, Slot};
+use crate::paxos::rollback::HighestPledge;
+use crate::wire::peer::history::ComparedSlots;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The most messages of one peer that wait for a comparison. Older ones are dropped, as if the
+/// network had lost them. The wait normally lasts one round trip.
+pub(super) const HELD_MAX: usize = 64;
+
+/// A message is dropped when it has waited this long.
+const HELD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A message that waits until the peer is known to agree up to the slot `needed`.
+struct Held {
+    since: Duration,
+    needed: Slot,
+    event: Event,
+}
+
+/// The slots among which two histories first differ. A binary search narrows them down to one.
+#[derive(Debug, Clone, Copy)]
+struct Difference {
+    first: Slot,
+    last: Slot,
+}
+
+impl Difference {
+    /// Returns the lower half, which the search compares next, or `None` if the search is over.
+    fn lower_half(self) -> Option<ComparedSlots> {
+        let last = Slot(self.first.0.midpoint(self.last.0));
+        (self.first < self.last).then_some(ComparedSlots {
+            first: self.first,
+            last,
+            is_search: true,
+        })
+    }
+}
+
+/// The result of the comparisons with one peer.
+#[derive(Default)]
+pub(super) struct PeerHistory {
+    /// This node's last slot when the peer connected, began to use `ballot`, or took over from
+    /// another peer as the source of entries. This node got the slots up to here elsewhere, so the
+    /// peer's own entries for them must be compared.
+    met_at: Slot,
+    /// The highest ballot under which the peer has campaigned or led.
+    ballot: Ballot,
+    /// The last slot up to which no difference was found.
+    pub(super) agreed: Slot,
+    difference: Option<Difference>,
+    /// The slot at which the peer has found that it differs from the majority.
+    pub(super) stopped_at: Option<Slot>,
+    /// When the last request was sent, and whether it is still without a response.
+    pub(super) requested: Duration,
+    pub(super) is_awaited: bool,
+    /// Whether the peer has responded since it connected.
+    pub(super) is_compared: bool,
+    held: VecDeque<Held>,
+    /// The peer's report of a pledge that this node has lost, and the time at which it is acted on
+    /// even without a comparison.
+    pub(super) lost_pledge: Option<(HighestPledge, Duration)>,
+}
+
+impl PeerHistory {
+    /// Creates the state for a peer that is met while this node's last slot is `last`.
+    pub(super) fn new(last: Slot) -> PeerHistory {
+        PeerHistory { met_at: last, ..PeerHistory::default() }
+    }
+
+    /// Forgets the agreement, because the peer may have restarted with another log.
+    pub(super) fn reconnected(&mut self, last: Slot) {
+        self.met_at = last;
+        self.agreed = Slot(0);
+        self.is_awaited = false;
+        self.is_compared = false;
+    }
+
+    /// Requires the peer to agree up to this node's last slot, `last`.
+    pub(super) fn meet(&mut self, last: Slot) {
+        self.met_at = last;
+    }
+
+    /// Records the ballot of a message from the peer, and returns whether it is a new one.
+    #[inline]
+    pub(super) fn observe_ballot(&mut self, ballot: Ballot, last: Slot) -> bool {
+        let is_new = ballot > self.ballot;
+        if is_new {
+            self.ballot = ballot;
+            self.met_at = last;
+        }
+        is_new
+    }
+
+    /// Returns whether a message may be used that rests on the peer's entries up to `slot`.
+    #[inline]
+    pub(super) fn agrees_up_to(&self, slot: Slot) -> bool {
+        self.agreed >= slot.min(self.met_at)
+    }
+
+    /// Returns a slot at which the peer's history differs from this node's. It is the first such
+    /// slot once the search has ended.
+    pub(super) fn differs_at(&self) -> Option<Slot> {
+        self.difference.map(|difference| difference.last)
+    }
+
+    /// Returns whether nothing that the peer sends may be used.
+    #[inline]
+    pub(super) fn is_excluded(&self) -> bool {
+        self.difference.is_some() || self.stopped_at.is_some()
+    }
+
+    /// Returns the slots to compare next in the search for the first difference.
+    pub(super) fn next_search(&self, history: &History) -> Option<ComparedSlots> {
+        self.difference?.lower_half().filter(|slots| slots.first >= history.first())
+    }
+
+    /// Compares the peer's `digest` of `slots` with this node's own.
+    pub(super) fn compare(&mut self, slots: ComparedSlots, digest: u32, history: &History) {
+        self.is_awaited = false;
+        let ComparedSlots { first, last, is_search } = slots;
+        let own = history.digest(first, last);
+        let differs = own.is_some_and(|own| own != digest);
+        if is_search {
+            let expected = self.difference.and_then(Difference::lower_half);
+            let Some(difference) = &mut self.difference else { return };
+            if expected.is_some_and(|it| first > it.first) {
+                // The peer has dropped these slots, so the search cannot go on.
+                difference.first = difference.last;
+            } else if expected == Some(slots) && differs {
+                difference.last = last;
+            } else if expected == Some(slots) {
+                difference.first = last.next();
+            }
+        } else if differs {
+            self.difference.get_or_insert(Difference { first, last });
+            self.agreed = Slot(0);
+            self.is_compared = true;
+        } else if own.is_some() || first > last {
+            // Histories without a slot in common do not differ.
+            self.difference = None;
+            self.agreed = self.agreed.max(last.min(history.last()));
+            self.is_compared = true;
+        }
+    }
+
+    /// Keeps a message that rests on the peer's entries up to `slot`.
+    pub(super) fn hold(&mut self, event: Event, slot: Slot, now: Duration) {
+        if self.held.len() == HELD_MAX {
+            self.held.pop_front();
+        }
+        self.held.push_back(Held { since: now, needed: slot.min(self.met_at), event });
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Takes the held messages that may now be used, oldest first.
+    pub(super) fn release(&mut self) -> Vec<Event> {
+        let held = std::mem::take(&mut self.held);
+        if self.is_excluded() {
+            return Vec::new();
+        }
+        let (usable, waiting): (VecDeque<Held>, _) =
+            held.into_iter().partition(|held| held.needed <= self.agreed);
+        self.held = waiting;
+        usable.into_iter().map(|held| held.event).collect()
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.held.retain(|held| now < held.since + HELD_TIMEOUT);
+    }
+}

@@ -1,0 +1,95 @@
+//! Describes a waiting acceptor and differing histories in the status, the log and errors.
+
+use super::comparison::{Histories, Standing};
+use crate::node::state::events::RequestError;
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::rollback::wait::RollbackRisk;
+use crate::wire::show::report::{HAS_BOOTED, HISTORIES_RUNBOOK, WAITS_TO_VOTE};
+use std::time::Duration;
+
+/// A description and a hint for the operator.
+pub(crate) type Problem = (String, String);
+
+const LIKELY_CAUSE: &str = "probably because a node's disk was restored to an older state";
+
+/// The error message for a request at a node that does not serve its history.
+pub(crate) const REFUSAL: &str = "this node's history differs from that of other nodes";
+
+fn names(ids: impl IntoIterator<Item = NodeId>, node: &Node<impl World>) -> String {
+    ids.into_iter().map(|id| node.name(id)).collect::<Vec<_>>().join(" and ")
+}
+
+/// Describes this node's wait for its peers. A wait after a boot ends at the time `boot_wait_end`.
+pub(crate) fn of_wait(node: &Node<impl World>, boot_wait_end: Duration) -> Option<Problem> {
+    let replica = node.replica()?;
+    let risk = replica.waits_for()?;
+    let awaited = names(replica.awaited_acceptors(), node);
+    let (until, remedy) = if awaited.is_empty() {
+        ("it has caught up with the others".to_owned(), "wait until it has caught up".to_owned())
+    } else {
+        (format!("it has checked its log with {awaited}"), format!("start or repair {awaited}"))
+    };
+    Some(match risk {
+        RollbackRisk::Boot => {
+            let left = boot_wait_end.saturating_sub(node.now()).as_secs() + 1;
+            let why =
+                format!("{HAS_BOOTED}, {WAITS_TO_VOTE} until {until}, for at most {left} s more");
+            (why, format!("{remedy}, or let the wait run out"))
+        }
+        RollbackRisk::Copy => {
+            let why = format!(
+                "this node's data directory is a copy, which may be outdated, {WAITS_TO_VOTE} \
+                 until {until}"
+            );
+            let next = format!(
+                "{remedy}; if that is impossible, `paxos members accept-log {}` ends the wait, \
+                 but writes that were acknowledged after the copy was made may be lost",
+                node.name(node.id())
+            );
+            (why, next)
+        }
+    })
+}
+
+/// Describes why this node does not serve its history, if it does not.
+pub(crate) fn of_own_history(histories: &Histories, node: &Node<impl World>) -> Option<Problem> {
+    match histories.standing() {
+        Standing::Serving => None,
+        Standing::Undecided(slot) => {
+            let why = format!(
+                "requests are refused: this node and {} have different histories from slot {slot} \
+                 on, {LIKELY_CAUSE}, and neither history has a majority",
+                names(histories.excluded().map(|(id, _)| id), node)
+            );
+            let next = "start the other acceptors, or choose a history";
+            Some((why, format!("{next}: {HISTORIES_RUNBOOK}")))
+        }
+        Standing::Stopped(slot) => {
+            let why = format!(
+                "this node has stopped serving: its history differs from the majority's from slot \
+                 {slot} on, {LIKELY_CAUSE}"
+            );
+            Some((why, replacement(&node.name(node.id()))))
+        }
+    }
+}
+
+/// Describes a peer whose history differs from the one that this node serves.
+pub(crate) fn of_peer(name: &str, slot: Slot) -> Problem {
+    let why = format!("{name} has a different history from slot {slot} on, {LIKELY_CAUSE}");
+    (why, replacement(name))
+}
+
+fn replacement(name: &str) -> String {
+    format!(
+        "export the data of {name}, which may hold acknowledged writes that the others lack, and \
+         then replace that node: {HISTORIES_RUNBOOK}"
+    )
+}
+
+/// Builds the error for a request at a node that does not serve its history.
+pub(crate) fn refusal() -> RequestError {
+    RequestError::NoQuorum(REFUSAL.to_owned())
+}

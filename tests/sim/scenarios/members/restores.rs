@@ -1,0 +1,136 @@
+//! Restores an old copy of an acceptor's disk while the *witness*, the only other node that has the
+//! latest writes, is down. No peer then remembers the lost votes, so none can fence the acceptor.
+
+use crate::runner::Runner;
+use crate::trace::Trace;
+use crate::world::World;
+use crate::world::node::BOOT_WAIT;
+use crate::world::params::Params;
+use crate::world::requests::put;
+use paxos_ssh::internal::node::{Event, RollbackRisk};
+use paxos_ssh::paxos::ballot::NodeId;
+use std::time::Duration;
+
+const SEEDS: u64 = 30;
+
+const WITNESS: NodeId = NodeId(1);
+const RESTORED: NodeId = NodeId(2);
+const LAGGARD: NodeId = NodeId(3);
+
+/// Long enough for the running nodes to elect a leader and choose a value, if they may.
+const OBSERVATION: Duration = Duration::from_secs(1);
+
+fn stop(world: &mut World, machine: NodeId) {
+    world.kill(machine);
+    world.nodes[&machine].disk.cut_power();
+}
+
+fn is_waiting(world: &World, machine: NodeId) -> bool {
+    world.nodes[&machine].replica().is_some_and(|replica| replica.waits_for().is_some())
+}
+
+fn can_write(world: &mut World, at: NodeId) -> bool {
+    let write = world.send_write(at, put("later", ""), None, OBSERVATION);
+    write.wait(world).is_ok()
+}
+
+fn assert_has_write(world: &mut World, at: NodeId) {
+    assert!(world.read_at(at).is_ok(), "[liveness] {at} serves no read: {:?}", world.statuses());
+    let found = world.nodes[&at].store().and_then(|store| store.view().get(b"acknowledged"));
+    assert!(found.is_some(), "[acknowledged] {at} lacks a write that was acknowledged");
+}
+
+/// Lets the witness and the restored node acknowledge a write that the backup lacks. Then cuts the
+/// power, and starts the restored node and the laggard.
+fn restore(seed: u64, risk: RollbackRisk, trace: &Trace) -> World {
+    let mut world = World::new(seed, Params::fault_free(3), trace);
+    world.run_until_stable_leader();
+    stop(&mut world, LAGGARD);
+    let backup = world.nodes[&RESTORED].disk.backup();
+    let records = world.checks.durability.backup(RESTORED);
+    world.write_at(WITNESS, put("acknowledged", "")).expect("two of three nodes are a quorum");
+    // In half of the seeds the witness has recorded the write as chosen, and else only its vote.
+    world.run_for(Duration::from_secs(2 * (seed % 2)));
+    stop(&mut world, WITNESS);
+    stop(&mut world, RESTORED);
+    world.run_for(Duration::from_millis(50));
+    world.damage.force_silent_loss(RESTORED);
+    world.checks.promises.remember_lost_promise(RESTORED);
+    world.nodes[&RESTORED].disk.swap(&backup);
+    world.checks.durability.restore_backup(RESTORED, records);
+    world.nodes.get_mut(&RESTORED).unwrap().doubts.risk = Some(risk);
+    assert!(world.start(RESTORED) && world.start(LAGGARD));
+    world
+}
+
+/// Starts the witness, and stops it again as soon as the wait has ended. The other two nodes must
+/// then have the write.
+fn lend_witness(world: &mut World) {
+    assert!(world.start(WITNESS));
+    let has_ended = world.run(world.now() + OBSERVATION, |world| !is_waiting(world, RESTORED));
+    assert!(has_ended, "[liveness] the wait outlasts the reports: {:?}", world.statuses());
+    stop(world, WITNESS);
+    assert_has_write(world, LAGGARD);
+    assert_has_write(world, RESTORED);
+}
+
+pub fn a_copy_waits(seed: u64, trace: &Trace) {
+    let mut world = restore(seed, RollbackRisk::Copy, trace);
+    world.run_for(2 * BOOT_WAIT);
+    // A restart does not end the wait.
+    stop(&mut world, RESTORED);
+    assert!(world.start(RESTORED));
+    assert!(!can_write(&mut world, LAGGARD), "[fence] an unchecked copy has voted");
+    let status = world.status_at(RESTORED).expect("the node is running");
+    assert_eq!(status.voteless, ["node2"]);
+    lend_witness(&mut world);
+    // The result of the check outlasts a restart.
+    world.run_for(OBSERVATION);
+    stop(&mut world, RESTORED);
+    assert!(world.start(RESTORED) && !is_waiting(&world, RESTORED));
+}
+
+pub fn a_copy_waits_for_the_witness_and_adopts_its_state(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_copy_waits);
+}
+
+pub fn a_rebooted_node_waits_for_a_witness_that_returns_soon(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let mut world = restore(seed, RollbackRisk::Boot, trace);
+        assert!(!can_write(&mut world, LAGGARD), "[fence] a rebooted node has voted at once");
+        lend_witness(&mut world);
+    });
+}
+
+/// After a power cut from which one host does not return, the other two must recover by themselves.
+/// If their directories were copied, they need an operator.
+pub fn a_missing_host_delays_a_boot_and_blocks_a_copy(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let risk = if seed % 2 == 0 { RollbackRisk::Boot } else { RollbackRisk::Copy };
+        let mut world = World::new(seed, Params::fault_free(3), trace);
+        world.run_until_stable_leader();
+        world.write_at(WITNESS, put("acknowledged", "")).expect("all nodes are running");
+        world.machines().into_iter().for_each(|machine| stop(&mut world, machine));
+        for machine in [RESTORED, LAGGARD] {
+            world.nodes.get_mut(&machine).unwrap().doubts.risk = Some(risk);
+            assert!(world.start(machine));
+        }
+        world.run_for(BOOT_WAIT + OBSERVATION);
+        assert_eq!(can_write(&mut world, LAGGARD), risk == RollbackRisk::Boot);
+        for machine in [RESTORED, LAGGARD] {
+            world.deliver_event(machine, Event::AcceptLog(Box::new(|_| ())));
+        }
+        assert_has_write(&mut world, LAGGARD);
+    });
+}
+
+pub fn two_histories(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free([3, 5][(seed % 2) as usize]), trace);
+    world.run_until_stable_leader();
+    world.check_second_history();
+    assert_eq!(world.stats.faults.get("second history"), Some(&1), "no second history arose");
+}
+
+pub fn only_one_of_two_histories_is_served(runner: &Runner) {
+    runner.for_each_seed(2 * SEEDS, two_histories);
+}

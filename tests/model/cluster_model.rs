@@ -3,7 +3,7 @@
 //! The network is the set of all messages ever sent. Each message may be delivered at any time and
 //! any number of times, or never, which covers loss, delay, duplication and reordering. Disks may
 //! sync at any time. Processes may crash at any time, and any prefix of their unsynced records may
-//! survive.
+//! survive. In some runs, one acceptor is once restored from a copy with any prefix of its log.
 //!
 //! Runs with a membership change start with the first proposer elected and its first no-op chosen,
 //! because a leader never proposes a change earlier. In these runs, records become durable
@@ -22,6 +22,7 @@ use super::properties::{self, Milestones};
 use super::roles::{ACCEPTORS, Change, Layout, PROPOSERS};
 use super::tables::{CachedOutcome, CompactInput, EnvelopeId, Moves, NodeStateId, Tables};
 use super::votes::{Quorums, Votes};
+use paxos_ssh::internal::node::SEAL_COUNTERS;
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::Genesis;
 use paxos_ssh::paxos::message::{Message, Pledge, Statement};
@@ -46,11 +47,14 @@ pub struct Bounds {
     /// The number of campaigns that each proposer may start.
     pub campaigns: [u8; PROPOSERS as usize],
     /// The highest counter allowed in a ballot. The first ballot of a proposer has the counter 0.
+    /// The count starts again at the ballot that a restored acceptor makes its peers promise.
     pub counter_max: u64,
     /// The number of crashes allowed for all acceptors together.
     pub acceptor_crashes: u8,
     /// The number of crashes allowed for proposers that are not acceptors.
     pub proposer_crashes: u8,
+    /// The acceptor that may be restored from an old copy of its log, which it recognises.
+    pub restored: Option<NodeId>,
     /// The highest slot. Messages about later slots are dropped.
     pub slots: u64,
     /// If set, a value is proposed at any time after the campaign starts, so slots fill one by one.
@@ -77,6 +81,7 @@ struct EventCounts {
     changes: u8,
     acceptor_crashes: u8,
     proposer_crashes: u8,
+    restores: u8,
 }
 
 /// One state of the cluster: the nodes, all messages ever sent, and the counts of bounded events.
@@ -140,6 +145,12 @@ impl ClusterModel {
         &self.quorums
     }
 
+    /// Returns whether an acceptor was restored, and has finished checking its log.
+    pub fn has_checked_copy(&self, state: &State) -> bool {
+        state.counts.restores > 0
+            && state.nodes.iter().all(|node| !self.tables.node(*node).is_copy())
+    }
+
     /// Returns the highest command that any node may propose.
     pub fn last_command(&self) -> u64 {
         let campaigns = self.bounds.campaigns.iter().copied().max().unwrap_or_default();
@@ -147,7 +158,7 @@ impl ClusterModel {
     }
 
     fn is_ballot_in_bounds(&self, ballot: Ballot) -> bool {
-        ballot.number.counter() <= self.bounds.counter_max
+        ballot.number.counter() % SEAL_COUNTERS <= self.bounds.counter_max
     }
 
     pub fn is_slot_in_bounds(&self, slot: Slot) -> bool {
@@ -238,9 +249,13 @@ impl ClusterModel {
             propose: propose.and(command),
             may_change: may_change && proposer == Some(0),
             may_crash,
+            may_be_restored: self.bounds.restored == Some(id) && counts.restores == 0,
             // Unless a pure acceptor crashes, its slow disk is indistinguishable from a slow
-            // network, so sync delays need not be explored.
-            instant_sync: self.bounds.layout != Layout::Combined && !may_crash,
+            // network, so sync delays need not be explored. Runs with a restore leave them to the
+            // runs with crashes.
+            instant_sync: (self.bounds.layout != Layout::Combined
+                || self.bounds.restored.is_some())
+                && !may_crash,
         }
     }
 
@@ -264,6 +279,9 @@ impl ClusterModel {
         if context.may_crash {
             // One crash for each number of unsynced records that may survive it.
             inputs.extend((0..=node.unsynced()).map(CompactInput::Crash));
+        }
+        if context.may_be_restored {
+            inputs.extend((0..=node.records()).map(CompactInput::Restore));
         }
         inputs.extend(context.campaign.map(CompactInput::Campaign));
         inputs.extend(context.propose.filter(|_| node.is_active()).map(CompactInput::Propose));
@@ -342,6 +360,7 @@ impl ClusterModel {
             CompactInput::Campaign(None) => format!("n{node} campaigns"),
             CompactInput::Propose(value) => format!("n{node} is asked to propose {value}"),
             CompactInput::Change => format!("n{node} is asked to propose a membership change"),
+            CompactInput::Restore(kept) => format!("n{node} is restored with {kept} records"),
             CompactInput::Sync => format!("n{node} syncs"),
             CompactInput::Crash(kept) => {
                 let unsynced = self.tables.node(*node_state).unsynced();
@@ -395,6 +414,7 @@ impl Model for ClusterModel {
             CompactInput::Change => next.counts.changes += 1,
             CompactInput::Crash(_) if self.is_acceptor(node) => next.counts.acceptor_crashes += 1,
             CompactInput::Crash(_) => next.counts.proposer_crashes += 1,
+            CompactInput::Restore(_) => next.counts.restores += 1,
             CompactInput::Receive(_) | CompactInput::Sync => {}
         }
         next.sent.extend(&transition.sent);

@@ -27,6 +27,7 @@ mod tables;
 mod votes;
 
 use cluster_model::{Bounds, ClusterModel};
+use paxos_ssh::paxos::ballot::NodeId;
 use roles::{Change, Layout};
 use stateright::{Checker, HasDiscoveries, Model};
 use std::sync::{Mutex, PoisonError};
@@ -47,6 +48,7 @@ const BASE: Bounds = Bounds {
     counter_max: 0,
     acceptor_crashes: 0,
     proposer_crashes: 0,
+    restored: None,
     slots: 2,
     proposes_later: false,
     learning: true,
@@ -172,6 +174,18 @@ const FLEXIBLE_QUORUM_RUNS: &[(&str, Bounds)] = &[
     ),
 ];
 
+/// An acceptor that is not a proposer is restored from an old copy of its log.
+const RESTORE: Bounds = Bounds { restored: Some(NodeId(3)), slots: 1, ..NO_LEARNING };
+
+/// Runs with a restore that are searched completely.
+const RESTORE_RUNS: &[(&str, Bounds)] = &[("an acceptor is restored", RESTORE)];
+
+/// Larger runs with a restore. The search is partial and tries the shortest executions first.
+const DEEP_RESTORE_RUNS: &[(&str, Bounds)] = &[
+    ("a proposer is restored", Bounds { restored: Some(NodeId(1)), ..RESTORE }),
+    ("an acceptor is restored, two slots", Bounds { slots: 2, ..RESTORE }),
+];
+
 /// Runs with a membership change. The search is partial and tries the shortest executions first.
 const MEMBERSHIP_RUNS: &[(&str, Bounds)] = &[
     ("an acceptor is replaced", MEMBERSHIP_CHANGE),
@@ -235,6 +249,12 @@ fn crashes_are_safe() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+#[ignore = "slow, so .ci/run runs it; see the runs without crashes, and the simulator"]
+fn restored_copies_are_safe() {
+    check(RESTORE_RUNS, None);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn flexible_quorums_are_safe() {
     check(FLEXIBLE_QUORUM_RUNS, None);
 }
@@ -257,5 +277,6 @@ fn deep() {
     check(DEEP_RUNS, None);
     check(HIGH_LATENCY_RUNS, Some(DEEP_TRANSITIONS_MAX));
     check(MEMBERSHIP_RUNS, Some(DEEP_TRANSITIONS_MAX));
+    check(DEEP_RESTORE_RUNS, Some(DEEP_TRANSITIONS_MAX));
     check(DEEP_MEMBERSHIP_RUNS, Some(DEEP_TRANSITIONS_MAX));
 }

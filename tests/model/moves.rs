@@ -31,6 +31,8 @@ pub struct MoveContext {
     /// Whether the node may propose a membership change.
     pub may_change: bool,
     pub may_crash: bool,
+    /// Whether the node may be restored from an old copy of its log.
+    pub may_be_restored: bool,
     /// Whether the node's records become durable immediately.
     pub instant_sync: bool,
 }
@@ -153,7 +155,7 @@ where
         input: CompactInput,
         outcome: &CachedOutcome,
     ) -> bool {
-        if matches!(input, CompactInput::Crash(_)) {
+        if matches!(input, CompactInput::Crash(_) | CompactInput::Restore(_)) {
             // A crash may change the disk's contents, so an input cannot be moved past it.
             return false;
         }

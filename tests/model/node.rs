@@ -7,6 +7,7 @@
 //!
 //! A *pledge* is a promise or a vote. A node may send a pledge only after it is durable.
 
+use paxos_ssh::internal::node::RollbackRisk;
 use paxos_ssh::paxos::ballot::{Ballot, Incarnation, NodeId, Slot};
 use paxos_ssh::paxos::configuration::{Configuration, Genesis};
 use paxos_ssh::paxos::effects::{ConfirmedRead, Effects, LogRead, Note, PendingPledge, Token};
@@ -55,6 +56,10 @@ pub enum Input {
     Crash {
         kept: usize,
     },
+    /// Restarts the node from a copy of its log, which has only the first `kept` records.
+    Restore {
+        kept: usize,
+    },
 }
 
 /// A safety violation.
@@ -101,9 +106,11 @@ pub struct Node {
     unsynced: Vec<Record<u64>>,
     /// The pledges that wait for a disk sync.
     held: Vec<PendingPledge<u64>>,
-    /// How many times the node has started. Only proposers count, because only ballots contain an
-    /// incarnation.
+    /// How many times the node has started. Only proposers and copies count, because only their
+    /// messages contain an incarnation.
     starts: u64,
+    /// Whether the log is a copy, and the end of the acceptor's wait is not durable yet.
+    is_copy: bool,
     /// Enables the mode for high-latency links, in which the leader sends its own votes to the
     /// followers and they count them.
     high_latency: bool,
@@ -122,7 +129,16 @@ impl Node {
         let recovered = replay(id, genesis, &[]).expect("a new log is consistent");
         let replica = start(id, 1, recovered, high_latency);
         let (durable, unsynced) = (Vec::new(), Vec::new());
-        Node { id, replica, durable, unsynced, held: Vec::new(), starts: 1, high_latency }
+        Node {
+            id,
+            replica,
+            durable,
+            unsynced,
+            held: Vec::new(),
+            starts: 1,
+            is_copy: false,
+            high_latency,
+        }
     }
 
     /// Returns the highest ballot that the node has promised as an acceptor, durably or not.
@@ -139,6 +155,11 @@ impl Node {
     pub fn is_active(&self) -> bool {
         let status = self.replica.status();
         status.leading.is_some() || status.campaigning
+    }
+
+    /// Returns whether the log is a copy whose check has not ended durably.
+    pub fn is_copy(&self) -> bool {
+        self.is_copy
     }
 
     /// Returns the number of records that a crash could lose.
@@ -170,6 +191,12 @@ impl Node {
         if let Input::Crash { kept } = input {
             return node.restart(*kept, genesis);
         }
+        if let Input::Restore { kept } = input {
+            node.durable.append(&mut node.unsynced);
+            node.durable.truncate(*kept);
+            node.is_copy = true;
+            return node.restart(0, genesis);
+        }
         // The 1 counts the genesis record.
         let end = LogPosition((1 + node.durable.len() + node.unsynced.len()) as u64);
         let effects = Effects::new(end);
@@ -197,9 +224,10 @@ impl Node {
                 let _is_proposed = replica.propose_configuration(next.clone(), effects);
             }
             Input::Sync => syncs = true,
-            Input::Crash { .. } => unreachable!("crashes are handled above"),
+            Input::Crash { .. } | Input::Restore { .. } => unreachable!("they are handled above"),
         }
         node.perform_effects(syncs, instant_sync, &mut outputs);
+        node.is_copy &= node.replica.waits_for().is_some() || !node.unsynced.is_empty();
         let confirmed = outputs.effects.take_reads();
         Outcome { node, sent: outputs.sent, learned: outputs.learned, confirmed, violation: None }
     }
@@ -296,14 +324,22 @@ impl Node {
         match replay(self.id, genesis, &self.durable) {
             Ok(recovered) => {
                 let proposes = super::roles::proposes(genesis, self.id);
-                self.starts += u64::from(proposes && !is_bug_enabled("incarnation-reused"));
+                let counts = proposes || self.is_copy;
+                self.starts += u64::from(counts && !is_bug_enabled("incarnation-reused"));
                 self.replica = start(self.id, self.starts, recovered, self.high_latency);
                 self.replica.reseed(SEED);
                 learned.extend(chosen_in(&self.durable));
             }
             Err(error) => violation = Some(Violation::Log(error.to_string())),
         }
-        Outcome { node: self, sent: Vec::new(), learned, confirmed: Vec::new(), violation }
+        let effects = Effects::new(LogPosition(1 + self.durable.len() as u64));
+        let mut outputs = Outputs { effects, sent: Vec::new(), learned };
+        if self.is_copy {
+            self.replica.begin_wait(RollbackRisk::Copy, &mut outputs.effects);
+            self.collect(&mut outputs);
+        }
+        let Outputs { sent, learned, .. } = outputs;
+        Outcome { node: self, sent, learned, confirmed: Vec::new(), violation }
     }
 }
 

@@ -9,8 +9,8 @@
 //! `MODEL_PLANTED` to a comma-separated list of names.
 
 use super::{
-    CRASH_RUNS, FLEXIBLE_QUORUM_RUNS, HIGH_LATENCY_RUNS, MAJORITY_RUNS, MEMBERSHIP_RUNS, RunResult,
-    explore,
+    CRASH_RUNS, FLEXIBLE_QUORUM_RUNS, HIGH_LATENCY_RUNS, MAJORITY_RUNS, MEMBERSHIP_RUNS,
+    RESTORE_RUNS, RunResult, explore,
 };
 use paxos_ssh::planted::{Bug, plant};
 
@@ -43,6 +43,9 @@ const FOUND: &[Bug] = &[
     Bug::FollowerVoteBeforeDurable,
     Bug::VotesOfAllBallots,
     Bug::DirectReadAtLearnedEnd,
+    Bug::CopyVotesAtOnce,
+    Bug::ReportedVotesNotAdopted,
+    Bug::CopyNotSealed,
 ];
 
 /// The bugs that the model can express but does not find within its bounds. The simulator finds all
@@ -56,8 +59,10 @@ const MISSED: &[(Bug, &str)] = &[
 fn first_failure() -> Option<String> {
     let runs =
         HIGH_LATENCY_RUNS.iter().chain(MEMBERSHIP_RUNS).chain(MAJORITY_RUNS).chain(CRASH_RUNS);
-    let found = runs.chain(FLEXIBLE_QUORUM_RUNS).find_map(|(name, bounds)| {
-        let RunResult { failure, .. } = explore(name, *bounds, Some(TRANSITIONS_MAX));
+    let partial = runs.chain(FLEXIBLE_QUORUM_RUNS).map(|run| (run, Some(TRANSITIONS_MAX)));
+    let complete = RESTORE_RUNS.iter().map(|run| (run, None));
+    let found = partial.chain(complete).find_map(|((name, bounds), limit)| {
+        let RunResult { failure, .. } = explore(name, *bounds, limit);
         let failure = failure?;
         let first_line = failure.lines().next().unwrap_or_default();
         let panic = failure.find("Panicked(").map_or("", |at| &failure[at..]);

@@ -95,6 +95,9 @@ pub fn for_bounds(bounds: &Bounds) -> Vec<Property<ClusterModel>> {
             });
         }
     }
+    if bounds.restored.is_some() {
+        expect_reachable("a restored acceptor ends its wait", ClusterModel::has_checked_copy);
+    }
     if bounds.high_latency {
         expect_reachable(FOLLOWER_FIRST, |_, state| state.milestones().follower_first);
     }
@@ -172,7 +175,9 @@ impl ClusterModel {
             }
             highest = highest.max(ballot);
         });
-        if self.tables().node(transition.node).promised() < highest {
+        // A copy may lack a promise until it has been checked.
+        let after = self.tables().node(transition.node);
+        if after.promised() < highest && !after.is_copy() {
             violation.get_or_insert(Violation::PromiseForgotten(highest));
         }
         if !transition.sent.is_empty() {

@@ -29,6 +29,7 @@ pub enum CompactInput {
     Change,
     Sync,
     Crash(usize),
+    Restore(usize),
 }
 
 /// The cached result of an input.
@@ -155,6 +156,7 @@ impl Tables {
             ),
             CompactInput::Sync => Input::Sync,
             CompactInput::Crash(kept) => Input::Crash { kept },
+            CompactInput::Restore(kept) => Input::Restore { kept },
         };
         let outcome = compute(&self.node(node), &input);
         let cached = self.intern_outcome(outcome, is_deliverable);

@@ -7,4 +7,5 @@ mod deleted_log;
 mod descriptors;
 mod full_disk;
 mod lost_roles;
+mod old_copies;
 mod recover;

@@ -77,10 +77,11 @@ fn check_request(mut framed: RequestFrame) {
     let bytes =
         written(|out| encode_framed(framed.id, framed.timeout, &framed.client_request, out));
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
-    // Reads that existed in the first release still use that release's encoding. It has no request
-    // id, and an empty `after` is decoded as `None`.
+    // Reads that existed in the first release use that release's encoding, unless they are dated.
+    // It has no request id, and an empty `after` is decoded as `None`.
     if framed.client_request.request.properties().cluster_version == 1
         && !framed.client_request.writes()
+        && framed.client_request.sent_after.is_none()
     {
         framed.client_request.request_id = None;
         if let Request::List(scan) = &mut framed.client_request.request {

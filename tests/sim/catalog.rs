@@ -79,6 +79,7 @@ pub const SCENARIOS: &[Scenario] = named![
     members::restores::a_copy_waits_for_the_witness_and_adopts_its_state,
     members::restores::a_rebooted_node_waits_for_a_witness_that_returns_soon,
     members::restores::a_missing_host_delays_a_boot_and_blocks_a_copy,
+    members::restores::a_quorum_that_was_forming_cannot_complete_with_a_lost_vote,
     members::restores::only_one_of_two_histories_is_served,
     members::survivors::entries_that_a_survivor_knows_as_chosen_stay_chosen,
     members::survivors::survivors_of_too_few_losses_hold_every_acknowledged_write,

@@ -57,6 +57,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),
     (slow_disk::a_session_is_opened_once, &[Bug::SessionOpenedTwice]),
     (restores::a_copy_waits, &[Bug::CopyVotesAtOnce, Bug::ReportedVotesNotAdopted]),
+    (restores::a_forming_quorum, &[Bug::CopyNotSealed]),
     (restores::two_histories, &[Bug::HistoriesNotCompared]),
     (addresses::schedule, &[Bug::NewAddressUnchecked]),
     (full_votes::schedule, &[Bug::OldVotesRefused]),

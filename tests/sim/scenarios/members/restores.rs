@@ -4,11 +4,14 @@
 use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
+use crate::world::disk::SimDisk;
 use crate::world::node::BOOT_WAIT;
 use crate::world::params::Params;
 use crate::world::requests::put;
+use bytes::Bytes;
 use paxos_ssh::internal::node::{Event, RollbackRisk};
 use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::paxos::record::Record;
 use std::time::Duration;
 
 const SEEDS: u64 = 30;
@@ -23,6 +26,34 @@ const OBSERVATION: Duration = Duration::from_secs(1);
 fn stop(world: &mut World, machine: NodeId) {
     world.kill(machine);
     world.nodes[&machine].disk.cut_power();
+}
+
+/// A copy of a disk, and the records that the checks expect on it.
+type Backup = (SimDisk, Vec<Record<Bytes>>);
+
+fn back_up(world: &World, machine: NodeId) -> Backup {
+    (world.nodes[&machine].disk.backup(), world.checks.durability.backup(machine))
+}
+
+fn start_from(world: &mut World, machine: NodeId, (disk, records): Backup, risk: RollbackRisk) {
+    world.damage.force_silent_loss(machine);
+    world.checks.promises.remember_lost_promise(machine);
+    world.nodes[&machine].disk.swap(&disk);
+    world.checks.durability.restore_backup(machine, records);
+    world.nodes.get_mut(&machine).unwrap().doubts.risk = Some(risk);
+    assert!(world.start(machine));
+}
+
+/// Cuts all links except those among the `connected` machines.
+fn connect_only(world: &mut World, connected: &[NodeId]) {
+    world.network.heal();
+    for from in world.machines() {
+        for to in world.peers_of(from) {
+            if !connected.contains(&from) || !connected.contains(&to) {
+                world.network.cut((from, to));
+            }
+        }
+    }
 }
 
 fn is_waiting(world: &World, machine: NodeId) -> bool {
@@ -46,20 +77,15 @@ fn restore(seed: u64, risk: RollbackRisk, trace: &Trace) -> World {
     let mut world = World::new(seed, Params::fault_free(3), trace);
     world.run_until_stable_leader();
     stop(&mut world, LAGGARD);
-    let backup = world.nodes[&RESTORED].disk.backup();
-    let records = world.checks.durability.backup(RESTORED);
+    let backup = back_up(&world, RESTORED);
     world.write_at(WITNESS, put("acknowledged", "")).expect("two of three nodes are a quorum");
     // In half of the seeds the witness has recorded the write as chosen, and else only its vote.
     world.run_for(Duration::from_secs(2 * (seed % 2)));
     stop(&mut world, WITNESS);
     stop(&mut world, RESTORED);
     world.run_for(Duration::from_millis(50));
-    world.damage.force_silent_loss(RESTORED);
-    world.checks.promises.remember_lost_promise(RESTORED);
-    world.nodes[&RESTORED].disk.swap(&backup);
-    world.checks.durability.restore_backup(RESTORED, records);
-    world.nodes.get_mut(&RESTORED).unwrap().doubts.risk = Some(risk);
-    assert!(world.start(RESTORED) && world.start(LAGGARD));
+    start_from(&mut world, RESTORED, backup, risk);
+    assert!(world.start(LAGGARD));
     world
 }
 
@@ -122,6 +148,37 @@ pub fn a_missing_host_delays_a_boot_and_blocks_a_copy(runner: &Runner) {
         }
         assert_has_write(&mut world, LAGGARD);
     });
+}
+
+/// The leader of five nodes is paused while it holds two votes: its own, and one that the restored
+/// node then loses. No other node has voted, so their reports show nothing. When the leader
+/// resumes, it must not get a third vote, or the other three nodes could choose another value.
+pub fn a_forming_quorum(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, Params::fault_free(5), trace);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("the leader is stable");
+    let followers = world.peers_of(leader);
+    let (restored, late_voter) = (followers[0], followers[1]);
+    let backup = back_up(&world, restored);
+    connect_only(&mut world, &[leader, restored]);
+    let _write = world.send_write(leader, put("forming", ""), None, OBSERVATION);
+    world.run_for(Duration::from_millis(10));
+    world.pause(leader);
+    stop(&mut world, restored);
+    connect_only(&mut world, &followers);
+    start_from(&mut world, restored, backup, RollbackRisk::Copy);
+    let has_ended = world.run(world.now() + OBSERVATION, |world| !is_waiting(world, restored));
+    assert!(has_ended, "[liveness] the wait outlasts the reports: {:?}", world.statuses());
+    connect_only(&mut world, &[leader, late_voter]);
+    world.resume(leader);
+    world.run_for(OBSERVATION);
+    connect_only(&mut world, &[restored, followers[2], followers[3]]);
+    world.run_for(2 * OBSERVATION);
+    assert!(can_write(&mut world, restored), "[liveness] three of five nodes are a quorum");
+}
+
+pub fn a_quorum_that_was_forming_cannot_complete_with_a_lost_vote(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_forming_quorum);
 }
 
 pub fn two_histories(seed: u64, trace: &Trace) {

@@ -23,7 +23,7 @@ use crate::store::operation::{Command, Operation};
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::outcome::{Outcome, Refusal};
 use crate::store::request::Request;
-use crate::store::versions::{BUDGET_VERSION, LATE_WRITES_VERSION};
+use crate::store::versions::{BUDGET_VERSION, COORDINATION_VERSION, LATE_WRITES_VERSION};
 use crate::wire::log::command::{encode_command, encode_dated_command};
 use crate::wire::log::marks::mark_exclusive;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
@@ -271,7 +271,8 @@ impl ProposalQueue {
         let request_id = waiting.write.scoped_id();
         // Send the remaining time only from cluster version 4 on. Older nodes would misread it as
         // part of the command.
-        let left = node.applied.has_marks().then(|| waiting.propose_by().saturating_sub(now));
+        let has_deadlines = node.applied.writable_version() >= COORDINATION_VERSION;
+        let left = has_deadlines.then(|| waiting.propose_by().saturating_sub(now));
         let left = left.map(|left| if was_sent { left } else { self.late.shorten(left) });
         let (requester, operation) =
             (requester_in_log(&waiting.write, node), operation_in_log(&waiting.write, node));

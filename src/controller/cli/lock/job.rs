@@ -178,7 +178,8 @@ impl Job {
         self.take_terminal_back();
         self.check_ctrl_c().await;
         // A terminal sends these signals to the command without `paxos` seeing them.
-        if [Signal::HUP, Signal::QUIT].iter().any(|it| status == exit::by_signal(it.as_raw())) {
+        let statuses = [Signal::HUP, Signal::QUIT].map(|signal| exit::by_signal(signal.as_raw()));
+        if self.guard.was_killed && statuses.contains(&status) {
             self.scope = Scope::All;
         }
         let until = Moment::now().plus(LINGER);

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 /// reaper, and must use [`Reaper::spawn`] for any child whose status it needs.
 #[derive(Clone)]
 pub(in crate::cli) struct Reaper {
-    running: Arc<Mutex<HashMap<Pid, watch::Sender<Option<u8>>>>>,
+    running: Arc<Mutex<HashMap<Pid, watch::Sender<Option<WaitStatus>>>>>,
 }
 
 impl Reaper {
@@ -59,7 +59,7 @@ impl Reaper {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             if let Some(sender) = running.remove(&pid) {
-                sender.send_replace(Some(shell_status(status)));
+                sender.send_replace(Some(status));
             }
         }
     }
@@ -81,13 +81,18 @@ fn shell_status(status: WaitStatus) -> u8 {
 #[derive(Clone)]
 pub(in crate::cli) struct Child {
     pub(in crate::cli) pid: Pid,
-    status: watch::Receiver<Option<u8>>,
+    status: watch::Receiver<Option<WaitStatus>>,
 }
 
 impl Child {
     /// Returns the exit status as a shell reports it, or `None` until the child has been reaped.
     pub(in crate::cli) fn status(&self) -> Option<u8> {
-        *self.status.borrow()
+        self.status.borrow().map(shell_status)
+    }
+
+    /// Returns whether a signal has ended the child. Its status alone does not show that.
+    pub(in crate::cli) fn was_killed(&self) -> bool {
+        self.status.borrow().is_some_and(|status| status.signaled())
     }
 
     /// Waits for the child to exit, and returns its status. Cancel safe.

@@ -29,6 +29,11 @@ impl Delegate {
         Delegate { subsystem: delegation.subsystem().into(), cached: Arc::default() }
     }
 
+    /// Returns a text that differs between users.
+    pub(super) fn subsystem(&self) -> Arc<str> {
+        Arc::clone(&self.subsystem)
+    }
+
     /// Returns the user's client. The client is cached until the sidecar reloads its node
     /// configuration and credentials.
     pub(super) fn client(

@@ -234,6 +234,32 @@ fn a_release_in_a_hung_node_does_not_free_the_next_lock() {
 }
 
 #[test]
+fn a_cancelled_delete_can_be_retried_and_is_applied_once() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let apis = Apis::start(&cluster);
+    let key = key_of(0x100);
+    let delete = |timeout: &str| {
+        let target = format!("DELETE /v1/kv/{key}?timeout={timeout}");
+        apis.0.request_with(&target, "Idempotency-Key: release\r\n", b"")
+    };
+    apis.grant(0x100).expect(200);
+    apis.acquire(Acquire::Lock, 0x100);
+    cluster.signal("node1", Signal::STOP);
+    delete("1s").expect(504);
+    cluster.kill("node1");
+    cluster.start_node("node1");
+    cluster.wait_healthy();
+    // This cancels the delete, whose outcome the sidecar does not know.
+    apis.acquire(Acquire::Lock, 0x100);
+    delete("20s").expect(200);
+    assert!(!has_key(&cluster, "node1", &key));
+    apis.acquire(Acquire::Lock, 0x100);
+    delete("20s").expect(200);
+    assert!(has_key(&cluster, "node1", &key), "the delete was applied twice");
+}
+
+#[test]
 fn a_release_is_not_sent_once_its_client_has_gone() {
     let _permit = permit::ordinary();
     let cluster = one_node();

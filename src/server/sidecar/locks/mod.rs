@@ -10,6 +10,7 @@
 
 pub(super) mod forwarded;
 pub(super) mod pending;
+mod replaced_ids;
 mod steps;
 
 use super::cluster::Cluster;

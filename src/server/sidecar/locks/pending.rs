@@ -9,6 +9,7 @@
 //!   request id. The cluster applies only the first write with an id. Once that write has a
 //!   response, the delete has either been applied, or never will be.
 
+use super::replaced_ids::ReplacedIds;
 use super::steps::Step;
 use crate::sidecar::cluster::Cluster;
 use crate::sidecar::delegate::Delegate;
@@ -80,6 +81,7 @@ struct Table {
     /// The writes with an unknown outcome, and the time at which each is overdue.
     unknown: BTreeMap<u64, (Arc<Write>, Instant)>,
     unknown_bytes: usize,
+    replaced: ReplacedIds,
 }
 
 impl Table {
@@ -237,7 +239,14 @@ pub(in crate::sidecar) async fn send_in_order(
     if steps.is_empty() {
         return cluster.send(user, call, timeout).await;
     }
-    Box::pin(send_tracked(cluster, user, call, &steps, timeout)).await
+    let id = call.request_id.as_deref();
+    let replacement = id.and_then(|id| cluster.pending.lock().replaced.replacement(user, id));
+    let original = replacement.and_then(|id| call.request_id.replace(id));
+    let outcome = Box::pin(send_tracked(cluster, user, call, &steps, timeout)).await;
+    if original.is_some() {
+        call.request_id = original;
+    }
+    outcome
 }
 
 async fn send_tracked(
@@ -342,11 +351,14 @@ async fn use_up(
     deadline: Instant,
 ) -> Result<(), Failure> {
     let mut nothing = ClientRequest::from(Request::Begin);
-    nothing.request_id = Some(id);
+    nothing.request_id = Some(id.clone());
     let mut has_expired = false;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let Err(failure) = cluster.send(user, &mut nothing, left).await else { return Ok(()) };
+        let Err(failure) = cluster.send(user, &mut nothing, left).await else {
+            cluster.pending.lock().replaced.replace(user, id);
+            return Ok(());
+        };
         match failure.code {
             // The id was used for another request, so the earlier write has been applied.
             Code::Usage => return Ok(()),

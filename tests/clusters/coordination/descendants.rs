@@ -89,9 +89,10 @@ fn a_command_that_exits_by_itself_leaves_only_its_daemons_running() {
         step='echo $$ >$0; while [ -e $0 ]; do sleep 0.1; done'
         timeout 600 sh -c "$step" step >/dev/null 2>&1 &
         setsid sh -c "$step" daemon >/dev/null 2>&1 &
-        until [ -s step ] && [ -s daemon ]; do sleep 0.1; done; exit 4"#;
+        until [ -s step ] && [ -s daemon ]; do sleep 0.1; done; exit 129"#;
     fs::write(cluster.path("job"), job).unwrap();
-    let output = sh(&cluster, "paxos lock m -- sh job").expect(4).output();
+    // A command that SIGHUP has killed would have the same status.
+    let output = sh(&cluster, "paxos lock m -- sh job").expect(129).output();
     let pid = |name| fs::read_to_string(cluster.path(name)).unwrap().trim().to_owned();
     assert!(output.contains(&format!("(pid {})", pid("step"))), "{output}");
     assert!(!is_running(&pid("step")));

@@ -166,7 +166,16 @@ class BaseLease(HasLeaseId, ProcessBound):
     async def _leave(self, calls: Calls, may_raise: bool) -> None:
         """Ends a `with` block. Raises `Lost` if the program is unaware that it lost the lock."""
         is_unaware = self.key and self._is_ours and not (self._released or self._is_loss_seen)
-        has_lapsed = self._has_lapsed()
+        try:
+            # The key may have been deleted since the last renewal.
+            if may_raise and is_unaware and not self._has_lapsed():
+                await self._check_key(calls)
+            has_lapsed = self._has_lapsed()
+        except GeneratorExit:
+            raise
+        except BaseException:
+            await self._release(calls)
+            raise
         await self._release(calls)
         if may_raise and is_unaware and (has_lapsed or self._was_already_revoked):
             raise Lost("the lock was lost during the `with` block",
@@ -360,14 +369,14 @@ class BaseLease(HasLeaseId, ProcessBound):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
             self._renewal_node, self._retry_at = None, 0.0
         self._changed.set()
-        self._check_key(calls)
+        run_blocking(self._check_key(calls))
 
-    def _check_key(self, calls: Calls) -> None:
+    async def _check_key(self, calls: Calls) -> None:
         if not self.key or self._ended:
             return
         conditions = [self.is_held(), Compare.lease(self.key, "=", self.id)]
         try:
-            if not run_blocking(calls.txn(conditions, [], [], None))["succeeded"]:
+            if not (await calls.txn(conditions, [], [], None))["succeeded"]:
                 self._end()
         except Denied:
             self._end()

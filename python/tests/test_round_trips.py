@@ -26,6 +26,7 @@ def test_a_free_lock_is_one_request_and_so_is_its_release(
     with either.elect(key, b"a '\xff", ttl=600) as lock:
         assert lock.key
         entry = either.get(lock.key)
+        lock.release()
     assert (entry.value, entry.revision) == (b"a '\xff", lock.token)
     assert verbs == [b"lease", b"get", b"lease"]
 

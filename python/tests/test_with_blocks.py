@@ -74,14 +74,16 @@ def test_a_lock_serves_one_block(run: Run, client: paxos.Client, key: str) -> No
 
 def test_an_unseen_loss_raises(run: Run, cluster: Cluster, client: paxos.Client) -> None:
     async def scenario(acquire: Acquire) -> None:
-        for is_revoked in True, False:
+        for loss in "revoked", "deleted", "deleted and noticed":
+            is_noticed = loss == "deleted and noticed"
             with pytest.raises(paxos.Lost):
-                async with block(acquire(ttl=600 if is_revoked else TTL)) as lock:
+                async with block(acquire(ttl=TTL if is_noticed else 600)) as lock:
                     assert not lock.is_lost() and not lock.lost_event.is_set()
-                    if is_revoked:
+                    if loss == "revoked":
                         cluster.paxos("lease", "revoke", lock.id)
                     else:
                         client.delete(lock.key)
+                    if is_noticed:
                         wait_until_noticed([lock])
             assert lock.id not in cluster.paxos("lease", "list")
     run(scenario)

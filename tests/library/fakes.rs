@@ -2,6 +2,7 @@
 //!
 //! Clones of a fake share their state: the driver gets one clone, and the test keeps another.
 
+use paxos_ssh::internal::node::Event;
 use paxos_ssh::internal::node::Peers;
 use paxos_ssh::internal::store::Command;
 use paxos_ssh::internal::wire::{PeerMessage, decode_command};
@@ -11,6 +12,7 @@ use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::transport::peers::PeerAddress;
 use paxos_ssh::transport::peers::routes::Reach;
+use paxos_ssh_protocol::wire::peer::history::{ComparedSlots, HistoryMessage};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -102,6 +104,22 @@ impl FakePeers {
     pub(crate) fn take_each(&self) -> Vec<(NodeId, PeerMessage)> {
         let copies = |Sent { to, message, .. }| to.into_iter().map(move |to| (to, message.clone()));
         self.take().into_iter().flat_map(copies).collect()
+    }
+
+    /// Removes the requests to compare histories, and returns responses that show no difference.
+    pub(crate) fn take_comparisons(&self) -> Vec<Event> {
+        let mut responses = Vec::new();
+        self.sent.lock().unwrap().retain(|sent| {
+            let PeerMessage::History(HistoryMessage::Request(requested)) = sent.message else {
+                return true;
+            };
+            // The peer has none of the requested slots in its log any more.
+            let slots = ComparedSlots { first: requested.last.next(), ..requested };
+            let response = HistoryMessage::Response { slots, digest: 0, stopped_at: None };
+            responses.extend(sent.to.iter().map(|peer| Event::History(*peer, response)));
+            false
+        });
+        responses
     }
 
     /// Like [`FakePeers::take`], but returns only the client commands forwarded to the leader.

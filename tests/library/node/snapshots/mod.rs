@@ -221,6 +221,9 @@ impl Node {
     fn handle(&mut self, event: Event) {
         self.driver.step(event);
         self.driver.finish();
+        for response in self.peers.take_comparisons() {
+            self.handle(response);
+        }
     }
 
     /// Makes all written records durable.

@@ -178,7 +178,13 @@ const FLEXIBLE_QUORUM_RUNS: &[(&str, Bounds)] = &[
 const RESTORE: Bounds = Bounds { restored: Some(NodeId(3)), slots: 1, ..NO_LEARNING };
 
 /// Runs with a restore that are searched completely.
-const RESTORE_RUNS: &[(&str, Bounds)] = &[("an acceptor is restored", RESTORE)];
+const RESTORE_RUNS: &[(&str, Bounds)] = &[
+    (
+        "separate roles, an acceptor is restored",
+        Bounds { layout: Layout::Separate, counter_max: 0, ..RESTORE },
+    ),
+    ("an acceptor is restored", RESTORE),
+];
 
 /// Larger runs with a restore. The search is partial and tries the shortest executions first.
 const DEEP_RESTORE_RUNS: &[(&str, Bounds)] = &[

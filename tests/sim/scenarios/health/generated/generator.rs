@@ -163,6 +163,7 @@ impl Topology {
         let version = match random.below(1_000) {
             ..300 => older,
             300..400 => 6,
+            400..500 => 7,
             _ => NEWEST_VERSION,
         };
         Topology {

@@ -34,6 +34,9 @@ const READ_INTERVAL: Duration = Duration::from_millis(20);
 /// leader finds out at its next periodic comparison, after ten seconds of its own clock.
 const STOPPED_WITHIN: Duration = Duration::from_secs(20);
 
+/// Enough time for a comparison over the slowest link.
+const COMPARED_WITHIN: Duration = Duration::from_millis(500);
+
 /// The two sides of a fork. The restored node takes part in both histories.
 struct Sides {
     restored: Machine,
@@ -68,6 +71,9 @@ impl World {
             self.bring_back(*witness, micros);
         }
         self.read_until_stopped(&fork);
+        // A node that has just met the other history refuses requests until it has compared with
+        // its own side, which takes a round trip.
+        self.run_for(COMPARED_WITHIN);
         if self.write_at(sides.restored, put("after", "")).is_err() {
             violated("histories", &format!("the majority does not serve: {:?}", self.statuses()));
         }

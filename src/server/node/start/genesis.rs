@@ -246,13 +246,14 @@ mod tests {
             io::ErrorKind::TimedOut,
             io::ErrorKind::Interrupted,
             io::ErrorKind::StaleNetworkFileHandle,
+            io::ErrorKind::PermissionDenied,
         ] {
             assert_eq!(failed(kind.into()), Code::Internal, "{kind}");
         }
         let broken_disk = rustix::io::Errno::IO;
         assert_eq!(failed(broken_disk.into()), Code::Internal);
         assert_eq!(FoundingError::Slow(FIRST_SYNC_MAX).failure_code(), Code::Internal);
-        assert_eq!(failed(io::ErrorKind::PermissionDenied.into()), Code::BadSettings);
+        assert_eq!(failed(io::ErrorKind::IsADirectory.into()), Code::BadSettings);
         let path = PathBuf::from(GENESIS_FILE);
         let source = decode_genesis_at("no genesis").unwrap_err();
         assert_eq!(FoundingError::Genesis { path, source }.failure_code(), Code::BadSettings);

@@ -12,6 +12,7 @@
 
 use super::backlog::{Backlog, LargeSlot, Prepared};
 use super::cluster_clock::ClusterClock;
+use super::entry_contents::contents;
 use super::rebuild_error::RebuildError;
 use super::revision_slots::RevisionSlots;
 use super::world::{SlotTask, World};
@@ -36,8 +37,7 @@ use crate::store::upkeep::Upkeep;
 use crate::store::versions::COORDINATION_VERSION;
 use crate::transport::pki::succession::Published;
 use crate::wire::build::Build;
-use crate::wire::log::command::{decode_command, publishes_bundle, written_key};
-use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark, split_sent_after};
+use crate::wire::log::command::written_key;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -580,23 +580,6 @@ impl Applied {
     pub(crate) fn bundles(&self) -> watch::Receiver<Option<Published>> {
         self.bundles.subscribe()
     }
-}
-
-/// Decodes the parts of an entry that this node needs.
-fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
-    let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
-    let (mark, inner) = split_mark(bytes);
-    let (sent_after, _) = split_sent_after(inner);
-    // Decoding should never fail, because the submitting node has validated the command. If it does
-    // fail, every node treats the command as a no-op.
-    let inner = bytes.slice_ref(inner);
-    if (has_store || publishes_bundle(&inner))
-        && let Ok(command) = decode_command(&inner)
-    {
-        return Contents { mark, command: Some(command), upkeep: None, renewal: None, sent_after };
-    }
-    let renewal = decode_renewal(&inner);
-    Contents { mark, command: None, upkeep: decode_upkeep(&inner).ok(), renewal, sent_after: None }
 }
 
 #[cfg(test)]

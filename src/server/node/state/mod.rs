@@ -11,6 +11,7 @@ pub mod backlog;
 pub mod caller;
 mod cluster_clock;
 mod distance;
+mod entry_contents;
 pub(crate) mod events;
 mod late_heartbeats;
 pub(crate) mod network;

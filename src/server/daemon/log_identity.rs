@@ -3,10 +3,11 @@
 
 use crate::disk::Log;
 use crate::node::driver::Driver;
+use crate::node::rollback::LogDoubts;
 use crate::node::rollback::identity::LogIdentity;
-use crate::node::rollback::{BOOT_WAIT_MAX, LogDoubts};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
+use crate::paxos::rollback::wait::BOOT_WAIT_MAX;
 use crate::telemetry::log::warn;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -15,11 +15,6 @@ pub(crate) mod problems;
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::rollback::wait::RollbackRisk;
-use std::time::Duration;
-
-/// How long an acceptor waits for its peers after a boot. It then votes without their reports, so
-/// that a quorum recovers from a power cut even if the other hosts do not.
-pub const BOOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The reasons to distrust a log. They must be kept across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

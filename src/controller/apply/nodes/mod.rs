@@ -20,10 +20,9 @@ use crate::facts::placement::host_records::recorded_paths;
 use crate::facts::trust::must_be_one_cluster;
 use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::host::{Layout, NodePaths, names, unit};
-use crate::paxos::rollback::wait::BOOT_WAIT_MAX;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::margin::MarginReport;
-use crate::wire::show::report::{HAS_BOOTED, StatusReport};
+use crate::wire::show::report::{BOOT_WAIT_MAX, HAS_BOOTED, StatusReport};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

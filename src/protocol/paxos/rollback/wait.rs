@@ -22,15 +22,10 @@ use crate::paxos::message::{Payload, StateReport, Statement, Value, Vote};
 use crate::paxos::outbox::Outbox;
 use crate::paxos::replica::Replica;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// How far the seal's counter exceeds the highest reported counter. A candidate gets this far ahead
 /// only if that many of its campaigns in a row pass the pre-vote and then reach no reporting peer.
 pub const SEAL_COUNTERS: u64 = 1_000;
-
-/// How long an acceptor waits for its peers after a boot. It then votes without their reports, so
-/// that a quorum recovers from a power cut even if the other hosts do not.
-pub const BOOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The longest interval between two requests to a silent peer, in election timeouts.
 const POLL_ELECTIONS_MAX: u32 = 4;

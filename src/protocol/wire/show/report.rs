@@ -7,6 +7,7 @@ use super::table::short_duration;
 pub use super::table::{mebibytes, table};
 pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// An id that is always a JSON string, because many JSON parsers lose precision above 2⁵³.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -221,6 +222,10 @@ pub const WAITS_TO_VOTE: &str = "so the node waits to vote";
 
 /// Part of a node's reason if that wait follows a boot, and so has a time limit.
 pub const HAS_BOOTED: &str = "this node's host has booted";
+
+/// How long an acceptor waits for its peers after a boot. It then votes without their reports, so
+/// that a quorum recovers from a power cut even if the other hosts do not.
+pub const BOOT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The output of `paxos health`. Text output shows only the `health` field.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

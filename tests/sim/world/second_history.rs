@@ -106,7 +106,7 @@ impl World {
         is_suitable.then_some(Sides { restored, witnesses, laggards })
     }
 
-    /// Returns `None` if the cluster was too slow for one of the steps.
+    /// Returns `None` if the cluster was too slow for one of the steps, or a node returned early.
     fn create_fork(&mut self, Sides { restored, laggards, witnesses }: &Sides) -> Option<Fork> {
         for laggard in laggards {
             self.kill(*laggard);
@@ -136,12 +136,17 @@ impl World {
         self.nodes[restored].disk.swap(&backup);
         // Let the messages in flight arrive, or they would tell the laggards of the first history.
         self.run_for(DURABLE_WITHIN);
+        // An earlier fault may have scheduled a restart, which brings a node back too soon.
+        if self.machines().into_iter().any(|machine| self.is_awake(machine)) {
+            return None;
+        }
         for machine in laggards.iter().chain([restored]) {
             self.start(*machine);
         }
         self.write_history(*restored, SECOND_VALUE)?;
         self.run_for(DURABLE_WITHIN);
-        Some(Fork { last_common, stopping })
+        let are_away = !witnesses.iter().any(|witness| self.is_awake(*witness));
+        are_away.then_some(Fork { last_common, stopping })
     }
 
     fn write_history(&mut self, at: Machine, value: &'static str) -> Option<()> {

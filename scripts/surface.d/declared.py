@@ -47,7 +47,7 @@ def commands_and_flags(cluster: LocalCluster) -> Iterator[str]:
         yield from (f"flag {command} {flag}" for flag in flags_in(text))
         if program == "paxos" and words:
             # An action such as `lease grant` has no help of its own, but only a line of usage.
-            actions = re.findall(rf"^  ({command} [a-z]+)\b", text, re.M)
+            actions = re.findall(rf"^  ({command} [a-z][a-z-]*)\b", text, re.M)
             yield from (f"command {action}" for action in actions)
         else:
             names = re.findall(r"^  ([a-z][a-z0-9-]*) {2,}\S", text, re.M)

@@ -138,6 +138,7 @@ KEYS = each(
     "paxos-ctl keys rollback", "paxos-ctl keys resume")
 
 CHANGES = [
+    Scenario("paxos members accept-log n1"),
     Scenario("paxos members demote n3 --to learner"),
     Scenario("paxos status", statuses=SERVING, until='"gossip":{'),
     *each("paxos members promote n3 --to all", "paxos members address n3 127.0.0.1:$n3_port",

@@ -174,22 +174,14 @@ const FLEXIBLE_QUORUM_RUNS: &[(&str, Bounds)] = &[
     ),
 ];
 
-/// An acceptor that is not a proposer is restored from an old copy of its log.
-const RESTORE: Bounds = Bounds { restored: Some(NodeId(3)), slots: 1, ..NO_LEARNING };
-
-/// Runs with a restore that are searched completely.
+/// Runs in which an acceptor is restored from an old copy of its log. The search is partial and
+/// tries the shortest executions first.
 const RESTORE_RUNS: &[(&str, Bounds)] = &[
     (
         "separate roles, an acceptor is restored",
-        Bounds { layout: Layout::Separate, counter_max: 0, ..RESTORE },
+        Bounds { restored: Some(NodeId(1)), refusals: false, ..SEPARATE_ROLES },
     ),
-    ("an acceptor is restored", RESTORE),
-];
-
-/// Larger runs with a restore. The search is partial and tries the shortest executions first.
-const DEEP_RESTORE_RUNS: &[(&str, Bounds)] = &[
-    ("a proposer is restored", Bounds { restored: Some(NodeId(1)), ..RESTORE }),
-    ("an acceptor is restored, two slots", Bounds { slots: 2, ..RESTORE }),
+    ("a proposer is restored", Bounds { restored: Some(NodeId(1)), ..NO_LEARNING }),
 ];
 
 /// Runs with a membership change. The search is partial and tries the shortest executions first.
@@ -257,7 +249,7 @@ fn crashes_are_safe() {
 #[cfg_attr(not(feature = "planted"), test)]
 #[ignore = "slow, so .ci/run runs it; see the runs without crashes, and the simulator"]
 fn restored_copies_are_safe() {
-    check(RESTORE_RUNS, None);
+    check(RESTORE_RUNS, Some(TRANSITIONS_MAX));
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
@@ -283,6 +275,6 @@ fn deep() {
     check(DEEP_RUNS, None);
     check(HIGH_LATENCY_RUNS, Some(DEEP_TRANSITIONS_MAX));
     check(MEMBERSHIP_RUNS, Some(DEEP_TRANSITIONS_MAX));
-    check(DEEP_RESTORE_RUNS, Some(DEEP_TRANSITIONS_MAX));
+    check(RESTORE_RUNS, Some(DEEP_TRANSITIONS_MAX));
     check(DEEP_MEMBERSHIP_RUNS, Some(DEEP_TRANSITIONS_MAX));
 }

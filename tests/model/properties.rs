@@ -87,9 +87,6 @@ pub fn for_bounds(bounds: &Bounds) -> Vec<Property<ClusterModel>> {
             expect_reachable("proposer 2's value is chosen", |_, state| {
                 state.milestones().chosen[1]
             });
-        }
-        // A proposer sends an adopted value together with its own, which takes a second slot.
-        if bounds.campaigns.iter().all(|campaigns| *campaigns > 0) && bounds.slots > 1 {
             expect_reachable("a rival's value is adopted", |_, state| state.milestones().adopted);
         }
         if bounds.acceptor_crashes > 0 {

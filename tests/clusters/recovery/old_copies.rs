@@ -122,13 +122,14 @@ fn two_nodes_recover_from_a_power_cut_without_the_third() {
     let cluster = Cluster::start();
     cluster.paxos("node1", "put key value").expect(0);
     NODES.iter().for_each(|node| cluster.kill(node));
-    for node in ["node1", "node2"] {
-        pretend_boot(&cluster, node);
-        cluster.start_node(node);
-    }
-    wait_for_reason(&cluster, "node1", "this node's host has booted");
-    cluster.paxos("node1", "get key --timeout 2s").expect(exit::NO_QUORUM);
-    cluster.ctl(&["start", "node1", "node2"]).expect(0);
+    pretend_boot(&cluster, "node1");
+    pretend_boot(&cluster, "node2");
+    std::thread::scope(|scope| {
+        // This command returns when the nodes have a leader.
+        scope.spawn(|| cluster.ctl(&["start", "node1", "node2"]).expect(0));
+        wait_for_reason(&cluster, "node1", "this node's host has booted");
+        cluster.paxos("node1", "get key --timeout 2s").expect(exit::NO_QUORUM);
+    });
     assert_value(&cluster, "node1", "value");
     poll_until("node2 has recorded the boot", || {
         let identity = fs::read_to_string(cluster.directory("node2").join("log/identity"));

@@ -336,6 +336,8 @@ fn main() {
     cluster.ssh("node1", "paxos leader transfer node1 --timeout 60s").expect(0);
     runtime.block_on(Box::pin(count_rows(&cluster, nodes)));
     let log = fs::read_dir(cluster.directory("node1").join("log")).expect("it has a log");
-    let segments = log.flatten().filter(|file| file.file_name() != "LOCK").count();
+    let is_segment =
+        |file: &fs::DirEntry| file.file_name() != "LOCK" && file.file_name() != "identity";
+    let segments = log.flatten().filter(is_segment).count();
     assert_eq!(segments, 1, "the run has prepared another segment; raise LOG_SEGMENT");
 }

@@ -23,10 +23,10 @@ def test_a_free_lock_is_one_request_and_so_is_its_release(
         return call(self, request, *rest)
 
     monkeypatch.setattr(Requests, "call", counted)
-    with either.elect(key, b"a '\xff", ttl=600) as lock:
-        assert lock.key
-        entry = either.get(lock.key)
-        lock.release()
+    lock = either.elect(key, b"a '\xff", ttl=600)
+    assert lock.key
+    entry = either.get(lock.key)
+    lock.release()
     assert (entry.value, entry.revision) == (b"a '\xff", lock.token)
     assert verbs == [b"lease", b"get", b"lease"]
 
@@ -37,9 +37,10 @@ def test_a_lock_is_taken_in_steps_if_the_single_write_is_refused(
     """An unknown flag simulates an older node. A duplicate lease id simulates an older cluster."""
     write, used = Requests.write, client.lease(600).id
 
-    def spoiled(self: Requests, verb: str, operands: Any, request_id: Any, flags: Any) -> Any:
+    def spoiled(self: Requests, verb: str, operands: Any, request_id: Any, flags: Any = (),
+                **options: Any) -> Any:
         flags = [flag + used.encode() if str(it).startswith("--id=") else it for it in flags]
-        return write(self, verb, operands, request_id, flags)
+        return write(self, verb, operands, request_id, flags, **options)
 
     monkeypatch.setattr(Requests, "write", spoiled)
     with client.lock(key, ttl=600) as lock:

@@ -132,6 +132,11 @@ impl<V: Value> Replica<V> {
     /// Ends the wait with the reports that have arrived, although they may be too few. If the log
     /// was rolled back, chosen values may be lost.
     pub fn abandon_wait(&mut self, effects: &mut Effects<V>) {
+        // A node that has not caught up could otherwise exceed its limit on open votes.
+        let last = self.learner.chosen().0.saturating_add(self.configurations.window());
+        if let Some(wait) = &mut self.wait {
+            wait.votes.retain(|slot, _| slot.0 <= last);
+        }
         self.adopt(effects);
         self.settle(effects);
     }

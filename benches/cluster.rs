@@ -17,8 +17,8 @@
 mod measure;
 
 use measure::{FILLING, To, connect, fill, from_environment, measure, pids};
-use paxos_ssh::internal::controller::loops::Kind;
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh_controller::tools::bench::loops::Kind;
+use paxos_ssh_protocol::wire::words::request::Consistency;
 use std::time::{Duration, Instant};
 use support::Cluster;
 use support::failover::{self, Pauses};

@@ -14,8 +14,8 @@
 mod measure;
 
 use measure::{NodeClient, To, connect, fill_keys, from_environment, measure_keys, pids};
-use paxos_ssh::internal::controller::loops::Kind;
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh_controller::tools::bench::loops::Kind;
+use paxos_ssh_protocol::wire::words::request::Consistency;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::time::Duration;
 use support::relay::Relay;

@@ -6,20 +6,22 @@
 //! loaded.
 
 use bytes::Bytes;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::disk::files::Kernel;
-use paxos_ssh::disk::snapshots::thread::open_stepped;
-use paxos_ssh::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
-use paxos_ssh::internal::store::{Command, Operation, apply};
-use paxos_ssh::internal::wire::{decode_command, encode_command};
-use paxos_ssh::paxos::ballot::*;
-use paxos_ssh::paxos::configuration::*;
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::snapshot::SnapshotPoint;
-use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Condition, SessionId};
-use paxos_ssh::store::engine::Engine;
-use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh_protocol::internal::store::apply;
+use paxos_ssh_protocol::internal::wire::encode_command;
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::configuration::*;
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::command::{Condition, SessionId};
+use paxos_ssh_protocol::store::engine::Engine;
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_server::disk::engine::MemoryEngine;
+use paxos_ssh_server::disk::files::Kernel;
+use paxos_ssh_server::disk::snapshots::thread::open_stepped;
+use paxos_ssh_server::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;

@@ -75,9 +75,10 @@
 //! ## This package
 //!
 //! * `bin`: the two programs, which only choose the allocator and call `cli`.
-//! * `released`: re-exports the current items under every released path. Each crate has a
-//!   module of the same name for its frozen copies of released types.
-//! * `internal`: further items for tests, benchmarks and fuzzers, without any stability guarantee.
+//! * `client`: another name for the crate `paxos-ssh-client`.
+//!
+//! Tests, benchmarks and fuzzers import the four crates by name. Each crate has a module `internal`
+//! with helpers that only they use.
 //!
 //! `docs/internals/architecture.md` follows a write through these modules, and explains how to add
 //! a client command.
@@ -120,14 +121,5 @@ const _: () = assert!(
     "the binaries must not contain planted bugs; build with --no-default-features"
 );
 
-#[doc(hidden)]
-pub mod internal;
-mod released;
-
 #[doc(inline)]
-pub use released::client;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub use released::{
-    api, cli, config, controller, disk, files, gossip, node, paxos, planted, settings, sidecar,
-    store, telemetry, transport, wire,
-};
+pub use paxos_ssh_client as client;

@@ -1,9 +1,9 @@
 //! Clients that send lines to `paxos batch`, as scripts and the Python client do.
 
 use crate::measure::{NodeClient, VALUE, key};
-use paxos_ssh::internal::controller::loops::{Client, Kind};
-use paxos_ssh::transport::client::{ChannelEvent, ExecChannel};
-use paxos_ssh::wire::error::Failure;
+use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
+use paxos_ssh_protocol::transport::client::{ChannelEvent, ExecChannel};
+use paxos_ssh_protocol::wire::error::Failure;
 use serde_json::Value;
 
 pub struct BatchClient {

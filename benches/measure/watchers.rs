@@ -1,9 +1,10 @@
 //! Watchers that run in lockstep, so that each page has the same number of events on any machine.
 
 use crate::measure::VALUE;
-use paxos_ssh::client::{Client, KeyRange, Op, Txn, Watch};
-use paxos_ssh::internal::controller::loops::{self, Kind};
-use paxos_ssh::wire::error::Failure;
+use paxos_ssh_client::{Client, KeyRange, Op, Txn, Watch};
+use paxos_ssh_controller::tools::bench::loops;
+use paxos_ssh_controller::tools::bench::loops::Kind;
+use paxos_ssh_protocol::wire::error::Failure;
 use std::sync::Arc;
 use support::{COMMAND_TIMEOUT, Cluster};
 use tokio::sync::Barrier;

@@ -4,7 +4,7 @@
 use super::etcd::calls::EtcdNode;
 use crate::measure::{VALUE, pids, processor_time};
 use futures::stream::{ReadyChunks, StreamExt};
-use paxos_ssh::client::{Attach, Client, KeyRange, Lease, Lock, Watch};
+use paxos_ssh_client::{Attach, Client, KeyRange, Lease, Lock, Watch};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

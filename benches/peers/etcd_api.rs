@@ -6,7 +6,7 @@ use super::etcd::calls::EtcdNode;
 use super::processes::{Peer, member};
 use crate::measure::grpc::{EtcdClient, Tls, as_sidecar};
 use crate::measure::{FILLING, fill, measure, pids};
-use paxos_ssh::internal::controller::loops::{Client, Kind};
+use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;

@@ -1,8 +1,8 @@
 //! Lets many tasks share one connection to etcd or ZooKeeper. All pending puts are sent in one
 //! write.
 
-use paxos_ssh::internal::controller::loops::{Client, Kind};
-use paxos_ssh::wire::error::{Code, Failure};
+use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
+use paxos_ssh_protocol::wire::error::{Code, Failure};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use tokio::sync::{mpsc, oneshot};

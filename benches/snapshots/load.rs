@@ -1,10 +1,10 @@
 //! Generates writes, either at full speed or at a fixed rate.
 
 use bytes::Bytes;
-use paxos_ssh::client::cluster::Cluster as Client;
-use paxos_ssh::client::ssh_config::{Node, SshConfig};
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::wire::ClientRequest;
+use paxos_ssh_client::cluster::Cluster as Client;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::ssh_config::{Node, SshConfig};
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use support::{Cluster, WAIT_TIMEOUT};

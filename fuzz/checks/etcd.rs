@@ -8,5 +8,5 @@
 /// # Panics
 /// If a checked property is violated.
 pub fn check(data: &[u8]) {
-    paxos_ssh::sidecar::translates(data);
+    paxos_ssh_server::sidecar::translates(data);
 }

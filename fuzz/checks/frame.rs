@@ -5,10 +5,11 @@
 
 use super::input::Input;
 use bytes::BytesMut;
-use paxos_ssh::wire::frame::{
+use paxos_ssh_protocol::wire::frame::{
     Frame, FrameDecoder, FrameError, decode_hello, encode_hello, put_frame,
 };
-use paxos_ssh::wire::local::{self, parse_piece_header, piece_header};
+use paxos_ssh_protocol::wire::local;
+use paxos_ssh_protocol::wire::local::{parse_piece_header, piece_header};
 
 /// The most chunk lengths in a split pattern. The pattern repeats until the stream ends.
 const CUTS_MAX: usize = 7;

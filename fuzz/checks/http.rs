@@ -5,11 +5,12 @@
 //! characters.
 
 use bytes::Bytes;
-use paxos_ssh::internal::fuzzing::{Headers, decode_request, http_requests, http_resource};
-use paxos_ssh::internal::wire::encode_request;
-use paxos_ssh::sidecar::target::Resource;
-use paxos_ssh::sidecar::{header_refusals, refusals};
-use paxos_ssh::wire::error::Failure;
+use paxos_ssh_protocol::internal::wire::encode_request;
+use paxos_ssh_protocol::wire::error::Failure;
+use paxos_ssh_server::internal::fuzzing::{decode_request, http_requests, http_resource};
+use paxos_ssh_server::sidecar::key_routes::Headers;
+use paxos_ssh_server::sidecar::target::Resource;
+use paxos_ssh_server::sidecar::{header_refusals, refusals};
 
 /// Input: one line each for the target, `If-Match`, `If-None-Match` and `Idempotency-Key`. An empty
 /// or missing line omits the header. The lines after the first are also parsed as the body of a

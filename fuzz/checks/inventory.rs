@@ -5,14 +5,16 @@
 //! must parse correctly on the nodes.
 
 use super::scratch;
-use paxos_ssh::config::Settings;
-use paxos_ssh::files::encoding::decode_lossy;
-use paxos_ssh::files::home_path;
-use paxos_ssh::internal::controller::{
-    ClusterState, InventoryError, NodeSpec, Sources, Topology, settings_text,
-};
-use paxos_ssh::paxos::ballot::ClusterId;
-use paxos_ssh::wire::log::genesis::decode_genesis;
+use paxos_ssh_controller::desired::groups::Sources;
+use paxos_ssh_controller::desired::problem::InventoryError;
+use paxos_ssh_controller::desired::{NodeSpec, Topology};
+use paxos_ssh_controller::facts::settings_file::settings_text;
+use paxos_ssh_controller::facts::state::ClusterState;
+use paxos_ssh_protocol::files::encoding::decode_lossy;
+use paxos_ssh_protocol::files::home_path;
+use paxos_ssh_protocol::paxos::ballot::ClusterId;
+use paxos_ssh_protocol::wire::log::genesis::decode_genesis;
+use paxos_ssh_server::config::Settings;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

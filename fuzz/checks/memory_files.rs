@@ -3,7 +3,7 @@
 //!
 //! No I/O errors are injected. Checks simulate damage by editing the file contents.
 
-use paxos_ssh::disk::files::{Handle, Storage};
+use paxos_ssh_server::disk::files::{Handle, Storage};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;

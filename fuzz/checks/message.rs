@@ -4,17 +4,20 @@
 //! trailing bytes.
 
 use bytes::Bytes;
-use paxos_ssh::internal::fuzzing::{Renewal, decode_request, encode_command, encode_response};
-use paxos_ssh::internal::wire::{
-    PeerMessage, decode_command, decode_peer, decode_response, encode_peer, encode_request,
-};
-use paxos_ssh::wire::frame::PROTOCOL_VERSIONS;
-use paxos_ssh::wire::log::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
-use paxos_ssh::wire::log::record::{
+use paxos_ssh_protocol::internal::wire::encode_request;
+use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
+use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_protocol::wire::log::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
+use paxos_ssh_protocol::wire::log::record::{
     decode_checkpoint, decode_record, encode_checkpoint, encode_record,
 };
-use paxos_ssh::wire::log::snapshot_head::{decode_head, encode_head};
-use paxos_ssh::wire::peer::message::{decode_message, encode_message};
+use paxos_ssh_protocol::wire::log::snapshot_head::{decode_head, encode_head};
+use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh_protocol::wire::peer::message::{decode_message, encode_message};
+use paxos_ssh_protocol::wire::rpc::decode_response;
+use paxos_ssh_server::internal::fuzzing::{
+    Renewal, decode_request, encode_command, encode_response,
+};
 use std::fmt::Debug;
 
 /// Input: one byte that selects the decoder, followed by the message.

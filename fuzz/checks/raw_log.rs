@@ -6,8 +6,8 @@
 //! also detects accidental format changes.
 
 use bytes::Bytes;
-use paxos_ssh::disk::LogOwner;
-use paxos_ssh::disk::log::LogSettings;
+use paxos_ssh_server::disk::LogOwner;
+use paxos_ssh_server::disk::log::LogSettings;
 
 /// The size of a segment header.
 pub const HEADER_BYTES: usize = 4096;

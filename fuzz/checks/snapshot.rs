@@ -4,11 +4,11 @@
 //! A snapshot that loads must be unchanged after it is written and loaded again.
 
 use super::memory_files::MemoryFiles;
-use paxos_ssh::disk::snapshots::thread::open_stepped;
-use paxos_ssh::disk::snapshots::{Loaded, Snapshot, Snapshots};
-use paxos_ssh::paxos::ballot::{ClusterId, Slot};
-use paxos_ssh::store::RowsDigest;
-use paxos_ssh::store::engine::Space;
+use paxos_ssh_protocol::paxos::ballot::{ClusterId, Slot};
+use paxos_ssh_protocol::store::RowsDigest;
+use paxos_ssh_protocol::store::engine::Space;
+use paxos_ssh_server::disk::snapshots::thread::open_stepped;
+use paxos_ssh_server::disk::snapshots::{Loaded, Snapshot, Snapshots};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;

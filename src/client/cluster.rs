@@ -321,7 +321,7 @@ impl<N: Opens> Cluster<N> {
     /// * `denied` if every node [refused the key](Opens::refused_key).
     /// * `busy` if the last node tried was overloaded.
     /// * `no_quorum` in all other cases.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub async fn send(&self, call: &ClientRequest, timeout: Duration) -> Result<Response, Failure> {
         Attempts::new(self, call, timeout).run().await
     }
@@ -336,7 +336,7 @@ impl<N: Opens> Cluster<N> {
     }
 
     /// Returns how many requests were sent again because they were late.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn hedges(&self) -> u64 {
         self.link.current().hedging.count
     }

@@ -104,7 +104,7 @@ impl NodeEndpoint {
     /// Returns whether the client might log in with a certificate that has OpenSSH's
     /// `force-command` option. The node would then run the certificate's command instead of the
     /// requested command.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
         // A fallback identity (in `node.others`) that lets the ssh-agent supply any certificate
@@ -121,7 +121,7 @@ impl NodeEndpoint {
 
     /// Extends the connect timeout `limit` by the startup time of the ProxyCommand, if there is
     /// one.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn with_start_time(&self, limit: Duration) -> Duration {
         match self {
             NodeEndpoint::Node(node) => limit + node.endpoint.start_time(),
@@ -222,7 +222,7 @@ async fn exec_on_node(
 /// recorded in the change history. Only the `paxos` command sets it.
 static LOGIN: OnceLock<LoginName> = OnceLock::new();
 
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub fn claim_login(name: LoginName) {
     LOGIN.get_or_init(|| name);
 }

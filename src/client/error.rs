@@ -10,8 +10,8 @@
 //! Each variant contains a [`Failure`], whose fields applications can read. That type is part of
 //! the stable API, unlike the internal type `wire::error::Failure`.
 
+use crate::failure::Failure;
 use crate::wire::error::{self, Code};
-use paxos_ssh_protocol::released::wire_failure::Failure;
 use thiserror::Error;
 
 /// A failed call. The [`Failure`] describes what was tried, what went wrong and what to do next.
@@ -75,7 +75,7 @@ fn text(failure: &Failure) -> String {
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
-        Error::new(failure.current(), None)
+        Error::new(failure.internal(), None)
     }
 }
 

@@ -2,12 +2,11 @@
 
 use crate::cluster::{Cluster, Opens};
 use crate::rpc::RpcClient;
+use crate::rpc_error::RpcError;
 use crate::store::request::Response;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use std::time::Duration;
-
-pub use crate::rpc_error::RpcError;
 
 /// A destination for requests: either an RPC channel to one node, or a client of the whole cluster.
 pub trait Submit {

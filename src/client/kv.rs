@@ -117,13 +117,13 @@ impl Client {
     }
 
     /// Loads the nodes listed in an ssh_config, with their credentials, and logs any warnings.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn nodes(path: &Path) -> Result<Vec<Node>, Failure> {
         Client::nodes_reporting(path, |warning| warn!("{warning}"))
     }
 
     /// Like [`Client::nodes`], but passes each warning about the file to `warn`.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn nodes_reporting(path: &Path, warn: fn(&str)) -> Result<Vec<Node>, Failure> {
         let config = SshConfig::load(path).map_err(settings)?;
         config.warnings.iter().map(String::as_str).for_each(warn);
@@ -140,7 +140,7 @@ impl Client {
     }
 
     /// Creates a client for `nodes`, which must not be empty.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn of(nodes: Vec<Node>) -> Client {
         Client::from_endpoints(
             nodes.into_iter().map(|node| NodeEndpoint::Node(Box::new(node))).collect(),
@@ -148,7 +148,7 @@ impl Client {
     }
 
     /// Creates a client for `endpoints`, which can be SSH nodes or local sockets.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn from_endpoints(endpoints: Vec<NodeEndpoint>) -> Client {
         Client::from_logins(endpoints.into_iter().map(NodeConnector::new).collect())
     }
@@ -157,7 +157,7 @@ impl Client {
     ///
     /// A sidecar (a proxy for applications) sets `subsystem` to act on behalf of one of its users.
     /// The value is an SSH subsystem name that encodes that user's name and permissions.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn in_group(
         nodes: &[Node],
         group: &Arc<ConnectionGroup>,
@@ -176,20 +176,20 @@ impl Client {
     }
 
     /// Enables periodic discovery of cluster members, which become additional failover targets.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn with_discovery(self) -> Client {
         Client { discovery: Some(Arc::default()), ..self }
     }
 
     /// Queries the member list once. A caller that does not use periodic discovery can pass the
     /// result to [`Client::set_members`].
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub async fn query_members(&self) -> Option<Vec<Member>> {
         self.cluster.query_members().await
     }
 
     /// Uses `members` as additional failover targets.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn set_members(&self, members: &[Member]) {
         self.cluster.set_members(members);
     }
@@ -305,13 +305,13 @@ impl Client {
     }
 
     /// Runs a command like `ssh node COMMAND`, on the client's existing connection.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub async fn command(&self, line: &[u8], limit: Duration) -> Result<Command, AskError> {
         self.cluster.command(line, limit).await
     }
 
     /// Fails over from the node that ran `command` to the next node.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn fail_over_from(&self, command: &Command) {
         self.cluster.fail_over_from(command);
     }
@@ -321,7 +321,7 @@ impl Client {
     ///
     /// Once a client has made many writes, it opens a session in the cluster, and the ids are
     /// sequence numbers within that session. Writes outside a session get random ids.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub async fn send(
         &self,
         call: &mut ClientRequest,
@@ -361,14 +361,14 @@ impl Client {
 
 impl Client {
     /// Returns whether the nodes rejected the client's key on the last connection attempt.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.cluster.is_refused()
     }
 
     /// Returns how long host key verification has been failing for all configured nodes. Returns
     /// `None` if any node is still trusted, including one that the client has discovered.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn untrusted_for(&self) -> Option<Duration> {
         if self.cluster.any_node(NodeConnector::has_logged_in) {
             return None;

@@ -22,29 +22,30 @@ mod attempts;
 pub mod backoff;
 pub mod blocking;
 pub mod cluster;
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub mod command;
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub mod dialling;
 pub mod endpoint;
 mod error;
+mod failure;
 pub mod first;
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub mod group;
 mod guards;
 mod history;
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub mod internal;
 mod kv;
 mod login;
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub mod members;
-#[doc(hidden)] // Internal.
+#[doc(hidden)]
 pub mod node_errors;
 mod proxy_jump;
-mod released;
 pub mod rpc;
-pub(crate) mod rpc_error;
+#[doc(hidden)]
+pub mod rpc_error;
 mod session;
 pub mod ssh_config;
 mod view;
@@ -57,9 +58,9 @@ pub use crate::wire::client_request::{
     Op, OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
 };
 pub use error::Error;
+pub use failure::{Code, Failure};
 pub use guards::{Lease, Lock, LockOptions, Registration};
 pub use history::{History, HistoryOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
-pub use paxos_ssh_protocol::released::wire_failure::{Code, Failure};
 pub use view::View;
 pub use watch::{Watch, WatchOptions};

@@ -2,8 +2,12 @@
 //! operations on nodes that run on the local machine.
 
 use crate::apply::recover::survivors::{Decision, decide_with};
+use crate::desired::groups::Sources;
+use crate::desired::problem::InventoryError;
 use crate::desired::state_directory;
+use crate::desired::{Desired, PlainKey, Topology, files};
 use crate::facts::cluster::{Cluster, StepCallback};
+use crate::facts::state::ClusterState;
 use crate::host::NodePaths;
 use crate::host::agent::local::LocalHost;
 use crate::host::interface::Host;
@@ -11,24 +15,11 @@ use crate::host::remains::Remains;
 use crate::keys::signers::nobody;
 use crate::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::tools::check::preflight;
+use crate::tools::check::report::Report;
 use crate::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-pub use crate::apply::kubernetes::{manifests, secret_for, yaml};
-pub use crate::apply::recover::survivors::ranking;
-pub use crate::apply::rotation::schedule;
-pub use crate::desired::groups::Sources;
-pub use crate::desired::problem::InventoryError;
-pub use crate::desired::tuning::Tuning;
-pub use crate::desired::{Desired, NodeSpec, PlainKey, Topology, files, groups};
-pub use crate::facts::observe::membership;
-pub use crate::facts::settings_file::settings_text;
-pub use crate::facts::state::{ClusterState, STATE};
-pub use crate::tools::bench::{latencies, loops};
-pub use crate::tools::check::report::{Grade, Report, Row};
-pub use crate::tools::verify;
 
 impl Topology {
     /// Reads an inventory and the variable files next to it.

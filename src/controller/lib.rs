@@ -34,7 +34,6 @@ pub mod host;
 pub mod internal;
 pub mod keys;
 pub mod plan;
-pub mod released;
 pub mod tools;
 
 use paxos_ssh_client as client;

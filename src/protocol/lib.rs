@@ -23,7 +23,6 @@ pub mod internal;
 pub mod names;
 pub mod paxos;
 pub mod recipes;
-pub mod released;
 pub mod store;
 pub mod telemetry;
 pub mod tenants;

@@ -16,7 +16,6 @@ pub mod etcd;
 pub mod internal;
 pub mod logging;
 pub mod node;
-pub mod released;
 pub mod sidecar;
 pub mod top;
 

@@ -6,13 +6,13 @@
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
-use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op, Txn};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::history::lookback::Lookback;
-use paxos_ssh::store::import::ImportStep;
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_client::{Attach, KeyRange, LeaseId, Op, Txn};
+use paxos_ssh_protocol::store::history::lookback::Lookback;
+use paxos_ssh_protocol::store::import::ImportStep;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_server::node::state::caller::Caller;
 use std::path::Path;
 use support::disk::owner;
 

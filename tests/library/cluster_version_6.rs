@@ -7,13 +7,13 @@
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
 use bytes::Bytes;
-use paxos_ssh::client::LeaseId;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::internal::wire::{decode_peer, encode_peer};
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::import::ImportStep;
-use paxos_ssh::store::locks::Contender;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_client::LeaseId;
+use paxos_ssh_protocol::store::import::ImportStep;
+use paxos_ssh_protocol::store::locks::Contender;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::wire::peer::envelope::{decode_peer, encode_peer};
+use paxos_ssh_server::node::state::caller::Caller;
 use std::path::Path;
 use support::disk::owner;
 

@@ -12,15 +12,15 @@
 //! The folder also has handwritten frames of pushed watch events, which belong to the same release.
 
 use crate::client;
-use paxos_ssh::client::KeyRange;
-use paxos_ssh::client::rpc::RpcClient;
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::transport::Bundle;
-use paxos_ssh::store::events::{Poll, Position};
-use paxos_ssh::store::request::{Request, Response};
-use paxos_ssh::transport::client::ChannelEvent;
-use paxos_ssh::transport::pki::certify::{Certificate, PublicKey};
-use paxos_ssh::transport::pki::identity::{Refusal, Trust};
+use paxos_ssh_client::KeyRange;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::rpc::RpcClient;
+use paxos_ssh_protocol::store::events::{Poll, Position};
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::transport::client::ChannelEvent;
+use paxos_ssh_protocol::transport::pki::certify::{Certificate, PublicKey};
+use paxos_ssh_protocol::transport::pki::identity::{Refusal, Trust};
+use paxos_ssh_protocol::transport::pki::trust_bundle::Bundle;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};

@@ -5,21 +5,26 @@
 
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh::config::TimeoutBounds;
-use paxos_ssh::disk::Log;
-use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
-use paxos_ssh::disk::snapshots::NoSnapshots;
-use paxos_ssh::internal::node::{Event, RequestError, Write, caller};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::paxos::ballot::{Ballot, ClusterId, NodeId, ProposerId, Slot, VoterGeneration};
-use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use paxos_ssh::paxos::message::{Message, Pledge, Statement};
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh_protocol::paxos::ballot::{
+    Ballot, ClusterId, NodeId, ProposerId, Slot, VoterGeneration,
+};
+use paxos_ssh_protocol::paxos::configuration::{
+    Configuration, ConfigurationNumber, Genesis, Member, Roles,
+};
+use paxos_ssh_protocol::paxos::message::{Message, Pledge, Statement};
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh_server::config::TimeoutBounds;
+use paxos_ssh_server::disk::Log;
+use paxos_ssh_server::disk::log::memory::{MemoryDisk, MemoryLog};
+use paxos_ssh_server::disk::snapshots::NoSnapshots;
+use paxos_ssh_server::internal::node::caller;
+use paxos_ssh_server::node::driver::{Driver, Parts};
+use paxos_ssh_server::node::observe::report::Identity;
+use paxos_ssh_server::node::state::events::{Event, RequestError, Write};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,17 +2,18 @@
 //!
 //! Clones of a fake share their state: the driver gets one clone, and the test keeps another.
 
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::internal::node::Peers;
-use paxos_ssh::internal::store::Command;
-use paxos_ssh::internal::wire::{PeerMessage, decode_command};
-use paxos_ssh::node::state::world::World;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::lanes::BulkLane;
-use paxos_ssh::paxos::message::{Message, Statement};
-use paxos_ssh::transport::peers::PeerAddress;
-use paxos_ssh::transport::peers::routes::Reach;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::lanes::BulkLane;
+use paxos_ssh_protocol::paxos::message::{Message, Statement};
+use paxos_ssh_protocol::store::operation::Command;
+use paxos_ssh_protocol::transport::peers::PeerAddress;
+use paxos_ssh_protocol::transport::peers::routes::Reach;
+use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use paxos_ssh_protocol::wire::peer::history::{ComparedSlots, HistoryMessage};
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::peers::Peers;
+use paxos_ssh_server::node::state::world::World;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -140,7 +141,7 @@ impl Peers for FakePeers {
     }
 
     fn protocol(&self, _: NodeId) -> Option<u16> {
-        Some(paxos_ssh::wire::frame::PROTOCOL_VERSIONS.1)
+        Some(paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS.1)
     }
 
     fn has_expired_certificate(&self) -> bool {

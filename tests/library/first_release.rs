@@ -5,14 +5,14 @@
 
 use crate::stored_node::{LOG, StoredNode, delete, put, with_pattern};
 use bytes::Bytes;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::internal::wire::render_response;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::range::Detail;
-use paxos_ssh::store::request::{Request, Response, Scan};
-use paxos_ssh::store::sessions::TIMED_IDS_VERSION;
-use paxos_ssh::wire::show::answer::{Page, Record};
-use paxos_ssh::wire::words::verb::Format;
+use paxos_ssh_protocol::internal::wire::render_response;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::range::Detail;
+use paxos_ssh_protocol::store::request::{Request, Response, Scan};
+use paxos_ssh_protocol::store::sessions::TIMED_IDS_VERSION;
+use paxos_ssh_protocol::wire::show::answer::{Page, Record};
+use paxos_ssh_protocol::wire::words::verb::Format;
 use std::fs;
 
 const SEGMENT: &[u8] = include_bytes!("first_release/log");

@@ -5,14 +5,14 @@
 //! with staggered timers. Every message is encoded so that its size can be counted. A lost message
 //! aborts its exchange.
 
-use paxos_ssh::gossip::ROUND_SECONDS;
-use paxos_ssh::gossip::exchange::{Gossip, Seen};
-use paxos_ssh::gossip::message::GossipMessage;
-use paxos_ssh::gossip::record::{Health, Report, State};
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::timing::Jitter;
-use paxos_ssh::wire::frame::HEADER_BYTES;
-use paxos_ssh::wire::peer::gossip::encode_gossip;
+use paxos_ssh_protocol::gossip::ROUND_SECONDS;
+use paxos_ssh_protocol::gossip::exchange::{Gossip, Seen};
+use paxos_ssh_protocol::gossip::message::GossipMessage;
+use paxos_ssh_protocol::gossip::record::{Health, Report, State};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::timing::Jitter;
+use paxos_ssh_protocol::wire::frame::HEADER_BYTES;
+use paxos_ssh_protocol::wire::peer::gossip::encode_gossip;
 use std::collections::BTreeMap;
 
 /// Nodes 1 to 3 vote.

@@ -8,8 +8,9 @@
 mod render;
 mod rules;
 
-use paxos_ssh::config::{DEFINITIONS, Environment, Loaded};
-use paxos_ssh::internal::controller::{Sources, Topology};
+use paxos_ssh_controller::desired::Topology;
+use paxos_ssh_controller::desired::groups::Sources;
+use paxos_ssh_server::config::{DEFINITIONS, Environment, Loaded};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use support::skip::skip;

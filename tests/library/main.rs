@@ -11,6 +11,7 @@ mod cluster_version_7;
 mod cluster_version_8;
 mod consensus;
 mod docs;
+mod documented_client;
 mod driver_fixture;
 mod fakes;
 mod first_release;
@@ -25,16 +26,7 @@ mod kubernetes;
 mod monitoring;
 mod node;
 mod release_0_6;
-mod released_adapters;
-mod released_client;
-mod released_paths;
-mod released_types;
-mod released_v0_4;
-mod released_v0_5;
 mod settings;
 mod storage;
 mod stored_node;
 mod verify;
-
-// The tests of earlier releases are never edited, and import these fixtures under these names.
-use support::{disk as disk_fixture, skip};

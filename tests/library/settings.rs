@@ -1,7 +1,7 @@
 //! Tests loading a node's settings from files and the environment, including the error messages.
 
-use paxos_ssh::config::autopilot::{AutopilotMode, AutopilotSettings};
-use paxos_ssh::config::{
+use paxos_ssh_server::config::autopilot::{AutopilotMode, AutopilotSettings};
+use paxos_ssh_server::config::{
     DEFINITIONS, Environment, Loaded, PeerHint, Settings, SettingsError, Source, definitions,
 };
 use std::path::Path;

@@ -9,9 +9,9 @@
 mod fake_cluster;
 
 use fake_cluster::{FakeCluster, Fault, membership, separate_roles};
-use paxos_ssh::internal::controller::membership::Membership;
-use paxos_ssh::internal::controller::verify::verdict::{Check, Verdict, report};
-use paxos_ssh::internal::controller::verify::{Interrupted, Pace, verify};
+use paxos_ssh_controller::facts::observe::membership::Membership;
+use paxos_ssh_controller::tools::verify::verdict::{Check, Verdict, report};
+use paxos_ssh_controller::tools::verify::{Interrupted, Pace, verify};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use super::{
     CRASH_RUNS, FLEXIBLE_QUORUM_RUNS, HIGH_LATENCY_RUNS, MAJORITY_RUNS, MEMBERSHIP_RUNS,
     RESTORE_RUNS, RunResult, explore,
 };
-use paxos_ssh::planted::{Bug, plant};
+use paxos_ssh_protocol::planted::{Bug, plant};
 
 /// Limits each run, because a buggy core may have infinitely many states. The largest small run of
 /// the correct core has 1.3 million transitions.

@@ -2,7 +2,10 @@
 //! the library.
 
 use crate::fixtures::commands::{ONE_NODE_INVENTORY, all_output};
-use paxos_ssh::internal::controller::{Grade, Row, Sources, Topology, check_locally};
+use paxos_ssh_controller::desired::Topology;
+use paxos_ssh_controller::desired::groups::Sources;
+use paxos_ssh_controller::internal::check_locally;
+use paxos_ssh_controller::tools::check::report::{Grade, Row};
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

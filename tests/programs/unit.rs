@@ -4,8 +4,8 @@
 //!
 //! systemd need not be running. The tests are skipped unless `systemd-analyze` supports `--root`.
 
-use paxos_ssh::controller::host::unit;
-use paxos_ssh::internal::controller::schedule::units;
+use paxos_ssh_controller::apply::rotation::schedule::units;
+use paxos_ssh_controller::host::unit;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};

@@ -3,17 +3,19 @@
 //! permissions, address lists and timeouts.
 
 use bytes::Bytes;
-use paxos_ssh::paxos::ballot::*;
-use paxos_ssh::paxos::configuration::*;
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::transport::pki::rights::Rights;
-use paxos_ssh::transport::pki::source::AddressList;
-use paxos_ssh::wire::error::{Code, Failure};
-use paxos_ssh::wire::frame::{Hello, decode_hello, encode_hello};
-use paxos_ssh::wire::log::genesis::{GenesisFile, Restored, decode_genesis, encode_genesis};
-use paxos_ssh::wire::log::record::{decode_record, encode_record};
-use paxos_ssh::wire::words::request::parse_timeout;
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::configuration::*;
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::transport::pki::rights::Rights;
+use paxos_ssh_protocol::transport::pki::source::AddressList;
+use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_protocol::wire::frame::{Hello, decode_hello, encode_hello};
+use paxos_ssh_protocol::wire::log::genesis::{
+    GenesisFile, Restored, decode_genesis, encode_genesis,
+};
+use paxos_ssh_protocol::wire::log::record::{decode_record, encode_record};
+use paxos_ssh_protocol::wire::words::request::parse_timeout;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;

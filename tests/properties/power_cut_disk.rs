@@ -6,7 +6,7 @@
 //! The simulator's disk in `tests/sim` can also fake syncs, return errors and fill up. This simpler
 //! disk takes its random numbers from proptest, so that failing cases can be shrunk.
 
-use paxos_ssh::disk::files::{Handle, Storage};
+use paxos_ssh_server::disk::files::{Handle, Storage};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;

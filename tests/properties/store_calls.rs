@@ -6,16 +6,18 @@
 //! the fields in MessagePack.
 
 use bytes::Bytes;
-use paxos_ssh::internal::store::outcome_code;
-use paxos_ssh::internal::wire::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh::paxos::ballot::{Ballot, Incarnation, ProposalNumber, Slot, VoterGeneration};
-use paxos_ssh::paxos::message::{Message, Statement};
-use paxos_ssh::paxos::rollback::HighestPledge;
-use paxos_ssh::store::command::SessionId;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::wire::DecodeError;
-use paxos_ssh::wire::frame::PROTOCOL_VERSIONS;
-use paxos_ssh::wire::peer::store_call::{Query, SEQUENCES_MAX, StoreAnswer, StoreCall};
+use paxos_ssh_protocol::internal::store::outcome_code;
+use paxos_ssh_protocol::paxos::ballot::{
+    Ballot, Incarnation, ProposalNumber, Slot, VoterGeneration,
+};
+use paxos_ssh_protocol::paxos::message::{Message, Statement};
+use paxos_ssh_protocol::paxos::rollback::HighestPledge;
+use paxos_ssh_protocol::store::command::SessionId;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::DecodeError;
+use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
+use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh_protocol::wire::peer::store_call::{Query, SEQUENCES_MAX, StoreAnswer, StoreCall};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::time::Duration;

@@ -5,16 +5,17 @@
 //! the fields in MessagePack.
 
 use bytes::Bytes;
-use paxos_ssh::internal::store::{Command, Operation};
-use paxos_ssh::internal::wire::{decode_command, encode_command};
-use paxos_ssh::paxos::ballot::*;
-use paxos_ssh::paxos::configuration::*;
-use paxos_ssh::paxos::message::*;
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::{Condition, SessionId};
-use paxos_ssh::wire::log::record::{decode_record, encode_record};
-use paxos_ssh::wire::peer::message::{decode_message, encode_message};
+use paxos_ssh_protocol::internal::wire::encode_command;
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::configuration::*;
+use paxos_ssh_protocol::paxos::message::*;
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::store::command::{Condition, SessionId};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_protocol::wire::log::record::{decode_record, encode_record};
+use paxos_ssh_protocol::wire::peer::message::{decode_message, encode_message};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

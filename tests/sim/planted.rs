@@ -20,7 +20,7 @@ use crate::stats::percentile;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh::planted::{Bug, plant};
+use paxos_ssh_protocol::planted::{Bug, plant};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -14,7 +14,7 @@ use crate::scenarios::requests::{
 use crate::scenarios::sites::round_trips;
 use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
 use crate::trace::Trace;
-use paxos_ssh::planted::Bug;
+use paxos_ssh_protocol::planted::Bug;
 
 /// Runs one seed, and panics on failure.
 type Schedule = fn(u64, &Trace);

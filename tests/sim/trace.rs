@@ -2,10 +2,10 @@
 //! only a readable list of the last events, to explain a failure. Tracing is normally off for
 //! speed, and a failing seed is rerun with tracing on.
 
-use paxos_ssh::node::observe::recorder::Recorded;
-use paxos_ssh::node::observe::story;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::wire::show::event::{Columns, Moment};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::wire::show::event::{Columns, Moment};
+use paxos_ssh_server::node::observe::recorder::Recorded;
+use paxos_ssh_server::node::observe::story;
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,35 +2,40 @@
 //! quorum, become overloaded, or block a write until they release it.
 
 use bytes::Bytes;
-use paxos_ssh::config::autopilot::AutopilotMode;
-use paxos_ssh::config::live::LiveSettings;
-use paxos_ssh::internal::api::{Api, Backend, Reads};
-use paxos_ssh::internal::node::{CallResult, NodeStatus, RequestError, user_of};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::node::observe::recorder::{Recalled, Recorded};
-use paxos_ssh::node::observe::status::{
+use paxos_ssh_protocol::paxos::ballot::{
+    Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot,
+};
+use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_protocol::paxos::members::change::MemberChange;
+use paxos_ssh_protocol::paxos::message::DiskHealth;
+use paxos_ssh_protocol::store::KeyValue;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::telemetry::metrics::Metrics;
+use paxos_ssh_protocol::transport::pki::keyring::SignedBundle;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Failure;
+use paxos_ssh_protocol::wire::peer::member_call::MembersChanged;
+use paxos_ssh_protocol::wire::peer::store_call::Found;
+use paxos_ssh_protocol::wire::show::answer::Record;
+use paxos_ssh_protocol::wire::show::event::ProtocolEvent;
+use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_server::api::node::{Backend, Reads};
+use paxos_ssh_server::api::server::Api;
+use paxos_ssh_server::config::autopilot::AutopilotMode;
+use paxos_ssh_server::config::live::LiveSettings;
+use paxos_ssh_server::internal::node::user_of;
+use paxos_ssh_server::node::observe::node_status::NodeStatus;
+use paxos_ssh_server::node::observe::recorder::{Recalled, Recorded};
+use paxos_ssh_server::node::observe::status::{
     AutopilotStatus, Health, MemberStatus, NodeState, PeerState, RoleName, SnapshotStatus,
 };
-use paxos_ssh::node::observe::trace::Traced;
-use paxos_ssh::node::runtime::handle::SnapshotStream;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::paxos::ballot::{Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot};
-use paxos_ssh::paxos::configuration::ConfigurationNumber;
-use paxos_ssh::paxos::members::change::MemberChange;
-use paxos_ssh::paxos::message::DiskHealth;
-use paxos_ssh::store::KeyValue;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::request::Request;
-use paxos_ssh::telemetry::metrics::Metrics;
-use paxos_ssh::transport::pki::keyring::SignedBundle;
-use paxos_ssh::wire::error::Failure;
-use paxos_ssh::wire::peer::member_call::MembersChanged;
-use paxos_ssh::wire::peer::store_call::Found;
-use paxos_ssh::wire::show::answer::Record;
-use paxos_ssh::wire::show::event::ProtocolEvent;
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh_server::node::observe::trace::Traced;
+use paxos_ssh_server::node::runtime::handle::SnapshotStream;
+use paxos_ssh_server::node::state::caller::Caller;
+use paxos_ssh_server::node::state::events::{CallResult, RequestError};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -8,12 +8,12 @@
 
 use crate::{Cluster, WAIT_TIMEOUT};
 use bytes::Bytes;
-use paxos_ssh::client::cluster::Cluster as Client;
-use paxos_ssh::client::ssh_config::{Node, SshConfig};
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::store::request::{Request, Response, Scan};
-use paxos_ssh::wire::error::Code;
+use paxos_ssh_client::cluster::Cluster as Client;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::ssh_config::{Node, SshConfig};
+use paxos_ssh_protocol::store::request::{Request, Response, Scan};
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Code;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
 //! Limits the size of import cycles among the files of `src/`.
 //!
 //! A file imports another file if it mentions a path that resolves to that file's module. A
-//! re-export counts as an import. Test code and the `released` folders are left out.
+//! re-export counts as an import. Test code is left out.
 
 use crate::project::project_files;
 use crate::source::{Mention, Source};
@@ -13,9 +13,7 @@ type Graph = Vec<BTreeSet<usize>>;
 
 /// Checks that no import cycle has more than `CYCLE_FILES_MAX` files.
 fn large_cycles(files: &[Source]) -> Vec<Violation> {
-    let is_module = |file: &&Source| {
-        file.is_rust() && !file.module().is_empty() && file.top_module() != Some("released")
-    };
+    let is_module = |file: &&Source| file.is_rust() && !file.module().is_empty();
     let files: Vec<&Source> = files.iter().filter(is_module).collect();
     let graph = graph(&files);
     let reached: Graph = (0..files.len()).map(|start| reached_from(&graph, start)).collect();

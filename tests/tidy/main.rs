@@ -14,7 +14,6 @@ mod imports;
 mod layout;
 mod portability;
 mod project;
-mod released;
 mod script_help;
 mod script_index;
 mod size_limits;
@@ -147,27 +146,6 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "released",
-        &[
-            "api",
-            "cli",
-            "client",
-            "controller",
-            "disk",
-            "gossip",
-            "logging",
-            "node",
-            "paxos",
-            "planted",
-            "config",
-            "sidecar",
-            "store",
-            "telemetry",
-            "transport",
-            "wire",
-        ],
-    ),
-    (
         "internal",
         &[
             "api",
@@ -185,9 +163,8 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("bin", &["cli"]),
 ];
 
-/// Every module may import these. `advice` and `files` import no other module, and a separate rule
-/// limits the use of `released`.
-const OPEN_TO_ALL: &[&str] = &["advice", "files", "released"];
+/// Every module may import these. `advice` and `files` import no other module.
+const OPEN_TO_ALL: &[&str] = &["advice", "files"];
 
 /// Further imports that only a module's unit tests may use, as (module, import). The controller's
 /// tests check that a store keeps the trust bundles that a rotation relies on.
@@ -205,35 +182,6 @@ const CONTROLLER_LAYERS: &[&[&str]] =
 const CONTROLLER_BANS: &[(&str, &[&str], &str)] = &[
     ("apply", &["Desired", "Logins", "PlainKey", "SidecarSpec", "Sources"], "get it from the plan"),
     ("plan", &["Cluster", "ClusterKeys", "Host", "SystemTime", "fs", "thread"], "use `facts`"),
-];
-
-/// The `released` folders hold frozen copies of the types of earlier releases. Outside those
-/// folders, only files with these path prefixes may use them.
-const MAY_USE_RELEASED: &[&str] = &[
-    // These export frozen types.
-    "src/lib.rs",
-    "src/client/lib.rs",
-    "src/client/rpc/mod.rs",
-    // It defines the cache that the released methods named `bundle` need.
-    "src/protocol/transport/pki/bundle.rs",
-    // The errors of the Rust client hold the released `Failure`.
-    "src/client/error.rs",
-    "tests/library/released_",
-];
-
-/// Compatibility methods that can be called without mentioning a frozen type, grouped by the usual
-/// name of their receiver.
-const RELEASED_CALLS: &[(&str, &[&str])] = &[
-    ("NodeHandle", &["new", "status"]),
-    ("Trust", &["new"]),
-    ("driver", &["status"]),
-    (
-        "handle",
-        &["change_members", "recall", "sight", "status", "take_snapshot", "trace", "transfer"],
-    ),
-    ("keys", &["bundle"]),
-    ("store", &["apply", "outcome"]),
-    ("trust", &["bundle"]),
 ];
 
 /// Modules whose code must be deterministic, each with the container crates that it may still use.
@@ -319,7 +267,6 @@ const IGNORE_REASONS: &[&str] = &["run by ", "not in CI: "];
 const MAY_USE_PATH_ATTRIBUTE: &[(&str, &str)] = &[
     ("benches/peers/main.rs", "the measuring code in benches/measure is not a crate"),
     ("tests/library/fuzz_inputs/mod.rs", "it replays the checks of the separate fuzz package"),
-    ("tests/library/released_v0_5/mod.rs", "it is a frozen test, which is never edited"),
     ("tests/programs/client_libraries/examples.rs", "it runs the examples without calling cargo"),
 ];
 

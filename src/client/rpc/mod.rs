@@ -46,9 +46,6 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use traffic::Traffic;
 
-#[doc(hidden)]
-pub use crate::released::CallError;
-
 /// The capacity of the writer's queue. It equals the number of calls that a node runs concurrently
 /// per channel.
 const QUEUED_CALLS_MAX: usize = 1024;

@@ -33,10 +33,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Earlier releases exported `resolved` here as `expanded`. The alias is kept for compatibility.
-#[doc(hidden)]
-pub use crate::files::home_path::resolved as expanded;
-
 /// The maximum length of a chain of jump hosts. A longer chain is assumed to be a loop, which would
 /// make `ssh` spawn itself for ever.
 const JUMPS_MAX: usize = 16;
@@ -54,7 +50,7 @@ pub struct Node {
     /// The key and certificate to log in with.
     pub identity: ClientIdentity,
     /// Further identities to try if `identity` is rejected.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub others: Vec<ClientIdentity>,
     /// The host keys that the `RevokedHostKeys` option refuses.
     pub(super) revoked: RevokedHosts,
@@ -81,7 +77,7 @@ impl Node {
     }
 
     /// Pins the current credentials, so that `reread` does not reload them.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn without_files(self) -> Node {
         Node { files: None, ..self }
     }
@@ -98,7 +94,7 @@ impl Node {
     }
 
     /// Returns the paths of the credential files. Some of them may not exist.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn files(&self) -> Vec<PathBuf> {
         let Some(files) = &self.files else { return Vec::new() };
         let keys = files.keys();
@@ -287,7 +283,7 @@ pub struct SshConfig {
     others: Vec<String>,
     /// Warnings about lines that this client ignores, although the user probably expects them to
     /// apply.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub warnings: Vec<String>,
 }
 

@@ -35,12 +35,11 @@ pub enum FailedAt {
     Look,
 }
 
-/// The reason why a host could not be examined. The parameter `E` lets the backward-compatible API
-/// in `crate::released` use its older error type.
+/// The reason why a host could not be examined.
 #[derive(Debug)]
-pub struct Unexamined<E = HostError> {
+pub struct Unexamined {
     pub failed_at: FailedAt,
-    pub error: E,
+    pub error: HostError,
 }
 
 impl Examined {

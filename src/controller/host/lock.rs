@@ -355,7 +355,7 @@ mod tests {
         let busy = take(&path, "b", 2).unwrap_err();
         assert_eq!((busy.who.as_str(), busy.renewed_seconds), ("ana (a)", 0));
         assert!(first.renew().unwrap());
-        first.release();
+        drop(first);
         take(&path, "b", 2).unwrap();
     }
 
@@ -368,7 +368,7 @@ mod tests {
         age(&path, TTL.as_secs() + 1);
         let second = take(&path, "b", 2).unwrap();
         assert!(!first.renew().unwrap());
-        first.release();
+        drop(first);
         assert!(second.renew().unwrap(), "a former holder must not release the new lock");
     }
 
@@ -381,8 +381,8 @@ mod tests {
         assert!(!hangs.renew().unwrap());
         assert!(take(&path, "c", 3).is_err());
         assert!(!fs::read_to_string(&path).unwrap().contains("takes_over"));
-        second.release();
-        take(&path, "c", 3).unwrap().release();
+        drop(second);
+        drop(take(&path, "c", 3).unwrap());
     }
 
     #[test]
@@ -391,12 +391,12 @@ mod tests {
         let again = |run: &str| LockOwner { comes_again: true, ..holder(run) };
         let come = |run: &str| HostLock::acquire(&path, &again(run), 9).unwrap();
         // A run can reacquire the lock as long as no other run has held it in between.
-        take(&path, "a", 1).unwrap().release();
-        come("a").unwrap().release();
+        drop(take(&path, "a", 1).unwrap());
+        drop(come("a").unwrap());
         let other = take(&path, "b", 2).unwrap();
         let busy = come("a").unwrap_err();
         assert_eq!((busy.who.as_str(), busy.took_it), ("ana (b)", true));
-        other.release();
+        drop(other);
         let busy = come("a").unwrap_err();
         assert_eq!((busy.who.as_str(), busy.took_it), ("ana (b)", true));
         assert!(fs::read_to_string(&path).unwrap().find("comes_again").is_none());
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(locks.acquire(&path, &holder("a")).unwrap(), None);
         assert_eq!(locks.acquire(&path, &holder("a")).unwrap(), None);
         age(&path, TTL.as_secs() + 1);
-        take(&path, "b", 2).unwrap().release();
+        drop(take(&path, "b", 2).unwrap());
         assert!(locks.acquire(&path, &holder("a")).unwrap().is_some_and(|busy| busy.took_it));
     }
 
@@ -422,7 +422,7 @@ mod tests {
         let (_folder, path) = lock_file();
         let before = take(&path, "a", 1).unwrap();
         let after = take(&path, "a", 2).unwrap();
-        before.release();
+        drop(before);
         assert!(after.renew().unwrap());
         assert!(take(&path, "b", 3).is_err());
     }

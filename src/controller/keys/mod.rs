@@ -54,7 +54,7 @@ pub mod signers;
 
 use crate::files::environment;
 use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::{CaRole, ReleasedCopy};
+use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PublicKey};
 use crate::transport::pki::checks::check_signature;
 use crate::transport::pki::identity::{self, TrustError};
@@ -130,8 +130,6 @@ pub struct KeyFile {
 pub struct ClusterKeys {
     pub(super) directory: PathBuf,
     pub(super) bundle: Bundle,
-    /// A cache of `bundle` in the form that the backward-compatible API in `released` returns.
-    pub(crate) released_bundle: ReleasedCopy,
     /// The text of the bundle file, including its signatures.
     signed_bundle: String,
     /// The public half of the root key that currently signs trust bundles.
@@ -275,8 +273,7 @@ fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
         .map_err(|source| KeysError::Bundle { path, source })?;
     // Bundles from older releases list no root key. The key in `root.pub` then applies.
     let root = bundle.roots(&pinned).first().map_or(pinned.clone(), |root| PublicKey::clone(root));
-    let (released_bundle, needs_merge) = (ReleasedCopy::new(), false);
-    Ok(Some(ClusterKeys { directory, bundle, released_bundle, signed_bundle, root, needs_merge }))
+    Ok(Some(ClusterKeys { directory, bundle, signed_bundle, root, needs_merge: false }))
 }
 
 /// Returns the cluster to which the keys in this directory belong, if there are any.

@@ -11,7 +11,7 @@ use super::files::{read_optional, read_public};
 use super::merge::{Conflict, OwnHistory, merge};
 use super::{ClusterKeys, Issuer, KeysError};
 use crate::host::{HostState, names};
-use crate::transport::pki::bundle::{CaRole, ReleasedCopy, fingerprint};
+use crate::transport::pki::bundle::{CaRole, fingerprint};
 use crate::transport::pki::certify::{Certificate, PublicKey};
 use crate::transport::pki::identity;
 use crate::transport::pki::trust_bundle::Bundle;
@@ -162,7 +162,6 @@ impl ClusterKeys {
             directory: self.directory.clone(),
             root: PublicKey::clone(bundle.roots(&self.root)[0]),
             bundle,
-            released_bundle: ReleasedCopy::new(),
             signed_bundle: signed.unwrap_or(&self.signed_bundle).to_owned(),
             needs_merge: signed.is_none(),
         }

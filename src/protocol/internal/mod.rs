@@ -1,8 +1,7 @@
-//! Items that only tests, benchmarks and fuzzers use. They are part of `paxos_ssh::internal`.
+//! Helpers that only tests, benchmarks and fuzzers use.
 
 #![allow(clippy::missing_errors_doc, reason = "the wrapped functions document their errors")]
 
 pub mod status;
 pub mod store;
-pub mod transport;
 pub mod wire;

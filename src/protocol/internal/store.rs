@@ -6,6 +6,7 @@ use crate::store::command::Condition;
 use crate::store::engine::Engine;
 use crate::store::leases::scope::LoginName;
 use crate::store::machine::Contents;
+use crate::store::operation::{Command, Operation};
 use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::request::Request;
@@ -13,9 +14,6 @@ use crate::store::tenant::Tenant;
 use crate::store::txn::Attach;
 use crate::store::versions::NEWEST;
 use bytes::Bytes;
-
-pub use crate::store::operation::{Command, Operation};
-pub use crate::store::versions::LATE_WRITES_VERSION;
 
 impl Operation {
     /// Creates a put without a lease.

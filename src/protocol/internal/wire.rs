@@ -4,21 +4,15 @@ use crate::store::command::Condition;
 use crate::store::operation::Command;
 use crate::store::request::{At, Consistency, Request, Response};
 use crate::store::txn::Attach;
+use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::log::command;
+use crate::wire::rpc;
 use crate::wire::show::answer::CommandResult;
 use crate::wire::words::line::parse_args;
 use crate::wire::words::verb::Format;
-use crate::wire::{DecodeError, rpc};
 use bytes::Bytes;
 use std::time::Duration;
-
-pub use crate::wire::client_request::ClientRequest;
-pub use crate::wire::log::marks::split_sent_after;
-pub use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
-
-/// The maximum size of a value at the newest cluster version.
-pub const LARGE_VALUE_BYTES_MAX: usize = crate::store::command::LARGE_VALUE_BYTES_MAX;
 
 impl ClientRequest {
     /// Creates an unconditional put without a lease or a request id.
@@ -47,19 +41,9 @@ pub fn encode_command(command: &Command) -> Bytes {
     command::encode_command(command, None)
 }
 
-/// Decodes a command from the value of a log slot.
-pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    command::decode_command(input)
-}
-
 /// Appends the body of a request frame to `out`.
 pub fn encode_request(id: u64, timeout: Duration, request: &ClientRequest, out: &mut Vec<u8>) {
     rpc::encode_framed(id, timeout, request, out);
-}
-
-/// Decodes the body of a response frame into the id of its request and the result.
-pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>), DecodeError> {
-    rpc::decode_response(body)
 }
 
 /// Checks that `paxos` accepts these arguments.

@@ -259,7 +259,6 @@ impl<V: Value> Replica<V> {
     /// A node usually learns from heartbeats that it is behind. But it rejects heartbeats from
     /// unknown members, such as a peer that was added by a configuration that this node has missed.
     /// This function covers that case.
-    #[doc(hidden)] // Internal.
     pub fn on_peer_progress(&mut self, by: NodeId, chosen: Slot, newest: ConfigurationNumber) {
         self.learner.on_report(by, chosen);
         self.newest_reported = self.newest_reported.max(newest);

@@ -170,7 +170,6 @@ impl Configuration {
 
     /// Marks `ids` as removed, ignoring the IDs of current members.
     #[must_use]
-    #[doc(hidden)] // Internal.
     pub fn with_removed(mut self, ids: impl IntoIterator<Item = NodeId>) -> Configuration {
         self.removed.extend(ids.into_iter().filter(|id| !self.members.contains_key(id)));
         while self.removed.len() > REMOVED_MAX {
@@ -180,7 +179,6 @@ impl Configuration {
     }
 
     /// Returns the IDs of former members.
-    #[doc(hidden)] // Internal.
     pub fn removed(&self) -> &BTreeSet<NodeId> {
         &self.removed
     }

@@ -207,7 +207,6 @@ pub struct Effects<V> {
 
 impl<V> Effects<V> {
     /// Returns whether no output is pending.
-    #[doc(hidden)] // Internal.
     pub fn is_empty(&self) -> bool {
         let Effects { records, statements, pledges, chosen, rejected, reads, log_reads, .. } = self;
         let messages = statements.len() + pledges.len() + log_reads.len() + self.notes.len();

@@ -103,11 +103,9 @@ pub struct BulkLane {
     /// The number of recent disconnections after which reconnecting succeeded immediately.
     pub breaks: u8,
     /// Like `receipts`, for the consensus lane.
-    #[doc(hidden)]
     pub consensus_receipts: u64,
     /// Whether data on the consensus lane has been unacknowledged for longer than the link's
     /// latency would explain.
-    #[doc(hidden)]
     pub is_consensus_overdue: bool,
 }
 
@@ -231,7 +229,6 @@ impl Lanes {
 
 impl<V: Value> Replica<V> {
     /// Updates the progress of each lane. Called once per tick.
-    #[doc(hidden)] // Internal.
     pub fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
         let older = self.lanes.step_downs.map(|(times, since)| (times, since + 1));
         self.lanes.step_downs = older.filter(|(_, since)| *since < STEP_DOWN_MEMORY_TICKS);
@@ -268,7 +265,6 @@ impl<V: Value> Replica<V> {
     ///
     /// The exception is a stalled bulk lane, which is ignored here. Retransmitting can then help,
     /// because small messages bypass that lane.
-    #[doc(hidden)] // Internal.
     pub fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_busy = |(peer, it): &(&NodeId, &PeerLanes)| {
             it.consensus.busy > 0 || (it.bulk.busy > 0 && self.stalled_for(**peer).is_none())
@@ -277,14 +273,12 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether small messages to `peer` are delayed by more than the link's latency.
-    #[doc(hidden)] // Internal.
     pub fn has_queue_to(&self, peer: NodeId) -> bool {
         self.lanes.peers.get(&peer).is_some_and(|it| it.consensus.busy > 0)
     }
 
     /// Returns whether this node is the leader and is saturating a link. A lane is not saturated if
     /// its only unacknowledged data is a probe that tests the connection.
-    #[doc(hidden)] // Internal.
     pub fn leads_with_busy_lane(&self) -> bool {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|it| &it.phase) else {
             return false;
@@ -308,7 +302,6 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether this node is the leader and its oldest batch is stuck.
-    #[doc(hidden)] // Internal.
     pub fn is_stuck(&self) -> bool {
         self.old_batch_lacks_votes(None)
     }
@@ -341,7 +334,6 @@ impl<V: Value> Replica<V> {
 
     /// Returns whether this node is a slow but working leader: its oldest batch is delayed but
     /// still being transferred to a quorum, and it has no reason to step down.
-    #[doc(hidden)] // Internal.
     pub fn has_moving_batches(&self) -> bool {
         self.lanes.slow_batch.is_some()
             && !self.lacks_quorum(|id| self.lanes.waited(id) < MOVING_TICKS)
@@ -349,7 +341,6 @@ impl<V: Value> Replica<V> {
             && !self.should_hand_over()
     }
 
-    #[doc(hidden)] // Internal.
     pub fn set_reported(&mut self, reported: PeerReports) {
         self.lanes.reported = reported;
         self.select_detour();
@@ -379,7 +370,6 @@ impl<V: Value> Replica<V> {
     /// Returns an upper bound on this leader's bandwidth to a quorum, in bytes per tick. Returns
     /// `None` unless this node is the leader and the network has delayed its writes within the last
     /// election timeout.
-    #[doc(hidden)] // Internal.
     pub fn slow_rate(&self) -> Option<u64> {
         if !self.is_leading() {
             return None;
@@ -455,7 +445,6 @@ impl<V: Value> Replica<V> {
 
     /// Returns whether this node has just stepped down because of its lanes, and so avoids
     /// campaigning.
-    #[doc(hidden)] // Internal.
     pub fn recently_stepped_down(&self) -> bool {
         self.lanes.step_downs.is_some_and(|(_, since)| since < CAMPAIGN_COOLDOWN_TICKS)
     }
@@ -489,7 +478,6 @@ impl<V: Value> Replica<V> {
 
     /// Returns a lane to `peer` that the status should report as stalled, together with the
     /// number of ticks for which it has made no progress.
-    #[doc(hidden)] // Internal.
     pub fn stall_to_report(&self, peer: NodeId) -> Option<(StalledLane, u32)> {
         let PeerLanes { bulk, consensus, .. } = self.lanes.peers.get(&peer)?;
         let threshold = self.stall_reported_after();

@@ -300,7 +300,6 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether this node is transferring leadership. For tests.
-    #[doc(hidden)]
     pub fn is_transferring(&self) -> bool {
         self.proposer.as_ref().is_some_and(Proposer::is_transferring)
     }

@@ -45,13 +45,11 @@ pub trait Value: Clone + Eq + Hash + Debug {
 
     /// Returns whether nodes keep proposing the command until it has had its effect. The leader
     /// queues only one copy of such a command.
-    #[doc(hidden)] // Internal.
     fn is_repeated(&self) -> bool {
         false
     }
 
     /// Returns whether this repeated command has all the effects of `other`.
-    #[doc(hidden)] // Internal.
     fn covers(&self, other: &Self) -> bool {
         self == other
     }

@@ -38,7 +38,6 @@ impl<V: Value> Replica<V> {
         self.stalled_max = ticks;
     }
 
-    #[doc(hidden)] // Internal.
     pub fn set_idle_timeouts(&mut self, waits: IdleWaits) {
         self.lanes.idle_waits = Some(waits);
     }
@@ -52,7 +51,6 @@ impl<V: Value> Replica<V> {
     }
 
     /// Sets whether a round trip to the acceptors is faster than a disk sync.
-    #[doc(hidden)] // Internal.
     pub fn set_low_latency(&mut self, is_low: bool) {
         if let Some(proposer) = &mut self.proposer {
             proposer.low_latency = is_low;

@@ -278,7 +278,6 @@ impl<V: Value> Replica<V> {
 
     /// Watches a sync up to `position` that the caller has requested, so that the disk counts as
     /// hung if the sync does not complete.
-    #[doc(hidden)] // Internal.
     pub fn await_sync(&mut self, position: LogPosition) {
         self.awaited = self.awaited.max(position);
     }

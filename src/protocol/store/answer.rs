@@ -45,19 +45,14 @@ const HOLDERS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 4;
 /// A query for a node that stores data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
-    #[doc(hidden)] // Internal.
     pub request: Request,
-    #[doc(hidden)] // Internal.
     pub purpose: Purpose,
     /// The client that sent the request.
-    #[doc(hidden)] // Internal.
     pub requester: Requester,
     /// How much the client may see about lease holders and storage usage.
-    #[doc(hidden)] // Internal.
     pub visibility: Visibility,
     /// Values that are not part of the store, such as the current time and the free memory. The
     /// responding node fills them in for history and import queries.
-    #[doc(hidden)] // Internal.
     pub context: NodeContext,
 }
 
@@ -97,7 +92,6 @@ impl From<Result<Response, Refusal>> for Answer {
 }
 
 impl Question {
-    #[doc(hidden)] // Internal.
     pub fn new(
         request: Request,
         purpose: Purpose,
@@ -112,7 +106,6 @@ impl Question {
     }
 
     /// Returns the lowest and highest revision that the query refers to, if it refers to any.
-    #[doc(hidden)] // Internal.
     pub fn revisions(&self) -> Option<(u64, u64)> {
         let mut both = self.applied().map(|outcome| (outcome.revision, outcome.revision));
         self.request.parts(&mut |part| {
@@ -127,7 +120,6 @@ impl Question {
 
 impl<S: ReadEngine> View<S> {
     /// Executes a query. Returns `None` if `meter` cancelled the work.
-    #[doc(hidden)] // Internal.
     pub fn execute(&self, query: &Question, meter: &Meter<'_>) -> Option<Answer> {
         let reply = match &query.purpose {
             _ if !meter.allows(1 + query.request.part_count()) => return None,
@@ -268,31 +260,26 @@ impl<S: ReadEngine> View<S> {
     }
 
     /// Returns a lease's details, without its keys and holder.
-    #[doc(hidden)] // Internal.
     pub fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         leases::info(self.rows(), id, self.time())
     }
 
-    #[doc(hidden)] // Internal.
     pub fn holder(&self, id: LeaseId, visibility: &Visibility) -> Option<LeaseHolder> {
         holders::visible_holder(self.rows(), id, self.time(), visibility)
     }
 
     /// Returns whether this lease was created by `paxos lock --at-least`, which keeps a lock held
     /// for a minimum time even after its holder exits.
-    #[doc(hidden)] // Internal.
     pub fn is_carried_over(&self, id: LeaseId) -> bool {
         holders::is_carried_over(self.rows(), id)
     }
 
     /// Returns the lease to which `key` is attached.
-    #[doc(hidden)] // Internal.
     pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
         self.rows().peek(Space::Keys, key, |row| split_key_value(row).0.lease)?
     }
 
     /// Returns every lease with its keys.
-    #[doc(hidden)] // Internal.
     pub fn leases_with_keys(
         &self,
     ) -> impl Iterator<Item = (LeaseInfo, impl Iterator<Item = bytes::Bytes>)> {
@@ -302,7 +289,6 @@ impl<S: ReadEngine> View<S> {
 
     /// Returns the next keys under `prefix`, as many as fit in a response. Works at any cluster
     /// version.
-    #[doc(hidden)] // Internal.
     pub fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
         let (read, mut budget) = (RangeRead::new(KeyRange::prefix(prefix)), RESPONSE_BYTES_MAX);
         Past::at(self, self.revision(), &Meter::unlimited())

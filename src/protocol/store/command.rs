@@ -62,7 +62,6 @@ pub enum Condition {
 impl Condition {
     /// Returns the condition that the key was last changed at `revision`. As in responses, revision
     /// 0 means that the key does not exist.
-    #[doc(hidden)] // Internal.
     pub fn unchanged_since(revision: u64) -> Condition {
         if revision == 0 { Condition::Absent } else { Condition::Revision(revision) }
     }

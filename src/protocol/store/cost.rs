@@ -106,7 +106,7 @@ pub(super) fn check_budgets(txn: &Txn, rows: &impl ReadEngine) -> Result<(), Ref
 impl Txn {
     /// Returns whether the transaction could exceed a cost limit, depending on what the store
     /// contains. That is the case if it compares a range or has a kept value.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn may_exceed_budgets(&self) -> bool {
         let has_range = self.compares.iter().any(|it| !matches!(it.keys, KeyRange::Key(_)));
         has_range
@@ -163,7 +163,6 @@ fn range_work<R: ReadEngine>(rows: Option<&R>, keys: &KeyRange) -> u64 {
 impl Request {
     /// Returns the number of comparisons, operations, keys or leases in a compound request, or 0
     /// for a simple request.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn part_count(&self) -> u64 {
         match self {
@@ -177,7 +176,6 @@ impl Request {
     /// Estimates how much more work this write needs than a plain put. Computing the estimate is
     /// cheap: it takes fewer than [`LARGE_WORK`] steps. On a node that stores no data, `rows` is
     /// `None` and the result is a guess.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn work<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {
         let parts = self.part_count();

@@ -148,7 +148,6 @@ impl RowsDigest {
     }
 
     /// Adds the next row of the history. History rows come after all other rows.
-    #[doc(hidden)] // Internal.
     pub fn add_history(&mut self, row: &[u8]) {
         self.0.word(Space::COUNT as u64);
         self.0.bytes(row);

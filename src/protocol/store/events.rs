@@ -90,7 +90,7 @@ impl Event {
     }
 
     /// Reconstructs the put event for `item`, without the user or the previous value.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn put(item: Item) -> Event {
         let (key, revision) = (item.key.clone(), item.revision);
         Event { key, revision, item: Some(item), previous: None, user: Arc::default() }

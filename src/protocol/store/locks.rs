@@ -123,7 +123,6 @@ impl Contender {
         &self.key
     }
 
-    #[doc(hidden)] // Internal.
     pub fn lease(&self) -> LeaseId {
         self.lease
     }

@@ -79,7 +79,6 @@ pub struct Store<E> {
     /// The bytes used under each prefix that has a quota. Not replicated.
     totals: PrefixTotals,
     sessions: SessionCounts,
-    #[doc(hidden)] // Internal.
     pub lease_shares: LeaseShares,
 }
 
@@ -134,7 +133,6 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the store with the history loaded from a snapshot.
-    #[doc(hidden)] // Internal.
     pub fn with_history(self, rows: HistoryLoader) -> Result<Store<E>, &'static str> {
         Ok(Store { history: rows.finish(&self.engine, self.meta.revision)?, ..self })
     }
@@ -170,7 +168,6 @@ impl<E: Engine> Store<E> {
 
     /// Raises the store's revision to at least `revision`, and resets every lease to its full TTL.
     #[must_use]
-    #[doc(hidden)] // Internal.
     pub fn continue_at_revision(self, revision: u64) -> Store<E> {
         let Store { mut engine, mut meta, leases, mut early_bundles, mut changed_keys, .. } = self;
         meta.revision = meta.revision.max(revision);
@@ -234,26 +231,22 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the number of request IDs stored for a certificate, across all of its users.
-    #[doc(hidden)] // Internal.
     pub fn request_ids_of(&self, certificate: &str) -> u64 {
         let [start, end] = [b'\n', b'\n' + 1].map(|end| [certificate.as_bytes(), &[end]].concat());
         self.engine.count_between(Space::Requests, &start, Some(&end))
     }
 
-    #[doc(hidden)] // Internal.
     pub fn is_short_of_sessions(&self) -> bool {
         sessions::is_short_of_sessions(&self.meta)
     }
 
     /// Returns whether this request ID would open a session beyond its client's session limit.
-    #[doc(hidden)] // Internal.
     pub fn denies_session(&self, id: &str) -> bool {
         ClientSequence::of(id, self.meta.cluster_version).is_some_and(|it| it.sequence == 0)
             && !sessions::may_open_session(&self.sessions, &self.meta, id)
     }
 
     /// Returns the combined size of a key and its value, and the key's create revision.
-    #[doc(hidden)] // Internal.
     pub fn size_and_create_revision(&self, key: &[u8]) -> Option<(u64, u64)> {
         self.engine.peek(Space::Keys, key, |row| {
             (prefixes::size(key, row), split_key_value(row).0.create_revision)
@@ -262,19 +255,16 @@ impl<E: Engine> Store<E> {
 
     /// Sets the prefixes whose sizes are tracked. Call this repeatedly, because each call counts
     /// only a limited number of the existing keys under a new prefix.
-    #[doc(hidden)] // Internal.
     pub fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
         self.totals.track(prefixes, &self.engine);
     }
 
-    #[doc(hidden)] // Internal.
     pub fn totals(&self) -> &PrefixTotals {
         &self.totals
     }
 
     /// Returns whether a write with this request ID needs no new row in the table of request IDs.
     /// This is the case if the ID is already stored, or is a sequence number in an open session.
-    #[doc(hidden)] // Internal.
     pub fn has_request_id(&self, id: &str) -> bool {
         let in_session = ClientSequence::of(id, self.meta.cluster_version);
         in_session.is_some_and(|numbers| numbers.sequence > 0)
@@ -282,7 +272,6 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns whether any request ID is past its guaranteed retention period at time `now`.
-    #[doc(hidden)] // Internal.
     pub fn has_old_request_ids(&self, now: ClusterTime) -> bool {
         let oldest = self.engine.range(Space::RequestAges, Bound::Unbounded).next();
         self.meta.cluster_version >= TIMED_IDS_VERSION
@@ -291,12 +280,10 @@ impl<E: Engine> Store<E> {
 
     /// Returns whether any session is open. If so, an idle cluster must keep writing log entries,
     /// because only entries advance the replicated time that makes sessions expire.
-    #[doc(hidden)] // Internal.
     pub fn has_sessions(&self) -> bool {
         self.meta.sessions > 0
     }
 
-    #[doc(hidden)] // Internal.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -308,12 +295,10 @@ impl<E: Engine> Store<E> {
     }
 
     /// Frees some of the memory of compacted history.
-    #[doc(hidden)] // Internal.
     pub fn free_history(&mut self) {
         self.history.free(CHUNKS_FREED_MAX);
     }
 
-    #[doc(hidden)] // Internal.
     pub fn leases(&self) -> LeaseTotals {
         self.leases
     }
@@ -324,26 +309,22 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the most common TTL, in seconds, in a sample of the leases without keys.
-    #[doc(hidden)] // Internal.
     pub fn ttl_of_empty_leases(&self) -> Option<u64> {
         leases::common_empty_ttl(&self.engine)
     }
 
     /// Returns whether the client may renew the lease, or `None` if the lease does not exist.
-    #[doc(hidden)] // Internal.
     pub fn may_renew(&self, id: LeaseId, client: &Requester) -> Option<bool> {
         leases::lease(&self.engine, id)
             .map(|_| holders::may_use(&self.engine, id, client, LeaseAction::Renew))
     }
 
     /// Returns the history's memory limit, if a log entry has set one.
-    #[doc(hidden)] // Internal.
     pub fn history_limit(&self) -> Option<HistoryLimit> {
         self.history_limit
     }
 
     /// Returns whether the history exceeds its limit, so that the next slot will compact it.
-    #[doc(hidden)] // Internal.
     pub fn is_history_over_limit(&self) -> bool {
         self.history_limit.is_some_and(|limit| self.history.memory_from(0) > limit.bytes)
     }
@@ -359,13 +340,11 @@ impl<E: Engine> Store<E> {
     }
 
     /// Estimates the work of applying `request` now.
-    #[doc(hidden)] // Internal.
     pub fn work_of(&self, request: &Request) -> u64 {
         request.work(Some(&self.engine))
     }
 
     /// Cheaply estimates whether applying the next slot may need more than [`LARGE_WORK`].
-    #[doc(hidden)] // Internal.
     pub fn is_large(&self, stamp: ClusterTime, contents: &Contents) -> bool {
         let now = stamp.max(self.meta.time);
         let command = contents.command.as_ref();
@@ -387,7 +366,6 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns upper bounds on the number of stored outcomes and on their memory use in bytes.
-    #[doc(hidden)] // Internal.
     pub fn outcomes(&self) -> (u64, u64) {
         let bytes = self.engine.bytes_of(Space::Outcomes);
         let count = bytes / OUTCOME_ROW_BYTES_MIN;
@@ -395,30 +373,25 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns whether the store has a record of applying a write with this request ID.
-    #[doc(hidden)] // Internal.
     pub fn was_used(&self, scoped_id: &str) -> bool {
         sessions::was_used(&self.engine, scoped_id)
     }
 
-    #[doc(hidden)] // Internal.
     pub fn would_succeed(&self, request: &Request) -> bool {
         super::keys::would_succeed(&self.engine, request)
     }
 
     /// Returns whether the key exists and is attached to a lease.
-    #[doc(hidden)] // Internal.
     pub fn has_lease(&self, key: &[u8]) -> bool {
         leases::of_key(&self.engine, key).is_some()
     }
 
     /// Returns whether the key has a lease that ends once the key gets another one.
-    #[doc(hidden)] // Internal.
     pub fn has_own_lease(&self, key: &[u8]) -> bool {
         leases::ends_with_key(&self.engine, key)
     }
 
     /// Returns a copy-on-write clone, which can apply a slot while this store serves reads.
-    #[doc(hidden)] // Internal.
     pub fn fork(&self) -> Store<E>
     where
         E: Clone,
@@ -436,13 +409,11 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns whether an entry with this timestamp would expire a lease.
-    #[doc(hidden)] // Internal.
     pub fn has_lease_due(&self, stamp: ClusterTime) -> bool {
         self.leases.is_due(&self.engine, stamp)
     }
 
     /// Returns the tracker that records the highest leader term among the applied entries.
-    #[doc(hidden)] // Internal.
     pub fn order(&self) -> TermTracker {
         self.order
     }
@@ -482,7 +453,6 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the outcome of a command in this principal's session, if it is still stored.
-    #[doc(hidden)] // Internal.
     pub fn kept_outcome(
         &self,
         principal: &str,
@@ -505,7 +475,6 @@ impl<E: Engine> Store<E> {
     ///
     /// # Panics
     /// Panics if `slot` is not the next slot.
-    #[doc(hidden)] // Internal.
     pub fn apply_slot(
         &mut self,
         slot: Slot,

@@ -125,7 +125,6 @@ impl Request {
     /// Returns whether the request could be the release of a lock. Such a request either revokes a
     /// lease, or deletes a single key that is named like a lock key. A deletion qualifies only if
     /// it has at most one condition, and that condition does not compare values.
-    #[doc(hidden)] // Internal.
     pub fn is_release(&self) -> bool {
         match self {
             Request::RevokeLease(_) => true,

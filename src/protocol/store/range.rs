@@ -51,7 +51,6 @@ impl KeyRange {
 
 impl<B: AsRef<[u8]>> KeyRange<B> {
     /// Returns the inclusive lower bound.
-    #[doc(hidden)] // Internal.
     pub fn start(&self) -> &B {
         match self {
             KeyRange::Key(start)
@@ -62,7 +61,6 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
     }
 
     /// Returns the exclusive upper bound, or `None` if the range is unbounded.
-    #[doc(hidden)] // Internal.
     pub fn end(&self) -> Option<Vec<u8>> {
         match self {
             KeyRange::Key(key) => Some([key.as_ref(), &[0]].concat()),
@@ -143,7 +141,7 @@ pub struct Item {
 
 impl Item {
     /// Creates an item from its fields.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn new(
         key: Bytes,
         value: Bytes,
@@ -156,7 +154,7 @@ impl Item {
     }
 
     /// Returns the item's approximate size in a response.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         const NUMBERS_BYTES: usize = 48;
         self.key.len() + self.value.len() + NUMBERS_BYTES
@@ -176,7 +174,7 @@ pub enum Detail {
 }
 
 impl Detail {
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn of(keys_only: bool) -> Detail {
         if keys_only { Detail::Keys } else { Detail::Values }
     }
@@ -227,7 +225,7 @@ pub(crate) const ANY_REVISION: (u64, u64) = (0, u64::MAX);
 
 impl RangeRead {
     /// Sets how much data the read returns for each key.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn with_detail(self, detail: Detail) -> RangeRead {
         RangeRead { detail, ..self }
     }

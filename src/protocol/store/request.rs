@@ -226,7 +226,6 @@ pub fn bytes_of_results(results: &[OpResult]) -> usize {
 
 impl Response {
     /// Returns the approximate size of the response's keys and values.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn bytes(&self) -> usize {
         let of_record = |record: &Record| {
@@ -297,7 +296,6 @@ impl Request {
     }
 
     /// Returns the note of a request that grants a lease, or an empty string for other requests.
-    #[doc(hidden)] // Internal.
     pub fn note(&self) -> &str {
         if let Request::GrantLease { note, .. } | Request::Contend { note, .. } = self {
             note
@@ -307,14 +305,12 @@ impl Request {
     }
 
     /// Returns whether this is a per-user or usage query, which older releases cannot decode.
-    #[doc(hidden)] // Internal.
     pub fn is_about_tenants(&self) -> bool {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
 
     /// Removes the note from a `GrantLease`. Nodes that support only cluster version 4 cannot
     /// decode notes.
-    #[doc(hidden)] // Internal.
     pub fn drop_note(&mut self) {
         if let Request::GrantLease { note, .. } = self {
             note.clear();
@@ -322,7 +318,6 @@ impl Request {
     }
 
     /// Returns the command that the request belongs to, and how the request is executed.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn properties(&self) -> Properties<'_> {
         // `NEW` is the cluster version that added history, transactions, leases and large values.
@@ -385,7 +380,6 @@ impl Request {
 
     /// Calls `visit` with everything that the request may access, in both branches of a
     /// transaction. Permission checks, size limits and admission control are based on these parts.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {
         let mut write = |key: &'a Bytes, condition: &'a Condition| {
@@ -442,7 +436,6 @@ impl Request {
     }
 
     /// Returns whether the request grants, renews or revokes a lease, or attaches a key to one.
-    #[doc(hidden)] // Internal.
     pub fn is_about_leases(&self) -> bool {
         let mut is_about = false;
         self.parts(&mut |part| is_about |= matches!(part, Part::Grants(_) | Part::UsesLease(_)));
@@ -452,7 +445,6 @@ impl Request {
     /// Builds a transaction's response from its outcome alone. This works only if the executed
     /// branch consists of puts that do not request the previous value. Otherwise it returns `None`,
     /// and the results must be computed from the history.
-    #[doc(hidden)] // Internal.
     pub fn response_to(&self, outcome: TxnOutcome) -> Option<Response> {
         let TxnOutcome { revision, succeeded, .. } = outcome;
         let Request::Txn { txn, .. } = self else { return None };
@@ -465,7 +457,6 @@ impl Request {
     }
 
     /// Returns the total size of the request's keys and values.
-    #[doc(hidden)] // Internal.
     pub fn bytes(&self) -> usize {
         let mut bytes = 0;
         self.parts(&mut |part| bytes += part.bytes());
@@ -551,7 +542,6 @@ pub struct Scan {
 
 impl Scan {
     /// Creates a linearizable listing at the latest revision.
-    #[doc(hidden)] // Internal.
     pub fn new(prefix: Bytes, after: Option<Bytes>, limit: Option<u64>, detail: Detail) -> Scan {
         Scan { prefix, after, limit, detail, ..Scan::default() }
     }

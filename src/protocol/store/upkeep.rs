@@ -33,7 +33,6 @@ pub enum Upkeep {
 pub struct HistoryLimit {
     /// The node that set the limit. While this node remains a learner, no other node may raise the
     /// limit.
-    #[doc(hidden)] // Internal.
     pub node: NodeId,
     /// The limit in bytes.
     pub bytes: u64,

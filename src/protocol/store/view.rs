@@ -23,14 +23,12 @@ impl<S: ReadEngine> View<S> {
         View { snapshot, meta, history }
     }
 
-    #[doc(hidden)] // Internal.
     pub fn history(&self) -> &History {
         &self.history
     }
 
     /// Returns a copy of this view without the history of past revisions. A slow reader that holds
     /// the copy does not prevent compacted history from being freed.
-    #[doc(hidden)] // Internal.
     pub fn without_history(&self) -> View<S>
     where
         S: Clone,
@@ -39,7 +37,6 @@ impl<S: ReadEngine> View<S> {
     }
 
     /// Returns a copy with only the history needed to read at `revision` or later.
-    #[doc(hidden)] // Internal.
     pub fn since(&self, revision: u64) -> View<S>
     where
         S: Clone,
@@ -51,12 +48,10 @@ impl<S: ReadEngine> View<S> {
         )
     }
 
-    #[doc(hidden)] // Internal.
     pub fn leases(&self) -> LeaseTotals {
         LeaseTotals::of(&self.snapshot)
     }
 
-    #[doc(hidden)] // Internal.
     pub fn cluster_version(&self) -> u16 {
         self.meta.cluster_version
     }

@@ -15,7 +15,6 @@ pub struct ApiMetrics {
     /// The number of open client sessions.
     pub sessions: Gauge,
     /// When a backup was last confirmed to this node, as Unix time, or 0 if never.
-    #[doc(hidden)] // Internal.
     pub last_backup: Gauge,
     requests: Family<RequestLabels, Counter>,
     seconds: Family<VerbLabels, Histogram>,
@@ -51,13 +50,11 @@ impl ApiMetrics {
     }
 
     /// Returns the number of requests of this verb that completed with this code.
-    #[doc(hidden)] // Internal.
     pub fn responses(&self, verb: &'static str, code: &'static str) -> u64 {
         self.requests.get_or_create(&RequestLabels { verb, code }).get()
     }
 
     /// Returns the latency histogram of this verb.
-    #[doc(hidden)] // Internal.
     pub fn seconds_of(&self, verb: &'static str) -> Histogram {
         self.seconds.get_or_create_owned(&VerbLabels { verb })
     }

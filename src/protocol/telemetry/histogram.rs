@@ -51,7 +51,6 @@ impl Histogram {
 
     /// Returns each bucket's upper bound in microseconds and its non-cumulative count. The last
     /// bucket has no upper bound, so it repeats the bound of the previous bucket (10 s).
-    #[doc(hidden)] // Internal.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         let bounds = BOUNDS_MICROS.into_iter().chain(BOUNDS_MICROS.last().copied());
         bounds.zip(self.inner.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)))

@@ -4,7 +4,6 @@
 //! module path that each line shows, and that a filter such as `paxos_ssh::transport=debug`
 //! selects. Users rely on the targets, so a module keeps its target when it moves.
 
-#[doc(hidden)]
 pub use tracing;
 
 /// Prefixes of module paths, and the prefixes that replace them in targets. The first match wins.

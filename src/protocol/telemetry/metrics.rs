@@ -46,11 +46,8 @@ pub struct Metrics {
     pub loops: LoopMetrics,
     /// Metrics updated when the settings are reloaded.
     pub config: ConfigMetrics,
-    #[doc(hidden)] // Internal.
     pub coordination: CoordinationMetrics,
-    #[doc(hidden)] // Internal.
     pub progress: ProgressMetrics,
-    #[doc(hidden)] // Internal.
     pub recent: Recent,
     /// The write lock is taken only during node startup.
     registry: RwLock<Registry>,

@@ -39,7 +39,6 @@ macro_rules! counters {
             $($(#[doc = $help])+ pub $name: Counter,)+
             /// The counters that have a Prometheus label.
             pub(super) labelled: LabelledCounters,
-            #[doc(hidden)] // Internal.
             pub login_faults: LoginFaults,
         }
 

@@ -206,7 +206,6 @@ impl FrameDecoder {
     }
 
     /// Returns the part of the current body that has arrived.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn partial_body(&self) -> &[u8] {
         &self.body

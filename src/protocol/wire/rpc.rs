@@ -297,7 +297,6 @@ pub fn is_continued(body: &[u8]) -> bool {
 
 /// Returns the id of a response, given the start of its body. The id follows the version, the kind
 /// and the marker of an array.
-#[doc(hidden)] // Internal.
 pub fn response_id(start: &[u8]) -> Option<u64> {
     flat::Flat::unpack(&mut start.get(3..)?)
 }

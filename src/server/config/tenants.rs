@@ -24,7 +24,6 @@ pub struct TenantLimits {
     /// the prefixes to anyone who can reach the metrics endpoint, which needs no authentication.
     pub(crate) metrics_by_prefix: bool,
     /// The rate limit of each tenant, by tenant name.
-    #[doc(hidden)] // Internal.
     pub rates: BTreeMap<String, Rate>,
 }
 

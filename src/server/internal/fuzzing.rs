@@ -2,6 +2,7 @@
 //!
 //! The functions are `#[inline]` so that they are compiled only into the binaries that call them.
 
+use crate::sidecar::key_routes::Headers;
 use crate::sidecar::key_routes::{Parts, read_delete, read_get, read_list, read_put};
 use crate::sidecar::target::{self, Resource};
 use crate::store::operation::Command;
@@ -16,8 +17,6 @@ use crate::wire::words::verb::{Format, Verb};
 use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
 use std::time::Duration;
-
-pub use crate::sidecar::key_routes::Headers;
 
 /// Re-encodes a decoded command. Only the newer log formats store the `requester` field. If that
 /// field is set, this function passes a dummy timeout, which makes the encoder use those formats.

@@ -51,7 +51,6 @@ mod token;
 mod verbs;
 mod waits;
 
-#[doc(hidden)]
 pub use {etcd::translates, http::header_refusals, routes::refusals};
 
 use crate::api::http::{Grace, Limits, serve, serve_within};

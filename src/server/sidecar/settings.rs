@@ -210,7 +210,6 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings` if the file cannot be read or parsed, or has an unknown key.
-    #[doc(hidden)] // Internal.
     pub fn read_file(&mut self, path: &Path) -> Result<(), Failure> {
         let hint = "write NAME: VALUE on each line; \"paxos sidecar --help\" lists the settings";
         let unusable = |reason: &dyn std::fmt::Display| {
@@ -234,7 +233,6 @@ impl Values {
     /// # Errors
     /// `bad_settings` if a variable has the prefix but matches no setting, which is probably a
     /// typo.
-    #[doc(hidden)] // Internal.
     pub fn read_environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
@@ -249,7 +247,6 @@ impl Values {
 
     /// Loads the empty variables that must not count as unset: those whose setting can keep
     /// clients out. For `etcd_await_import`, the empty string is a valid prefix.
-    #[doc(hidden)] // Internal.
     pub fn read_empty_variables(&mut self, is_empty: impl Fn(&str) -> bool) {
         // These are not always used, so their own checks decide whether an empty value is an error.
         let others = ["etcd-client-cert-auth", "token-file", AWAIT_IMPORT];
@@ -265,7 +262,6 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings` if the key is unknown.
-    #[doc(hidden)] // Internal.
     pub fn set(&mut self, key: &str, text: String, origin: String) -> Result<(), Failure> {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.key() == key) else {
             let keys: Vec<String> = SETTINGS.iter().map(Setting::key).collect();
@@ -283,13 +279,11 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings`, with the invalid value, its origin, and the expected format.
-    #[doc(hidden)] // Internal.
     pub fn to_settings(&self) -> Result<SidecarSettings, Failure> {
         self.add_etcd(self.without_etcd()?)
     }
 
     /// Like `to_settings`, but leaves the etcd API disabled.
-    #[doc(hidden)] // Internal.
     pub fn without_etcd(&self) -> Result<SidecarSettings, Failure> {
         let mut restrictions = RESTRICTIONS.iter().filter_map(|flag| self.0.get(flag));
         if let Some(SettingText { origin, .. }) = restrictions.find(|it| it.text.is_empty()) {

@@ -2,8 +2,8 @@
 
 use super::{Background, shell, wait_for_key_count};
 use crate::permit;
-use paxos_ssh::client::blocking::Client;
-use paxos_ssh::client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, WatchOptions};
+use paxos_ssh_client::blocking::Client;
+use paxos_ssh_client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, WatchOptions};
 use rustix::process::Signal;
 use std::process::Command;
 use std::time::Duration;

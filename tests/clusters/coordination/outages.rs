@@ -11,7 +11,7 @@ use super::{Background, sh, shell};
 use crate::permit;
 use ClientKind::{Command, Python, Rust, SidecarCommand, SidecarHttp, SidecarPython};
 use Operation::{Lock, Observe, Register, View, Watch};
-use paxos_ssh::client::{Client, Error, KeyRange, LockOptions, WatchOptions};
+use paxos_ssh_client::{Client, Error, KeyRange, LockOptions, WatchOptions};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;

@@ -8,18 +8,19 @@ use super::{one_node, with_edge};
 use crate::permit;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
-use paxos_ssh::client::KeyRange;
-use paxos_ssh::client::rpc::{Receives, RpcClient, Sends};
-use paxos_ssh::client::ssh_config::SshConfig;
-use paxos_ssh::internal::client::{RpcError, Submit};
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::store::events::{Poll, Position};
-use paxos_ssh::store::request::{Request, Response};
-use paxos_ssh::transport::client::{
+use paxos_ssh_client::KeyRange;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::rpc::{Receives, RpcClient, Sends};
+use paxos_ssh_client::rpc_error::RpcError;
+use paxos_ssh_client::ssh_config::SshConfig;
+use paxos_ssh_protocol::store::events::{Poll, Position};
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, dial,
 };
-use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::frame::{FrameDecoder, FrameKind, put_frame};
+use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::frame::{FrameDecoder, FrameKind, put_frame};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;

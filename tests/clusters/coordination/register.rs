@@ -3,7 +3,7 @@
 
 use super::{Background, one_node, sh};
 use crate::{exit, permit};
-use paxos_ssh::client::blocking::Client;
+use paxos_ssh_client::blocking::Client;
 use rustix::process::Signal;
 use std::fs;
 use support::{Cluster, poll_until};

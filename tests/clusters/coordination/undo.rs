@@ -4,8 +4,8 @@
 
 use super::{Background, one_node, sh, shell, with_edge};
 use crate::{exit, permit};
-use paxos_ssh::client::blocking::Client;
-use paxos_ssh::client::{Attach, HistoryOptions, KeyRange, Op, Txn};
+use paxos_ssh_client::blocking::Client;
+use paxos_ssh_client::{Attach, HistoryOptions, KeyRange, Op, Txn};
 use rustix::process::Signal;
 use serde_json::json;
 use support::random::Random;

@@ -4,8 +4,8 @@
 
 use super::{Background, one_node, sh};
 use crate::{exit, permit};
-use paxos_ssh::client::blocking::Client;
-use paxos_ssh::client::{Op, Txn};
+use paxos_ssh_client::blocking::Client;
+use paxos_ssh_client::{Op, Txn};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
@@ -55,7 +55,7 @@ fn cancelling_waits_for_a_change_does_not_cut_a_view_off() {
     let _permit = permit::ordinary();
     let (cluster, _) = start_node_and_client();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let mut view = paxos_ssh::client::Client::open(cluster.ssh_config()).unwrap().view("c/");
+        let mut view = paxos_ssh_client::Client::open(cluster.ssh_config()).unwrap().view("c/");
         view.changed().await.unwrap();
         for _ in 0..10 {
             let tick = std::time::Duration::from_secs(1);

@@ -9,7 +9,7 @@
 
 use super::{Background, is_running, one_node, sh, shell};
 use crate::{exit, permit};
-use paxos_ssh::client::blocking::Client;
+use paxos_ssh_client::blocking::Client;
 use rustix::process::{Pid, Signal, getpgid, kill_process};
 use std::collections::BTreeSet;
 use std::fs;

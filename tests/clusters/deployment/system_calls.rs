@@ -5,7 +5,7 @@ use crate::coordination::shell;
 use crate::etcd::certificates;
 use crate::etcd::services::one_node;
 use crate::permit;
-use paxos_ssh::controller::host::unit;
+use paxos_ssh_controller::host::unit;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;

@@ -3,14 +3,14 @@
 use super::with_timeout;
 use bytes::Bytes;
 use futures::channel::mpsc;
-use paxos_ssh::internal::etcd::client::{Client, ResponseStream};
-use paxos_ssh::internal::etcd::frames::{Format, Message};
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::{Client, ResponseStream};
+use paxos_ssh_server::etcd::frames::{Format, Message};
+use paxos_ssh_server::etcd::messages::{
     AuthenticateRequest, AuthenticateResponse, Done, GrantRequest, PutRequest, PutResponse,
     RangeRequest, RangeResponse, Renewed, WatchCreate, WatchRequest, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 
 /// A single zero byte. As `key` it is the smallest key, and as `range_end` it means "no end".
 pub const ZERO: Bytes = Bytes::from_static(&[0]);

@@ -3,8 +3,8 @@
 
 use super::{Server, with_timeout};
 use crate::coordination::sh;
-use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::client::{Client, TlsFiles};
+use paxos_ssh_server::etcd::status::Status;
 use support::Cluster;
 
 /// The start of every script that [`openssl`] runs. It defines these shell functions:

@@ -10,11 +10,11 @@ use super::{
     range,
 };
 use crate::{coordination, permit};
-use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::{Client, TlsFiles};
+use paxos_ssh_server::etcd::messages::{
     DeleteRequest, Done, TimeToLiveRequest, TimeToLiveResponse, WatchCreate, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::methods::Method;
 
 /// Creates a CA, and the certificate `own`, which both etcd and its clients use.
 const CREATE_CERTIFICATES: &str = "

@@ -8,14 +8,14 @@ use super::{
 use crate::{number_from_environment, permit};
 use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::frames::Format;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::frames::Format;
+use paxos_ssh_server::etcd::messages::{
     Compare, Contend, DeleteRequest, Done, Empty, KeyValue, Lease, PutRequest, RangeRequest,
     Renewed, RequestOp, TxnRequest, TxnResponse, WatchCreate, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{INTERNAL, INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Status};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{INTERNAL, INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Status};
 use rustix::process::Signal;
 
 const MIB: usize = 1 << 20;

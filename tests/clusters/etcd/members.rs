@@ -4,9 +4,9 @@
 use super::certificates::{self, connect};
 use super::{Server, block_on, one_node, wait_until};
 use crate::permit;
-use paxos_ssh::internal::etcd::messages::{Empty, MemberListResponse, StatusResponse};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::messages::{Empty, MemberListResponse, StatusResponse};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use support::{WAIT_TIMEOUT, free_port, poll_until};

@@ -3,10 +3,10 @@
 
 use super::{Gateway, GrpcStream, Server, block_on, one_node, put, wait_until};
 use crate::permit;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{Empty, HealthRequest, HealthResponse};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{NOT_FOUND, Status};
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{Empty, HealthRequest, HealthResponse};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{NOT_FOUND, Status};
 
 /// Statuses of gRPC's health checking protocol.
 const SERVING: i32 = 1;

@@ -4,10 +4,10 @@
 
 use super::{Server, all_keys, block_on, certificates, log_in, one_node, put};
 use crate::permit;
-use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
-use paxos_ssh::internal::etcd::messages::{Done, RangeResponse};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::client::{Client, TlsFiles};
+use paxos_ssh_server::etcd::messages::{Done, RangeResponse};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use support::{free_port, poll_until, run};

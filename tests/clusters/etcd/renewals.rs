@@ -7,13 +7,13 @@ use super::{
 };
 use crate::permit;
 use futures::{StreamExt, stream};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::frames::Format;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::frames::Format;
+use paxos_ssh_server::etcd::messages::{
     Contend, Done, LeaderRequest, Lease, LockResponse, PutRequest, Renewed, UnlockRequest,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 
 /// Grants lease 1, and takes a lock under it.
 async fn acquire_lock(client: &Client) -> LockResponse {

@@ -1,7 +1,7 @@
 //! Starts the servers that the tests of etcd's API connect to: a sidecar, or a real etcd.
 
 use super::Gateway;
-use paxos_ssh::internal::etcd::client::{Client, TlsFiles};
+use paxos_ssh_server::etcd::client::{Client, TlsFiles};
 use std::process::{Command, Stdio};
 use support::{ChildGuard, Cluster, free_port, poll_until};
 

@@ -7,13 +7,13 @@ use super::{
 };
 use crate::coordination::sh;
 use crate::permit;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{
     AsLeader, CampaignResponse, Contend, Done, Empty, LeaderRequest, LeaderResponse, Lease,
     LockResponse, StatusResponse, UnlockRequest, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNIMPLEMENTED};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNIMPLEMENTED};
 use serde_json::json;
 
 pub use super::one_node;

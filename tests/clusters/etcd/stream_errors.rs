@@ -5,11 +5,11 @@ use super::{Server, all_changes, block_on, create_request, grant, log_in, one_no
 use crate::permit;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::frames::Format;
-use paxos_ssh::internal::etcd::messages::{Empty, LeaderRequest, Lease};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::frames::Format;
+use paxos_ssh_server::etcd::messages::{Empty, LeaderRequest, Lease};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
 use support::Cluster;

@@ -7,9 +7,9 @@
 use super::certificates::{self, connect, openssl};
 use super::{Server, all_keys, block_on, one_node, wait_until, with_timeout};
 use crate::permit;
-use paxos_ssh::internal::etcd::messages::Done;
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
+use paxos_ssh_server::etcd::messages::Done;
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
 use std::collections::VecDeque;
 use std::net::TcpStream;
 use support::Cluster;

@@ -8,13 +8,13 @@ use super::{
     log_in, one_node, put, put_with_lease, wait_until, with_timeout,
 };
 use crate::permit;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{
     AtRevision, Contend, Done, Lease, RangeRequest, TimeToLiveRequest, TimeToLiveResponse,
     WatchCreate, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 use std::os::unix::fs::PermissionsExt;
 use support::Cluster;
 

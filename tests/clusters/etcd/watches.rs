@@ -6,10 +6,10 @@ use super::{
     one_node, progress_request, put, range, with_timeout,
 };
 use crate::permit;
-use paxos_ssh::internal::etcd::frames::Format;
-use paxos_ssh::internal::etcd::messages::{RangeRequest, WatchCreate, WatchResponse};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
+use paxos_ssh_server::etcd::frames::Format;
+use paxos_ssh_server::etcd::messages::{RangeRequest, WatchCreate, WatchResponse};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
 use support::{Cluster, poll_until};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;

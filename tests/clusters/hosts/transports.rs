@@ -2,15 +2,15 @@
 
 use super::record::Call;
 use bytes::Bytes;
-use paxos_ssh::client::cluster::Cluster as Client;
-use paxos_ssh::client::ssh_config::{Node, SshConfig};
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::store::KeyValue;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::request::Response;
-use paxos_ssh::wire::error::Code;
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh_client::cluster::Cluster as Client;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::ssh_config::{Node, SshConfig};
+use paxos_ssh_protocol::store::KeyValue;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::request::Response;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_protocol::wire::words::request::Consistency;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};

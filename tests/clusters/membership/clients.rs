@@ -2,7 +2,7 @@
 
 use crate::coordination::{Background, sh, shell};
 use crate::{exit, permit};
-use paxos_ssh::client::blocking::Client;
+use paxos_ssh_client::blocking::Client;
 use support::{
     ALL_ROLES, COMMAND_TIMEOUT, Cluster, Quorums, free_port, inventory, poll_until, poll_within,
 };

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::permit;
-use paxos_ssh::config::Settings;
+use paxos_ssh_server::config::Settings;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use std::fs;
 use std::net::TcpStream;

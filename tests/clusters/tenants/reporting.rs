@@ -7,10 +7,10 @@
 use crate::coordination::{self, shell};
 use crate::etcd::{Server, block_on, grant, log_in, put, put_with_lease};
 use crate::permit;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{Done, Lease};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{Done, Lease};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 use serde_json::json;
 use support::{ALL_ROLES, Cluster, CommandOutput, Quorums, poll_until, run};
 

@@ -6,19 +6,23 @@
 use super::health::probe::{DELAY_MAX, Probe};
 use crate::permit;
 use bytes::{Bytes, BytesMut};
-use paxos_ssh::client::rpc::RpcClient;
-use paxos_ssh::client::ssh_config::SshConfig;
-use paxos_ssh::gossip::message::{Digest, GossipMessage};
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::transport::client::{self, ClientIdentity};
-use paxos_ssh::transport::peers::gossip::GOSSIP_SUBSYSTEM;
-use paxos_ssh::transport::pki::certify::{self, Validity};
-use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::frame::{FrameKind, Hello, PROTOCOL_VERSIONS, encode_hello, put_frame};
-use paxos_ssh::wire::peer::gossip::encode_gossip;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::rpc::RpcClient;
+use paxos_ssh_client::ssh_config::SshConfig;
+use paxos_ssh_protocol::gossip::message::{Digest, GossipMessage};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::transport::client;
+use paxos_ssh_protocol::transport::client::ClientIdentity;
+use paxos_ssh_protocol::transport::peers::gossip::GOSSIP_SUBSYSTEM;
+use paxos_ssh_protocol::transport::pki::certify;
+use paxos_ssh_protocol::transport::pki::certify::Validity;
+use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::frame::{
+    FrameKind, Hello, PROTOCOL_VERSIONS, encode_hello, put_frame,
+};
+use paxos_ssh_protocol::wire::peer::gossip::encode_gossip;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};

@@ -2,14 +2,16 @@
 //! flight.
 
 use bytes::Bytes;
-use paxos_ssh::client::rpc::RpcClient;
-use paxos_ssh::client::ssh_config::SshConfig;
-use paxos_ssh::internal::client::{RpcError, Submit};
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::transport::client::{self, Connection};
-use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::error::Code;
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::rpc::RpcClient;
+use paxos_ssh_client::rpc_error::RpcError;
+use paxos_ssh_client::ssh_config::SshConfig;
+use paxos_ssh_protocol::transport::client;
+use paxos_ssh_protocol::transport::client::Connection;
+use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_protocol::wire::words::request::Consistency;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

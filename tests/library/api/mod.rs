@@ -10,9 +10,11 @@ mod keys;
 mod logs;
 mod rpc;
 
-use paxos_ssh::transport::pki::identity::Principal;
-use paxos_ssh::transport::pki::rights::Rights;
-use paxos_ssh::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
+use paxos_ssh_protocol::transport::pki::identity::Principal;
+use paxos_ssh_protocol::transport::pki::rights::Rights;
+use paxos_ssh_protocol::transport::server::session::{
+    Attachment, ExecRequest, ExecSession, OutputEvent,
+};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;

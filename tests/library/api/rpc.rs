@@ -3,13 +3,15 @@
 
 use super::{EXIT_CORRUPT, admin, open_session, run_as, user, wait_for_exit};
 use bytes::{Bytes, BytesMut};
-use paxos_ssh::internal::wire::{ClientRequest, decode_response, encode_request};
-use paxos_ssh::store::KeyValue;
-use paxos_ssh::store::request::Response;
-use paxos_ssh::transport::server::session::{ExecRequest, OutputEvent};
-use paxos_ssh::wire::error::Code;
-use paxos_ssh::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh_protocol::internal::wire::encode_request;
+use paxos_ssh_protocol::store::KeyValue;
+use paxos_ssh_protocol::store::request::Response;
+use paxos_ssh_protocol::transport::server::session::{ExecRequest, OutputEvent};
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_protocol::wire::frame::{FrameDecoder, FrameKind, put_frame};
+use paxos_ssh_protocol::wire::rpc::decode_response;
+use paxos_ssh_protocol::wire::words::request::Consistency;
 use std::time::Duration;
 use support::fake_node::FakeNode;
 
@@ -34,7 +36,9 @@ fn rpc_get(id: u64, key: &str) -> Bytes {
     rpc_frame(id, ClientRequest::get(key, Consistency::Linearizable))
 }
 
-fn decode_responses(bytes: &[u8]) -> Vec<(u64, Result<Response, paxos_ssh::wire::error::Failure>)> {
+fn decode_responses(
+    bytes: &[u8],
+) -> Vec<(u64, Result<Response, paxos_ssh_protocol::wire::error::Failure>)> {
     let mut decoder = FrameDecoder::new();
     let mut input = bytes;
     let mut responses = Vec::new();

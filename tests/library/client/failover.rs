@@ -4,11 +4,11 @@
 //! A `FakeNode` blocks each write to the key `held` until its `gate` gets a permit.
 
 use super::{StoppableNode, TIMEOUT, get, put, wait_for_first_write};
-use paxos_ssh::client::cluster::{Cluster, Open, Opens};
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::store::KeyValue;
-use paxos_ssh::store::request::Response;
-use paxos_ssh::wire::error::Code;
+use paxos_ssh_client::cluster::{Cluster, Open, Opens};
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_protocol::store::KeyValue;
+use paxos_ssh_protocol::store::request::Response;
+use paxos_ssh_protocol::wire::error::Code;
 use std::sync::Arc;
 use std::time::Duration;
 use support::fake_node::{Behaviour, FakeNode};

@@ -4,10 +4,10 @@
 //! A `FakeNode` blocks each write to the key `held` until its `gate` gets a permit.
 
 use super::{StoppableNode, put};
-use paxos_ssh::client::cluster::Cluster;
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::store::request::Response;
-use paxos_ssh::wire::error::Code;
+use paxos_ssh_client::cluster::Cluster;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_protocol::store::request::Response;
+use paxos_ssh_protocol::wire::error::Code;
 use std::time::Duration;
 use support::fake_node::{Behaviour, FakeNode};
 

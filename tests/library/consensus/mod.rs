@@ -15,14 +15,16 @@ mod retried_requests;
 mod separate_roles;
 
 use crate::driver_fixture::all_roles;
-use paxos_ssh::paxos::ballot::{ClusterId, Incarnation, NodeId, VoterGeneration};
-use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use paxos_ssh::paxos::effects::Effects;
-use paxos_ssh::paxos::message::Value;
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::{Record, Recovered};
-use paxos_ssh::paxos::replica::{Replica, Start};
-use paxos_ssh::paxos::timing::Timing;
+use paxos_ssh_protocol::paxos::ballot::{ClusterId, Incarnation, NodeId, VoterGeneration};
+use paxos_ssh_protocol::paxos::configuration::{
+    Configuration, ConfigurationNumber, Genesis, Member, Roles,
+};
+use paxos_ssh_protocol::paxos::effects::Effects;
+use paxos_ssh_protocol::paxos::message::Value;
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::{Record, Recovered};
+use paxos_ssh_protocol::paxos::replica::{Replica, Start};
+use paxos_ssh_protocol::paxos::timing::Timing;
 
 /// The timeouts of all replicas in these tests, in ticks.
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };

@@ -6,12 +6,13 @@
 
 use super::{CLI_PAGE, assert_up_to_date, json_fields};
 use clap::{Arg, ArgAction, Command};
-use paxos_ssh::internal::wire::{ClientRequest, check_words, render_leader, render_response};
-use paxos_ssh::store::request::{Consistency, Request, Response, Scan};
-use paxos_ssh::wire::error::Code;
-use paxos_ssh::wire::show::answer::{Page, Record, render_failure};
-use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, forms};
-use paxos_ssh::wire::words::request::Format;
+use paxos_ssh_protocol::internal::wire::{check_words, render_leader, render_response};
+use paxos_ssh_protocol::store::request::{Consistency, Request, Response, Scan};
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_protocol::wire::show::answer::{Page, Record, render_failure};
+use paxos_ssh_protocol::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, forms};
+use paxos_ssh_protocol::wire::words::request::Format;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -134,7 +135,7 @@ fn write_paxos(page: &mut String) {
     for spec in VERBS.iter().filter(|spec| !spec.flags.is_empty()) {
         write_paxos_flags(page, &format!("`paxos {}`", spec.name), spec.flags);
     }
-    write_clap_flags(page, "`paxos sidecar`", &paxos_ssh::cli::sidecar::grammar());
+    write_clap_flags(page, "`paxos sidecar`", &paxos_ssh_controller::cli::sidecar::grammar());
 }
 
 fn write_paxos_flags(page: &mut String, owner: &str, specs: &[FlagSpec]) {
@@ -336,5 +337,5 @@ fn utf8(bytes: &[u8]) -> &str {
 
 #[test]
 fn the_command_reference_matches_the_code() {
-    assert_up_to_date(CLI_PAGE, &generate(&paxos_ssh::cli::ctl::grammar()));
+    assert_up_to_date(CLI_PAGE, &generate(&paxos_ssh_controller::cli::ctl::grammar()));
 }

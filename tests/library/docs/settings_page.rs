@@ -2,8 +2,8 @@
 //! that the committed page is up to date. Set `UPDATE_GOLDEN=1` to rewrite it.
 
 use super::assert_up_to_date;
-use paxos_ssh::config::DEFINITIONS;
-use paxos_ssh::config::definitions::{Definition, Otherwise, VARIABLE_PREFIX};
+use paxos_ssh_server::config::DEFINITIONS;
+use paxos_ssh_server::config::definitions::{Definition, Otherwise, VARIABLE_PREFIX};
 use std::fmt::Write as _;
 
 const INTRODUCTION: &str = "\

@@ -62,7 +62,7 @@ fn etcd() {
     // These seeds must be valid transactions, or they would exercise only the error paths.
     for name in ["grpc", "json"] {
         let seed = std::fs::read(fuzz_path("seeds/etcd").join(name)).unwrap();
-        assert_eq!(paxos_ssh::sidecar::translates(&seed), 1, "{name} is not a transaction");
+        assert_eq!(paxos_ssh_server::sidecar::translates(&seed), 1, "{name} is not a transaction");
     }
 }
 

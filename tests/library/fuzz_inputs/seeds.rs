@@ -5,20 +5,23 @@
 use super::checks::memory_files::MemoryFiles;
 use super::checks::{certificate, snapshot};
 use bytes::{Bytes, BytesMut};
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::disk::snapshots::thread::open_stepped;
-use paxos_ssh::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
-use paxos_ssh::gossip::message::{AgedRecord, Ages, Buckets, Digest, GossipMessage, Version};
-use paxos_ssh::gossip::record::{Health, Record as GossipRecord, Report, Stamp};
-use paxos_ssh::internal::store::{Command, Operation, apply};
-use paxos_ssh::paxos::ballot::*;
-use paxos_ssh::paxos::configuration::*;
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::snapshot::SnapshotPoint;
-use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Condition, SessionId};
-use paxos_ssh::wire::frame::{FrameKind, Hello, encode_hello, put_frame};
-use paxos_ssh::wire::peer::gossip::encode_gossip;
+use paxos_ssh_protocol::gossip::message::{
+    AgedRecord, Ages, Buckets, Digest, GossipMessage, Version,
+};
+use paxos_ssh_protocol::gossip::record::{Health, Record as GossipRecord, Report, Stamp};
+use paxos_ssh_protocol::internal::store::apply;
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::configuration::*;
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::command::{Condition, SessionId};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::wire::frame::{FrameKind, Hello, encode_hello, put_frame};
+use paxos_ssh_protocol::wire::peer::gossip::encode_gossip;
+use paxos_ssh_server::disk::engine::MemoryEngine;
+use paxos_ssh_server::disk::snapshots::thread::open_stepped;
+use paxos_ssh_server::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

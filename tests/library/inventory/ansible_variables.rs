@@ -2,8 +2,8 @@
 //! or rejected with its line number. Other variables are ignored.
 
 use super::load;
-use paxos_ssh::controller::host::connection::Connection;
-use paxos_ssh::internal::controller::NodeSpec;
+use paxos_ssh_controller::desired::NodeSpec;
+use paxos_ssh_controller::host::connection::Connection;
 use std::path::Path;
 
 /// Loads an inventory with one host, which has these variables. The first variable is on line 6.

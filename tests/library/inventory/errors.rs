@@ -1,8 +1,8 @@
 //! Tests the errors for invalid inventories. Each error must report its file and line.
 
 use super::{load, load_desired, three_nodes};
-use paxos_ssh::internal::controller::Topology;
-use paxos_ssh::wire::error::{Code, Failure};
+use paxos_ssh_controller::desired::Topology;
+use paxos_ssh_protocol::wire::error::{Code, Failure};
 use std::path::Path;
 
 /// Returns the three-node inventory with an extra group variable, on line 5.

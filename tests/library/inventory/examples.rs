@@ -1,9 +1,10 @@
 //! Tests that the example inventories in `inventory/` describe the intended clusters.
 
-use paxos_ssh::controller::host::connection::Connection;
-use paxos_ssh::internal::controller::{ClusterState, Topology};
-use paxos_ssh::paxos::ballot::ClusterId;
-use paxos_ssh::wire::log::genesis::decode_genesis;
+use paxos_ssh_controller::desired::Topology;
+use paxos_ssh_controller::facts::state::ClusterState;
+use paxos_ssh_controller::host::connection::Connection;
+use paxos_ssh_protocol::paxos::ballot::ClusterId;
+use paxos_ssh_protocol::wire::log::genesis::decode_genesis;
 use std::path::Path;
 
 fn load_example(name: &str) -> Topology {

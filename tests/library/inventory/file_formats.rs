@@ -1,7 +1,7 @@
 //! Tests inventories in the encodings and layouts that editors and Windows produce. Each must
 //! either match the clean file or be rejected with the cause and the line.
 
-use paxos_ssh::internal::controller::{NodeSpec, Topology};
+use paxos_ssh_controller::desired::{NodeSpec, Topology};
 use std::path::Path;
 
 const CLEAN: &str = "\

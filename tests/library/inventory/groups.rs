@@ -2,7 +2,8 @@
 //! `host_vars` next to it. The rules for names and precedence are those of Ansible.
 
 use super::load;
-use paxos_ssh::internal::controller::{InventoryError, Topology};
+use paxos_ssh_controller::desired::Topology;
+use paxos_ssh_controller::desired::problem::InventoryError;
 use std::path::Path;
 
 /// Writes an inventory and its variable files to a temporary directory, and loads them.

@@ -8,7 +8,9 @@ mod file_formats;
 mod groups;
 mod node_settings;
 
-use paxos_ssh::internal::controller::{Desired, InventoryError, Sources, Topology};
+use paxos_ssh_controller::desired::groups::Sources;
+use paxos_ssh_controller::desired::problem::InventoryError;
+use paxos_ssh_controller::desired::{Desired, Topology};
 use std::path::Path;
 
 /// Parses an inventory. Errors refer to the file as `inventory/i.yaml`.

@@ -3,10 +3,11 @@
 //! validated settings `tuning`.
 
 use super::{load, three_nodes};
-use paxos_ssh::config::autopilot::AutopilotMode;
-use paxos_ssh::config::{Environment, Loaded};
-use paxos_ssh::internal::controller::{Tuning, settings_text};
-use paxos_ssh::wire::error::{Code, Failure};
+use paxos_ssh_controller::desired::tuning::Tuning;
+use paxos_ssh_controller::facts::settings_file::settings_text;
+use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_server::config::autopilot::AutopilotMode;
+use paxos_ssh_server::config::{Environment, Loaded};
 
 #[test]
 fn the_settings_of_a_host_replace_those_of_its_group() {

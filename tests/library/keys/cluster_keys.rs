@@ -5,17 +5,18 @@
 //! bundle*, a list of those CAs that the root key signs. The `ensure_…` methods of `Issuer` return
 //! whether they had to issue a new certificate.
 
-use paxos_ssh::controller::host::wait::poll_until;
-use paxos_ssh::controller::keys::issuer::Issuer;
-use paxos_ssh::controller::keys::signers::nobody as no_passphrase_prompt;
-use paxos_ssh::controller::keys::{ClusterKeys, KeysError, OPERATOR, SshTarget};
-use paxos_ssh::internal::controller::{PlainKey, credentials, people_line};
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::pki::certify::{self, IssueError, PersonGrant};
-use paxos_ssh::transport::pki::identity::{self, NodeKeys, Principal, Trust, TrustError};
-use paxos_ssh::transport::pki::no_follow::Confined;
-use paxos_ssh::transport::pki::node_key;
-use paxos_ssh::wire::error::{Code, Failure};
+use paxos_ssh_controller::desired::PlainKey;
+use paxos_ssh_controller::host::wait::poll_until;
+use paxos_ssh_controller::internal::{credentials, people_line};
+use paxos_ssh_controller::keys::issuer::Issuer;
+use paxos_ssh_controller::keys::signers::nobody as no_passphrase_prompt;
+use paxos_ssh_controller::keys::{ClusterKeys, KeysError, OPERATOR, SshTarget};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::transport::pki::certify::{IssueError, PersonGrant};
+use paxos_ssh_protocol::transport::pki::identity::{NodeKeys, Principal, Trust, TrustError};
+use paxos_ssh_protocol::transport::pki::no_follow::Confined;
+use paxos_ssh_protocol::transport::pki::{certify, identity, node_key};
+use paxos_ssh_protocol::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

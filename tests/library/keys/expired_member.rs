@@ -4,22 +4,25 @@
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use paxos_ssh::internal::transport::Bundle;
-use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::transport::client::{
-    self, ClientIdentity, Connection, DialError, Endpoint, HostCheck,
+use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId};
+use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_protocol::transport::client::{
+    ClientIdentity, Connection, DialError, Endpoint, HostCheck,
 };
-use paxos_ssh::transport::counters::Counters;
-use paxos_ssh::transport::peers::{PeerAddress, Peers, PeersOptions};
-use paxos_ssh::transport::pki::bundle::{Ca, CaRole, CaStage};
-use paxos_ssh::transport::pki::certify::{self, PrivateKey, PublicKey, Validity};
-use paxos_ssh::transport::pki::identity::{NodeKeys, PeerExpiry, Trust};
-use paxos_ssh::transport::pki::live::LiveTrust;
-use paxos_ssh::transport::server::session::ExecSession;
-use paxos_ssh::transport::server::{LinkDown, PeerEvents, Server, ServerOptions, Sessions};
-use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::transport::{Lane, LocalNode};
+use paxos_ssh_protocol::transport::counters::Counters;
+use paxos_ssh_protocol::transport::peers::{PeerAddress, Peers, PeersOptions};
+use paxos_ssh_protocol::transport::pki::bundle::{Ca, CaRole, CaStage};
+use paxos_ssh_protocol::transport::pki::certify;
+use paxos_ssh_protocol::transport::pki::certify::{PrivateKey, PublicKey, Validity};
+use paxos_ssh_protocol::transport::pki::identity::{NodeKeys, PeerExpiry, Trust};
+use paxos_ssh_protocol::transport::pki::live::LiveTrust;
+use paxos_ssh_protocol::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_protocol::transport::server::session::ExecSession;
+use paxos_ssh_protocol::transport::server::{
+    LinkDown, PeerEvents, Server, ServerOptions, Sessions,
+};
+use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_protocol::transport::{Lane, LocalNode, client};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

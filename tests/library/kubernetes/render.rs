@@ -4,10 +4,11 @@
 use super::{
     assert_follows_rules, load_objects, normalised, parse_inventory, parse_yaml, root, rules,
 };
-use paxos_ssh::controller::keys::issuer::Issuer;
-use paxos_ssh::controller::keys::signers::nobody as no_passphrase_prompt;
-use paxos_ssh::internal::controller::{Topology, manifests, secret_for, yaml};
-use paxos_ssh::transport::pki::certify::PersonGrant;
+use paxos_ssh_controller::apply::kubernetes::{manifests, secret_for, yaml};
+use paxos_ssh_controller::desired::Topology;
+use paxos_ssh_controller::keys::issuer::Issuer;
+use paxos_ssh_controller::keys::signers::nobody as no_passphrase_prompt;
+use paxos_ssh_protocol::transport::pki::certify::PersonGrant;
 use serde_json::json;
 use std::time::{Duration, SystemTime};
 

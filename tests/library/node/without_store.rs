@@ -9,20 +9,21 @@ use crate::driver_fixture::{
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh::internal::node::{Event, Lookup};
-use paxos_ssh::internal::store::{Command, Operation, outcome_code};
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::node::driver::Driver;
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::paxos::ballot::{
+use paxos_ssh_protocol::internal::store::outcome_code;
+use paxos_ssh_protocol::paxos::ballot::{
     Ballot, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };
-use paxos_ssh::paxos::configuration::{ConfigurationNumber, Roles};
-use paxos_ssh::paxos::message::{Message, Statement};
-use paxos_ssh::store::command::{Condition, SessionId};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use paxos_ssh_protocol::paxos::configuration::{ConfigurationNumber, Roles};
+use paxos_ssh_protocol::paxos::message::{Message, Statement};
+use paxos_ssh_protocol::store::command::{Condition, SessionId};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_protocol::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use paxos_ssh_server::node::driver::Driver;
+use paxos_ssh_server::node::observe::status::Health;
+use paxos_ssh_server::node::state::events::{Event, Lookup};
+use paxos_ssh_server::node::state::world::{TICK, World};
 use std::time::Duration;
 
 const LEADER: NodeId = NodeId(1);

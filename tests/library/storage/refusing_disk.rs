@@ -1,6 +1,6 @@
 //! A disk on which one kind of operation fails with a chosen error.
 
-use paxos_ssh::disk::files::{Handle, Kernel, Storage};
+use paxos_ssh_server::disk::files::{Handle, Kernel, Storage};
 use rustix::io::Errno;
 use std::ffi::OsString;
 use std::io;

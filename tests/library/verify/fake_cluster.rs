@@ -4,10 +4,10 @@
 //! It can therefore show faults that cannot be induced in a real node, such as responding "Not the
 //! leader", leading without votes, or disagreeing with all peers.
 
-use paxos_ssh::internal::controller::membership::{MemberRoles, Membership};
-use paxos_ssh::internal::controller::verify::transfer::Timed;
-use paxos_ssh::internal::controller::verify::verdict::NodeCommand;
-use paxos_ssh::internal::controller::verify::{Ask, Nodes, ResultsUnderLoad, Stream};
+use paxos_ssh_controller::facts::observe::membership::{MemberRoles, Membership};
+use paxos_ssh_controller::tools::verify::transfer::Timed;
+use paxos_ssh_controller::tools::verify::verdict::NodeCommand;
+use paxos_ssh_controller::tools::verify::{Ask, Nodes, ResultsUnderLoad, Stream};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -5,9 +5,10 @@
 
 mod random_inventory;
 
-use paxos_ssh::files::yaml::{Form, Value};
-use paxos_ssh::internal::controller::files::gather;
-use paxos_ssh::internal::controller::groups::{self, Host};
+use paxos_ssh_controller::desired::files::gather;
+use paxos_ssh_controller::desired::groups;
+use paxos_ssh_controller::desired::groups::Host;
+use paxos_ssh_protocol::files::yaml::{Form, Value};
 use random_inventory::RandomInventory;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@
 //! test binary again. This keeps them in step with the library without running cargo inside a test.
 
 use crate::client_libraries::fixtures::{examples_folder, has_python, start_single_node};
-use paxos_ssh::client::blocking::Client;
+use paxos_ssh_client::blocking::Client;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

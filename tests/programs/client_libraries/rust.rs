@@ -3,15 +3,15 @@
 use crate::client_libraries::fixtures::{read_only_config, start_single_node};
 use crate::fixtures::ssh_nodes::SshNodes;
 use bytes::Bytes;
-use paxos_ssh::client::Error;
-use paxos_ssh::client::blocking::Client;
-use paxos_ssh::client::cluster::Cluster as RpcClient;
-use paxos_ssh::client::ssh_config::SshConfig;
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::wire::ClientRequest;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::request::Response;
-use paxos_ssh::wire::error::Code;
+use paxos_ssh_client::Error;
+use paxos_ssh_client::blocking::Client;
+use paxos_ssh_client::cluster::Cluster as RpcClient;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::ssh_config::SshConfig;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::request::Response;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_protocol::wire::error::Code;
 use rustix::process::Signal;
 use std::fs;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ fn an_unreachable_cluster_differs_from_bad_settings(cluster: &Cluster, client: &
 fn dropping_a_client_closes_its_connection() {
     let cluster = start_single_node();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let client = paxos_ssh::client::Client::open(cluster.ssh_config()).unwrap();
+    let client = paxos_ssh_client::Client::open(cluster.ssh_config()).unwrap();
     runtime.block_on(client.put("k", "v")).unwrap();
     assert!(runtime.metrics().num_alive_tasks() > 0, "no task holds the connection");
     runtime.block_on(async { drop(client) });

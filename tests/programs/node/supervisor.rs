@@ -2,9 +2,9 @@
 //! hosts without a service manager. A shell script stands in for the node.
 
 use crate::fixtures::commands::{send_signal, wait_for_exit};
-use paxos_ssh::controller::host::connection::Connection;
-use paxos_ssh::controller::host::{Layout, NodePaths};
-use paxos_ssh::internal::controller::remove_local;
+use paxos_ssh_controller::host::connection::Connection;
+use paxos_ssh_controller::host::{Layout, NodePaths};
+use paxos_ssh_controller::internal::remove_local;
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -6,10 +6,13 @@
 use crate::pki::fixtures::cas::{
     HOUR, TestCas, USER_SERIAL, grant, localhost, new_key, now, refusal, ssh_keygen, validity,
 };
-use paxos_ssh::internal::transport::Revocation;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::pki::certify::{self, PersonGrant, Validity};
-use paxos_ssh::transport::pki::identity::{ListedKey, PeerExpiry, Principal, Refusal, Trust};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::transport::pki::certify;
+use paxos_ssh_protocol::transport::pki::certify::{PersonGrant, Validity};
+use paxos_ssh_protocol::transport::pki::identity::{
+    ListedKey, PeerExpiry, Principal, Refusal, Trust,
+};
+use paxos_ssh_protocol::transport::pki::trust_bundle::Revocation;
 use russh::keys::ssh_key::EcdsaCurve;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
 use russh::keys::{Algorithm, Certificate, PrivateKey, PublicKey};

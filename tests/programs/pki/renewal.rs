@@ -2,9 +2,10 @@
 //! the Kubernetes job.
 
 use crate::fixtures::commands::ONE_NODE_INVENTORY;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::pki::certify::{self, PublicKey, Validity, certificate_line};
-use paxos_ssh::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::transport::pki::certify;
+use paxos_ssh_protocol::transport::pki::certify::{PublicKey, Validity, certificate_line};
+use paxos_ssh_protocol::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;

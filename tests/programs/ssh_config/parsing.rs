@@ -4,10 +4,10 @@
 use crate::fixtures::commands::{exit_code, paxos, text};
 use crate::fixtures::keys::local_target;
 use crate::fixtures::ssh_nodes::SshNodes;
-use paxos_ssh::client::ssh_config::{ConfigError, SshConfig};
-use paxos_ssh::controller::keys::SshTarget;
-use paxos_ssh::controller::keys::issuer::Issuer;
-use paxos_ssh::controller::keys::signers::nobody;
+use paxos_ssh_client::ssh_config::{ConfigError, SshConfig};
+use paxos_ssh_controller::keys::SshTarget;
+use paxos_ssh_controller::keys::issuer::Issuer;
+use paxos_ssh_controller::keys::signers::nobody;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::fs;

@@ -5,12 +5,12 @@ use crate::fixtures::wait::wait_for;
 use crate::transport::fixtures::node::{TestNode, open_link_as_node3, start_linked_pair};
 use crate::transport::fixtures::pki::TestPki;
 use bytes::{Bytes, BytesMut};
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::Lane;
-use paxos_ssh::transport::client::ChannelEvent;
-use paxos_ssh::transport::peers::gossip::GOSSIP_SUBSYSTEM;
-use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::frame::{FrameKind, put_frame};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::transport::Lane;
+use paxos_ssh_protocol::transport::client::ChannelEvent;
+use paxos_ssh_protocol::transport::peers::gossip::GOSSIP_SUBSYSTEM;
+use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_protocol::wire::frame::{FrameKind, put_frame};
 use std::time::{Duration, Instant};
 use support::time_limits;
 

@@ -5,8 +5,8 @@
 
 use super::{Fixture, from_alice};
 use bytes::Bytes;
-use paxos_ssh::internal::store::{Command, Operation};
-use paxos_ssh::store::bundles::{BUNDLES_MAX, BUNDLES_VERSION};
+use paxos_ssh_protocol::store::bundles::{BUNDLES_MAX, BUNDLES_VERSION};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
 
 #[test]
 fn the_newest_bundles_are_kept_before_and_after_the_version_is_raised() {

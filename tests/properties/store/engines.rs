@@ -5,14 +5,15 @@
 //! in place and an engine that commits one batch per slot.
 
 use bytes::Bytes;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::internal::store::{Command, Operation, apply};
-use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Condition, SessionId};
-use paxos_ssh::store::engine::{Batch, Engine, ReadEngine, Space};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::sessions::{REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX};
+use paxos_ssh_protocol::internal::store::apply;
+use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::command::{Condition, SessionId};
+use paxos_ssh_protocol::store::engine::{Batch, Engine, ReadEngine, Space};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::sessions::{REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX};
+use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::ops::Bound;
 
 /// An engine that implements only the required trait methods, so that the store must commit its

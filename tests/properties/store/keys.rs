@@ -1,12 +1,12 @@
 //! Tests the basic operations on keys: revisions, conditional writes, lists and read-only views.
 
 use super::{Fixture, delete_if, from_alice, put, put_if, written};
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::internal::store::apply;
-use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::{KeyValue, Store};
+use paxos_ssh_protocol::internal::store::apply;
+use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::{KeyValue, Store};
+use paxos_ssh_server::disk::engine::MemoryEngine;
 
 #[test]
 fn the_revision_counts_all_changes_and_a_version_counts_the_puts_of_a_key() {

@@ -3,15 +3,16 @@
 
 use super::{command, delete_if, open_command, put_if};
 use bytes::Bytes;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::internal::store::{Command, Operation, apply};
-use paxos_ssh::paxos::ballot::ClusterTime;
-use paxos_ssh::store::command::{Condition, SESSION_WINDOW, SessionId};
-use paxos_ssh::store::engine::{ReadEngine, Space};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::sessions::SESSION_TTL;
-use paxos_ssh::store::{KeyValue, Store, has_layout};
+use paxos_ssh_protocol::internal::store::apply;
+use paxos_ssh_protocol::paxos::ballot::ClusterTime;
+use paxos_ssh_protocol::store::command::{Condition, SESSION_WINDOW, SessionId};
+use paxos_ssh_protocol::store::engine::{ReadEngine, Space};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::sessions::SESSION_TTL;
+use paxos_ssh_protocol::store::{KeyValue, Store, has_layout};
+use paxos_ssh_server::disk::engine::MemoryEngine;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;

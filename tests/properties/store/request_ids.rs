@@ -7,16 +7,16 @@
 
 use super::{Fixture, delete_if, from_alice, put, put_if, written};
 use bytes::Bytes;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::internal::store::{Command, Operation};
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Condition, SESSION_WINDOW, SessionId};
-use paxos_ssh::store::engine::{Batch, Change, Engine, Space};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::sessions::{
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::command::{Condition, SESSION_WINDOW, SessionId};
+use paxos_ssh_protocol::store::engine::{Batch, Change, Engine, Space};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::sessions::{
     REQUEST_ID_KEPT_MIN, REQUEST_IDS_FULL, REQUEST_IDS_MAX, SESSION_TTL, TIMED_IDS_VERSION,
 };
+use paxos_ssh_server::disk::engine::MemoryEngine;
 
 /// Builds a write with request id `number` that acknowledges all earlier sequence numbers.
 fn put_with_id(session: SessionId, number: u64, sequence: u64) -> Command {

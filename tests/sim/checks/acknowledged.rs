@@ -9,9 +9,9 @@
 
 use super::violated;
 use bytes::Bytes;
-use paxos_ssh::node::driver::StoreView;
-use paxos_ssh::wire::peer::store_call::Found;
-use paxos_ssh::wire::show::answer::Record;
+use paxos_ssh_protocol::wire::peer::store_call::Found;
+use paxos_ssh_protocol::wire::show::answer::Record;
+use paxos_ssh_server::node::driver::StoreView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 

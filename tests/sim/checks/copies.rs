@@ -20,9 +20,9 @@ use super::members::Members;
 use super::{Machine, violated};
 use crate::world::CLONE_OFFSET;
 use bytes::Bytes;
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::configuration::Configuration;
-use paxos_ssh::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::paxos::configuration::Configuration;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
 use std::collections::BTreeMap;
 
 /// The first cluster version at which learners report how far their stores are durable.

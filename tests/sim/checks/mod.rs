@@ -64,11 +64,11 @@ pub mod versions;
 
 use crate::world::params::Params;
 use bytes::Bytes;
-use paxos_ssh::node::driver::StoreView;
-use paxos_ssh::paxos::ballot::{Ballot, NodeId};
-use paxos_ssh::paxos::effects::Note;
-use paxos_ssh::paxos::message::{Entry, Message, Payload, Statement};
-use paxos_ssh::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId};
+use paxos_ssh_protocol::paxos::effects::Note;
+use paxos_ssh_protocol::paxos::message::{Entry, Message, Payload, Statement};
+use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_server::node::driver::StoreView;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, Hash};
 use std::rc::Rc;

@@ -9,8 +9,8 @@
 
 use super::violated;
 use bytes::Bytes;
-use paxos_ssh::node::driver::StoreView;
-use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_server::node::driver::StoreView;
 
 /// Counts the retries that were checked.
 #[derive(Default)]

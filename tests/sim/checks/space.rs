@@ -6,13 +6,13 @@
 
 use super::violated;
 use bytes::Bytes;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::store::Store;
-use paxos_ssh::store::sessions::{REQUEST_ID_KEPT_MIN, REQUEST_IDS_MAX};
-use paxos_ssh::store::upkeep::Upkeep;
-use paxos_ssh::wire::log::marks::decode_upkeep;
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::sessions::{REQUEST_ID_KEPT_MIN, REQUEST_IDS_MAX};
+use paxos_ssh_protocol::store::upkeep::Upkeep;
+use paxos_ssh_protocol::wire::log::marks::decode_upkeep;
+use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The minimum size of a change in the revision history.

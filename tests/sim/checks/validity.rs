@@ -6,13 +6,12 @@
 
 use super::{digest, violated};
 use bytes::Bytes;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::internal::wire::decode_command;
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::store::request::Request;
-use paxos_ssh::wire::log::command::refuses_request_id;
-use paxos_ssh::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::wire::log::command::{decode_command, refuses_request_id};
+use paxos_ssh_protocol::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
 /// The operations that clients have requested.

@@ -3,11 +3,11 @@
 
 use super::{Machine, violated};
 use bytes::Bytes;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::internal::wire::decode_command;
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::wire::log::marks::split_mark;
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_protocol::wire::log::marks::split_mark;
 
 /// The cluster version that adds storage budgets, lease holders, and a replicated size limit for
 /// the revision history.

@@ -53,13 +53,15 @@ use crate::world::params::Params;
 use crate::world::requests::Pending;
 use crate::world::tcp::Tcp;
 use bytes::Bytes;
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
-use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::wire::show::event::Columns;
+use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
+use paxos_ssh_protocol::paxos::configuration::{
+    Configuration, ConfigurationNumber, Genesis, Member, Roles,
+};
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::show::event::Columns;
+use paxos_ssh_server::node::state::events::Event;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use support::random::Random;

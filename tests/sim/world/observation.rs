@@ -4,9 +4,10 @@
 use crate::checks::conduct::{Input, Observed};
 use crate::checks::{Machine, violated};
 use crate::world::World;
-use paxos_ssh::internal::node::{Event, Recall, Standing};
-use paxos_ssh::node::observe::recorder::Recalled;
-use paxos_ssh::paxos::effects::Note;
+use paxos_ssh_protocol::paxos::effects::Note;
+use paxos_ssh_server::node::observe::recorder::Recalled;
+use paxos_ssh_server::node::rollback::comparison::Standing;
+use paxos_ssh_server::node::state::events::{Event, Recall};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 

@@ -6,11 +6,11 @@ use crate::world::node::SimNode;
 use crate::world::params::MemberChanges;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
-use paxos_ssh::internal::node::{ChangeMembers, Event};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::Store;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_server::node::state::events::{ChangeMembers, Event};
 use std::time::Duration;
 
 /// The range of intervals between the operator's steps.

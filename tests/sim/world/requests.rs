@@ -4,14 +4,15 @@
 use crate::checks::Machine;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::internal::node::{
-    Asked, CallResult, Event, Read, Reply, RequestError, Transfer, Write, caller,
+use paxos_ssh_protocol::store::command::{Condition, VALUE_BYTES_MAX};
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_server::internal::node::caller;
+use paxos_ssh_server::node::state::caller::Caller;
+use paxos_ssh_server::node::state::events::{
+    Asked, CallResult, Event, Read, Reply, RequestError, Transfer, Write,
 };
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::command::{Condition, VALUE_BYTES_MAX};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::request::Request;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

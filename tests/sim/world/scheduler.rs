@@ -7,9 +7,9 @@ use crate::world::faults::restores::Restore;
 use crate::world::network::Link;
 use crate::world::node::ProcessId;
 use crate::world::{World, tcp};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_server::node::state::events::Event;
 use std::cmp::Reverse;
 use std::time::Duration;
 

@@ -7,10 +7,10 @@
 use crate::checks::Machine;
 use crate::world::World;
 use crate::world::node::SimNode;
-use paxos_ssh::internal::node::NodeStatus;
-use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh::paxos::configuration::Roles;
+use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_protocol::paxos::configuration::Roles;
+use paxos_ssh_server::node::observe::node_status::NodeStatus;
+use paxos_ssh_server::node::observe::report::Identity;
 use std::time::Duration;
 
 impl World {

@@ -7,8 +7,8 @@ use crate::world::World;
 use crate::world::node::snapshots::snapshot_slot;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
 use bytes::Bytes;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::wire::build::SNAPSHOTS_VERSION;
 use std::path::Path;
 use std::time::Duration;
 

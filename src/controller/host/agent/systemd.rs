@@ -442,7 +442,8 @@ esac
             let directory = Path::new(directory);
             let service =
                 Service { cluster: "c", directory, listen: &listen, executable: &executable };
-            self.systemd.start(&service, &self.identity)
+            let changed = self.systemd.install(&service)?;
+            self.systemd.launch(&unit::name(service.cluster), changed, &self.identity)
         }
     }
 
@@ -521,12 +522,12 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         let host = FakeSystemd::new();
         for state in ["inactive", "failed"] {
             host.set_state(&[&format!("ActiveState={state}")]);
-            assert!(!host.systemd.stop("c").unwrap());
+            assert!(!host.systemd.begin_stop(&unit::name("c")).unwrap());
         }
         assert!(host.calls().is_empty());
         for state in ["active", "activating"] {
             host.set_state(&[&format!("ActiveState={state}")]);
-            assert!(host.systemd.stop("c").unwrap());
+            assert!(host.systemd.begin_stop(&unit::name("c")).unwrap());
             assert_eq!(host.calls(), ["stop --no-block paxos@c.service"]);
         }
     }
@@ -570,7 +571,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         let error = host.systemd.run(&["refuse"]).unwrap_err().to_string();
         assert_eq!(error, "systemctl refuse: no such thing");
         let nowhere = Systemd::new("/nowhere/systemctl", "/", "/");
-        let error = nowhere.stop("c").unwrap_err().to_string();
+        let error = nowhere.begin_stop(&unit::name("c")).unwrap_err().to_string();
         assert!(error.starts_with("cannot run systemctl show"), "{error}");
     }
 }

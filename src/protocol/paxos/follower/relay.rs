@@ -31,7 +31,6 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns the current relay, or `None` if this node is not using one.
-    #[doc(hidden)] // Internal.
     pub fn relay(&self) -> Option<NodeId> {
         let leader = self.status().leader.or_else(|| self.relayed_leader());
         self.passes_on_to().filter(|next| Some(*next) != leader)
@@ -39,7 +38,6 @@ impl<V: Value> Replica<V> {
 
     /// Returns the leader according to the relay. This is known only while this node receives no
     /// heartbeats itself.
-    #[doc(hidden)] // Internal.
     pub fn relayed_leader(&self) -> Option<NodeId> {
         self.governing().proposer(self.election.relay()?.1.number.proposer())
     }

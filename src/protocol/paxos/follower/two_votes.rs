@@ -24,7 +24,6 @@ pub const SHARED_VOTES: usize = 2;
 impl<V: Value> Replica<V> {
     /// Sets whether the latency from the leader to a quorum is high. Only then is it worth sending
     /// the leader's votes to the followers.
-    #[doc(hidden)]
     pub fn expect_long_lines(&mut self, are_long: bool) {
         self.high_latency = are_long;
     }

@@ -170,7 +170,6 @@ pub enum ChangeError {
 
 impl ChangeError {
     /// Returns the error message and a hint on how to fix the error.
-    #[doc(hidden)] // Internal.
     pub fn describe(&self) -> (String, String) {
         let none_left =
             |role: &str| (format!("no {role} would be left"), "promote another member first");

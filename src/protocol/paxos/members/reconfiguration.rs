@@ -157,14 +157,12 @@ impl<V: Value> Replica<V> {
 
     /// Returns the voter generation of this node's acceptor. Returns `None` if the node has no
     /// acceptor, or may not vote because its log was or may have been rolled back.
-    #[doc(hidden)] // Internal.
     pub fn own_generation(&self) -> Option<VoterGeneration> {
         Some(self.voter()?.generation())
     }
 
     /// Returns the slot up to which node `id` knows all chosen values, as reported to this leader
     /// during its current ballot.
-    #[doc(hidden)] // Internal.
     pub fn position_of(&self, id: NodeId) -> Option<Slot> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         leading.positions.get(&id).copied()

@@ -94,20 +94,17 @@ impl<V: Value> Replica<V> {
     }
 
     /// Like [`Replica::observe_time`], but replaces all of `Stamps`, and may set the clock back.
-    #[doc(hidden)] // Internal.
     pub fn observe(&mut self, stamps: Stamps) {
         self.stamps = stamps;
     }
 
     /// Returns whether this leader created the entry in `slot` under its current ballot.
-    #[doc(hidden)] // Internal.
     pub fn has_stamped(&self, slot: Slot) -> bool {
         let phase = self.proposer.as_ref().map(|proposer| &proposer.phase);
         matches!(phase, Some(Phase::Leading(leading)) if slot > leading.first_noop)
     }
 
     /// If this node is the leader, proposes a time-only entry, unless other entries are in flight.
-    #[doc(hidden)] // Internal.
     pub fn propose_tick(&mut self) {
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         if leading.may_stamp(self.stamps) && leading.batches.is_empty() && leading.own.is_empty() {

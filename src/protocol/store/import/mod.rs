@@ -30,7 +30,6 @@ pub struct Imported {
 
 impl Imported {
     /// Creates a batch from its fields.
-    #[doc(hidden)] // Internal.
     pub fn new(
         revision: u64,
         is_first: bool,
@@ -100,7 +99,6 @@ pub enum ImportStep {
 /// The total size of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ImportSize {
-    #[doc(hidden)] // Internal.
     pub keys: u64,
     /// The memory that the keys need, excluding the storage engine's overhead per row.
     pub(crate) bytes: u64,

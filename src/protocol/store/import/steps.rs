@@ -14,7 +14,6 @@ use std::ops::Bound;
 impl ImportSize {
     /// Adds `item` to the totals. `has_new_lease` is true if the item has a lease that has not been
     /// counted yet.
-    #[doc(hidden)] // Internal.
     pub fn add(&mut self, item: &Item, has_new_lease: bool) {
         self.keys += 1;
         self.bytes += (item.key.len() + KEY_VALUE_BYTES + item.value.len()) as u64

@@ -72,7 +72,7 @@ pub struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn tenant(&self) -> Option<Tenant> {
         Some(Tenant::from_names(self.user.as_ref()?, self.login.as_deref()))
     }

@@ -101,7 +101,7 @@ pub struct LeaseInfo {
 
 impl LeaseInfo {
     /// Returns the information for a lease that has just been granted or renewed.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn fresh(id: LeaseId, ttl_seconds: u64) -> LeaseInfo {
         let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
         let (remaining_seconds, keys) = (ttl_seconds, Vec::new());

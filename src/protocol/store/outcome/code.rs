@@ -53,7 +53,6 @@ impl OutcomeCode {
     }
 
     /// Encodes `outcome` in a form that every node at `cluster_version` can decode.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn of(outcome: Outcome, cluster_version: u16) -> OutcomeCode {
         // `BUDGET_VERSION` is cluster version 5, which also introduced the newer kinds.
@@ -87,7 +86,6 @@ impl OutcomeCode {
 
     /// Decodes the outcome. `request` is the client request that produced it, or `None` if the
     /// operation was not a client request.
-    #[doc(hidden)] // Internal.
     pub fn read(self, request: Option<&Request>) -> Outcome {
         let shared = match (self.kind, request) {
             (WRITTEN, Some(Request::Txn { .. } | Request::DeleteRange(_))) => {

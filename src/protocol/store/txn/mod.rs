@@ -284,7 +284,7 @@ impl Txn {
     }
 
     /// Returns whether this is a [`Txn::permission_check`], which cannot change any key.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn is_permission_check(&self) -> bool {
         let [Compare { keys: KeyRange::Key(_), relation, target }] = &self.compares[..] else {
             return false;
@@ -298,13 +298,13 @@ impl Txn {
         Txn { then: operations, ..Txn::default() }
     }
 
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn branch(&self, succeeded: bool) -> &[Op] {
         if succeeded { &self.then } else { &self.otherwise }
     }
 
     /// Returns whether any branch contains a write.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn may_write(&self) -> bool {
         self.then.iter().chain(&self.otherwise).any(|operation| match operation {
             Op::Put { .. } | Op::Delete { .. } => true,
@@ -314,7 +314,7 @@ impl Txn {
     }
 
     /// Rejects a transaction that is too long, is nested too deeply, or could change a key twice.
-    #[doc(hidden)] // Internal.
+    #[doc(hidden)]
     pub fn check(&self) -> Result<(), TxnError> {
         self.writes(TXN_OPERATIONS_MAX, TXN_DEPTH_MAX).map(drop)
     }

@@ -17,19 +17,15 @@ const PARTS_MAX: usize = 200;
 /// The space used by the keys under a prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Usage {
-    #[doc(hidden)] // Internal.
     pub revision: u64,
     /// The totals for the whole prefix. Its `name` is the prefix.
-    #[doc(hidden)] // Internal.
     pub total: UsagePart,
     /// The largest groups, by size.
-    #[doc(hidden)] // Internal.
     pub parts: Vec<UsagePart>,
     /// The usage of leases. Included only when an admin requests a report for the whole store.
     pub(crate) leases: Option<LeaseUsage>,
     /// The storage quotas that affect the prefix. Quotas are node settings and not part of the
     /// store, so this field is filled in by the node to which the client is connected.
-    #[doc(hidden)] // Internal.
     pub quotas: Vec<QuotaUsage>,
 }
 

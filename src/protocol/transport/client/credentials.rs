@@ -259,7 +259,6 @@ pub(super) fn describe(certificate: &Certificate, sent_at: SystemTime) -> String
 impl ClientIdentity {
     /// Returns whether this identity might use a certificate with the `force-command` option, which
     /// makes the node run a fixed command instead of the requested one.
-    #[doc(hidden)] // Internal.
     pub fn may_force_command(&self) -> bool {
         match self {
             ClientIdentity::Certificate { certificate, .. }

@@ -44,7 +44,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use terminal::TerminalLogin;
 
-#[doc(hidden)] // Internal.
 pub use super::socket::Upload;
 pub use channel::DirectChannel;
 pub use channel::{
@@ -158,7 +157,6 @@ pub fn parse_address(text: &str) -> Result<(String, u16), DialError> {
 
 impl Endpoint {
     /// Returns the extra time that a dial is allowed for starting its proxy command, if it has one.
-    #[doc(hidden)] // Internal.
     pub fn start_time(&self) -> Duration {
         if self.by_way_of.is_some() { PROXY_START_TIMEOUT } else { Duration::ZERO }
     }
@@ -423,7 +421,6 @@ impl Connection {
 
     /// Like `exec`, but buffers only a little of the command's output. The caller must therefore
     /// keep reading the output while it sends input.
-    #[doc(hidden)] // Internal.
     pub async fn stream(&self, command: &[u8]) -> Result<ExecChannel, ChannelError> {
         let (raw, read) = self.open_with_queue(Request::Exec(command)).await?;
         Ok(ExecChannel::new(raw, read, STREAMED_BYTES_MAX))
@@ -436,7 +433,6 @@ impl Connection {
     }
 
     /// Opens a subsystem without spawning tasks for the channel. The caller's own tasks drive it.
-    #[doc(hidden)] // Internal.
     pub async fn direct_subsystem(&self, name: &str) -> Result<DirectChannel, ChannelError> {
         self.open(Request::Subsystem(name)).await.map(DirectChannel::new)
     }
@@ -455,14 +451,12 @@ impl Connection {
 
     /// Sends a request containing `padding` and waits for the response, which confirms that the
     /// host has received all earlier data. Returns `false` if the connection closes first.
-    #[doc(hidden)] // Internal.
     pub async fn receipt(&self, padding: &[u8]) -> bool {
         let response = self.handle.send_global_request(RECEIPT_REQUEST, padding, true).await;
         matches!(response, Ok(_) | Err(russh::Error::RequestDenied))
     }
 
     /// Returns a handle that shows whether a large amount of data is being sent.
-    #[doc(hidden)] // Internal.
     pub fn upload(&self) -> Upload {
         self.control.upload.clone()
     }

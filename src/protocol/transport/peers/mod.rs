@@ -152,7 +152,6 @@ impl Peers {
 
     /// Returns the acknowledgement status of the link that carries large messages to `peer` (the
     /// bulk lane). Returns `None` if the peer is not a member.
-    #[doc(hidden)] // Internal.
     pub fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
         let members = self.members.lock().expect("no holder of this lock panics");
         let Member { address, outboxes, .. } = members.get(&peer)?;
@@ -173,7 +172,6 @@ impl Peers {
     }
 
     /// Returns whether one of this node's own certificates has expired.
-    #[doc(hidden)] // Internal.
     pub fn has_expired_certificate(&self) -> bool {
         self.context.keys.load().has_expired_certificate(std::time::SystemTime::now())
     }
@@ -216,20 +214,17 @@ impl Peers {
 
     /// Sets the fallback addresses for unreachable peers. They come from `hints` and from the
     /// address file in `keys_dir`.
-    #[doc(hidden)] // Internal.
     pub fn set_hints(&self, hints: Vec<PeerAddress>, keys_dir: &Path) {
         self.context.routes.set_hints(hints, keys_dir.join(ADDRESSES));
     }
 
     /// Loads the cache of resolved peer addresses from `data_dir`, and keeps it up to date from now
     /// on.
-    #[doc(hidden)] // Internal.
     pub fn keep_addresses_in(&self, data_dir: &Path) {
         self.context.routes.keep_addresses_in(data_dir);
     }
 
     /// Adds this node's listen addresses to the on-disk cache of resolved addresses.
-    #[doc(hidden)] // Internal.
     pub fn keep_own_addresses(&self, listen: &[String]) {
         self.context.routes.set_listening(self.context.local.id, listen);
     }
@@ -242,7 +237,6 @@ impl Peers {
 
     /// Sets whether this node's acceptor is fenced (barred from voting). The links report this to
     /// the peers.
-    #[doc(hidden)] // Internal.
     pub fn set_fenced(&self, is_fenced: bool) {
         self.context.processes.is_fenced.send_replace(Some(is_fenced));
     }
@@ -250,7 +244,6 @@ impl Peers {
     /// Returns the connection problems that were detected, by node. A problem is either a missing
     /// link, or two processes that run with the same node identity. The result may include this
     /// node.
-    #[doc(hidden)] // Internal.
     pub fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
         self.context.processes.findings(self.context.local.id)
     }
@@ -263,21 +256,18 @@ impl Peers {
     }
 
     /// Returns whether a node, possibly this node, is reachable at the given address. Never waits.
-    #[doc(hidden)] // Internal.
     pub fn reach(&self, peer: &PeerAddress) -> Reach {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
     /// Returns the nodes with a Paxos role, according to the address file that `paxos-ctl` writes.
     /// Only a node that offers call-backs reads this list. On other nodes, the result is empty.
-    #[doc(hidden)] // Internal.
     pub async fn named_by_controller(&self) -> Vec<PeerAddress> {
         let dials_out = *self.context.call_backs.dials_out.borrow();
         if dials_out { self.context.routes.named().await } else { Vec::new() }
     }
 
     /// Repeats the `link_up` event for the consensus link to `peer`, if that link is up.
-    #[doc(hidden)] // Internal.
     pub fn report_link(&self, peer: NodeId) {
         let outboxes = self.outboxes.load();
         if outboxes.get(&peer).is_some_and(|lanes| lanes[Lane::Consensus as usize].is_up()) {
@@ -290,7 +280,6 @@ impl Peers {
     ///
     /// The list includes only peers that offer call-backs (the `dials_out` setting). Returns `None`
     /// unless `node` is known to offer call-backs too.
-    #[doc(hidden)] // Internal.
     pub fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let call_backs = &self.context.call_backs;
         if node == self.context.local.id {
@@ -312,7 +301,6 @@ impl Peers {
     }
 
     /// Creates a pool of connections that fetch statistics from peers for `paxos top`.
-    #[doc(hidden)] // Internal.
     pub fn sample_links(&self) -> samples::SampleLinks {
         samples::SampleLinks::new(Arc::clone(&self.context), self.runtime.clone())
     }
@@ -336,7 +324,6 @@ impl Peers {
 
     /// Records the IP address from which a peer has logged in. The links fall back to `source` if
     /// the peer is unreachable at its configured address.
-    #[doc(hidden)] // Internal.
     pub fn came_from(&self, peer: NodeId, source: IpAddr) {
         if self.outboxes.load().contains_key(&peer) {
             self.context.routes.set_source(peer, source);

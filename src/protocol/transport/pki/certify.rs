@@ -87,7 +87,6 @@ impl PersonGrant {
     /// Returns whether this grant is certain to allow everything that `other` allows. The check is
     /// conservative: two different lists of source addresses give false, even if this grant's list
     /// is a superset of the other.
-    #[doc(hidden)] // Internal.
     pub fn covers(&self, other: &PersonGrant) -> bool {
         self.rights.covers(&other.rights)
             && (self.source_addresses.is_none() || self.source_addresses == other.source_addresses)

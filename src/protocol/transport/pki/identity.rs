@@ -21,7 +21,7 @@
 //! keys. It is immutable. A reload builds a new value and installs it in
 //! [`LiveTrust`](super::live::LiveTrust), which then verifies the open connections again.
 
-use super::bundle::{self, CaRole, ReleasedCopy};
+use super::bundle::{self, CaRole};
 use super::checks::{
     FORCE_COMMAND, NODE_ALGORITHMS, PERSON_ALGORITHMS, SOURCE_ADDRESS, check_algorithm,
     check_algorithms, check_dates, check_options, check_signature, check_type,
@@ -111,8 +111,6 @@ pub struct ListedKey {
 #[derive(Debug, Clone)]
 pub struct Trust {
     bundle: Bundle,
-    /// A cache of `bundle`, converted to the type that the API of release 0.4 returns.
-    pub(crate) released_bundle: ReleasedCopy,
     /// The users who may log in with a plain key.
     pub(super) people: BTreeMap<KeyData, ListedKey>,
     accounts: Accounts,
@@ -184,7 +182,6 @@ impl Trust {
         }
         Trust {
             bundle,
-            released_bundle: ReleasedCopy::new(),
             people: by_key,
             accounts: Accounts::default(),
             user_cas: Vec::new(),
@@ -243,7 +240,7 @@ impl Trust {
 
     /// Replaces the bundle.
     pub(super) fn with_bundle(self, bundle: Bundle) -> Trust {
-        Trust { bundle, released_bundle: ReleasedCopy::new(), ..self }
+        Trust { bundle, ..self }
     }
 
     /// Copies the members and the expiry policy from `old`, which this value is about to replace.
@@ -265,12 +262,10 @@ impl Trust {
     }
 
     /// Sets the external CAs whose user certificates are accepted.
-    #[doc(hidden)] // Internal.
     pub fn with_user_cas(self, user_cas: Vec<CaPrincipal>) -> Trust {
         Trust { user_cas, ..self }
     }
 
-    #[doc(hidden)] // Internal.
     pub fn accounts(&self) -> &Accounts {
         &self.accounts
     }

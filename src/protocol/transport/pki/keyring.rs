@@ -318,7 +318,6 @@ impl Keyring {
     }
 
     /// Summarizes who may log in. The caller adds the connected sidecars.
-    #[doc(hidden)] // Internal.
     pub fn access_report(&self) -> AccessReport {
         let (trust, unmerged) = (self.trust.load(), self.seen.unmerged.load_full());
         // Report a refused bundle only while the active bundle lacks one of its revocations.
@@ -347,7 +346,6 @@ impl Keyring {
     }
 
     /// Returns the Unix time from which both of the node's certificates are valid.
-    #[doc(hidden)] // Internal.
     pub fn valid_from(&self) -> u64 {
         let keys = self.keys.load();
         keys.host_certificate.valid_after().max(keys.peer_certificate.valid_after())

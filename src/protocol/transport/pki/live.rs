@@ -60,13 +60,11 @@ impl LiveTrust {
 
     /// Subscribes to changes. Call this before verifying a login, so that no later change is
     /// missed.
-    #[doc(hidden)] // Internal.
     pub fn changes(&self) -> Changes {
         Changes(self.changes.subscribe())
     }
 
     /// Waits until a change to the `Trust` invalidates `login`, and returns the reason.
-    #[doc(hidden)] // Internal.
     pub async fn until_untrusted(&self, mut changes: Changes, login: &impl Login) -> String {
         loop {
             // This cannot fail, because `self` holds the sender.

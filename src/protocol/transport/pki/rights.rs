@@ -148,7 +148,6 @@ impl Rights {
 
     /// Returns a warning for each prefix that contains `*`, which is not a wildcard. Such a prefix
     /// is still valid, because keys may contain `*`.
-    #[doc(hidden)] // Internal.
     pub fn warnings(&self) -> Vec<String> {
         let warning = |word: &String| {
             let (verb, prefix) = word.split_once('*')?.0.split_once(':')?;
@@ -180,7 +179,6 @@ impl Rights {
     }
 
     /// Returns whether `self` allows everything that `other` allows.
-    #[doc(hidden)] // Internal.
     pub fn covers(&self, other: &Rights) -> bool {
         let has_all = |access| {
             // `None` means all keys, which is the empty prefix.
@@ -196,7 +194,6 @@ impl Rights {
     }
 
     /// Returns the intersection of `self` and `other`.
-    #[doc(hidden)] // Internal.
     pub fn common_with(&self, other: &Rights) -> Rights {
         match (self.admin, other.admin) {
             (true, _) => return other.clone(),
@@ -234,12 +231,10 @@ impl Rights {
         self.may_read_all(KeyRange::Prefix(prefix))
     }
 
-    #[doc(hidden)] // Internal.
     pub fn may_read_all(&self, keys: KeyRange<&[u8]>) -> bool {
         self.has_all(Access::Read, keys)
     }
 
-    #[doc(hidden)] // Internal.
     pub fn may_write_all(&self, keys: KeyRange<&[u8]>) -> bool {
         self.has_all(Access::Write, keys)
     }
@@ -254,13 +249,11 @@ impl Rights {
     }
 
     /// Returns the writable key ranges, or `None` if every key is writable.
-    #[doc(hidden)] // Internal.
     pub fn writable(&self) -> Option<Vec<KeyRange>> {
         self.ranges(Access::Write)
     }
 
     /// Returns the readable key ranges, or `None` if every key is readable.
-    #[doc(hidden)] // Internal.
     pub fn readable(&self) -> Option<Vec<KeyRange>> {
         self.ranges(Access::Read)
     }
@@ -280,7 +273,6 @@ impl Rights {
     }
 
     /// Returns the granted prefixes under which every key is readable.
-    #[doc(hidden)] // Internal.
     pub fn listable_prefixes(&self) -> Vec<String> {
         let prefixes = self.grants.iter().filter_map(|grant| grant.prefix.clone());
         let listable = |prefix: String| {
@@ -289,22 +281,18 @@ impl Rights {
         prefixes.filter_map(listable).collect()
     }
 
-    #[doc(hidden)] // Internal.
     pub fn may_read_any(&self) -> bool {
         self.has(Access::Read, |_| true)
     }
 
-    #[doc(hidden)] // Internal.
     pub fn may_write_any(&self) -> bool {
         self.has(Access::Write, |_| true)
     }
 
-    #[doc(hidden)] // Internal.
     pub fn may_compact(&self) -> bool {
         self.admin || self.compacts
     }
 
-    #[doc(hidden)] // Internal.
     pub fn may_back_up(&self) -> bool {
         self.admin || self.backs_up
     }

@@ -270,7 +270,6 @@ impl Server {
     }
 
     /// Returns the tracker of the memory that the node uses for its clients.
-    #[doc(hidden)] // Internal.
     pub fn holdings(&self) -> Arc<BufferBudget> {
         Arc::clone(&self.shared.context.holdings)
     }
@@ -286,7 +285,6 @@ impl Server {
     }
 
     /// Sets the threads that serve connections.
-    #[doc(hidden)] // Internal.
     pub fn serve_on(&self, threads: Arc<ClientThreads>) {
         let _set_already = self.shared.threads.set(threads);
     }

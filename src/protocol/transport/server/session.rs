@@ -144,26 +144,22 @@ impl Output {
     }
 
     /// Aborts a session on a local socket, discarding queued output.
-    #[doc(hidden)] // Internal.
     pub fn cut_off(&self) {
         self.life.close();
     }
 
     /// Returns the budget that limits how much memory the node uses for this client's connection.
-    #[doc(hidden)] // Internal.
     pub fn holder(&self) -> &ConnectionBudget {
         &self.life.holder
     }
 
     /// Returns whether the session has closed, so that no more output can be sent.
-    #[doc(hidden)] // Internal.
     pub fn is_closed(&self) -> bool {
         self.life.is_closed()
     }
 
     /// Sends a liveness probe and waits for the client's response. If the session has closed, this
     /// future never completes.
-    #[doc(hidden)] // Internal.
     pub async fn ping(&self) {
         if let Some(probe) = &self.probe {
             probe.ping().await;
@@ -174,14 +170,12 @@ impl Output {
     }
 
     /// Returns whether the client has sent the environment variable `NO_COLOR`.
-    #[doc(hidden)] // Internal.
     pub fn wants_no_color(&self) -> bool {
         self.variables.no_color
     }
 
     /// Returns whether the client has sent the environment variable `PAXOS_FAILOVER`. Such a client
     /// resumes a failed stream on another node.
-    #[doc(hidden)] // Internal.
     pub fn can_fail_over(&self) -> bool {
         self.variables.failover
     }
@@ -195,14 +189,12 @@ impl Output {
     }
 
     /// Returns whether [`Output::try_stdout`] can ever succeed for this session.
-    #[doc(hidden)] // Internal.
     pub fn has_shortcut(&self) -> bool {
         self.shortcut.is_some()
     }
 
     /// Writes to standard output directly, bypassing the queue. Returns `false` if that is not
     /// possible, for example because earlier output is still queued.
-    #[doc(hidden)] // Internal.
     #[inline]
     pub fn try_stdout(&self, bytes: Bytes) -> bool {
         self.shortcut.as_ref().is_some_and(|shortcut| shortcut.try_write(bytes))
@@ -333,7 +325,6 @@ impl ExecSession {
     }
 
     /// Creates a detached session whose memory is charged to `holder`.
-    #[doc(hidden)] // Internal.
     pub fn detached_for(
         principal: Principal,
         source: SocketAddr,
@@ -405,13 +396,11 @@ impl AttachedInput<'_> {
     }
 
     /// Waits until at most `bytes` bytes of input are unread.
-    #[doc(hidden)] // Internal.
     pub async fn drained_to(&self, bytes: usize) {
         self.far.0.drained_to(bytes).await;
     }
 
     /// Waits until [`Output::cut_off`] is called.
-    #[doc(hidden)] // Internal.
     pub async fn cut_off(&self) {
         self.far.1.closed().await;
     }

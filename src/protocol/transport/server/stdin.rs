@@ -116,7 +116,6 @@ impl Stdin {
 
     /// Switches the terminal to raw mode, in which each keystroke is delivered immediately and is
     /// not echoed.
-    #[doc(hidden)] // Internal.
     pub fn set_raw(&self) {
         self.0.lock().is_raw = true;
     }
@@ -126,14 +125,12 @@ impl Stdin {
     ///
     /// If `sink` consumes only part of a chunk, the rest is buffered. All later input is then
     /// buffered too, until [`Stdin::resume`] is called.
-    #[doc(hidden)] // Internal.
     pub fn divert(&self, sink: impl FnMut(&[u8]) -> usize + Send + 'static) {
         self.0.lock().sink = Some(Sink(Box::new(sink)));
     }
 
     /// Passes buffered input to the sink. Returns `true` if the input has reached EOF and has been
     /// fully consumed.
-    #[doc(hidden)] // Internal.
     pub fn resume(&self) -> bool {
         let buffer = &mut *self.0.lock();
         while let (Some(Sink(sink)), Some(chunk)) = (&mut buffer.sink, buffer.chunks.front_mut()) {
@@ -152,7 +149,6 @@ impl Stdin {
 
     /// Waits until EOF, or until input is buffered because the sink did not consume it. This method
     /// is cancel safe.
-    #[doc(hidden)] // Internal.
     pub async fn changed(&self) {
         self.0.arrived.notified().await;
     }

@@ -17,7 +17,7 @@ const PREFIXES: [(Code, &str); 4] = [
 
 /// Returns the failure's message in the form that an old release expects. If the failure has an
 /// exact code, the returned message always starts with that code's prefix from `PREFIXES`.
-pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
+pub fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
     match PREFIXES.iter().find(|(exact, _)| exact == code) {
         Some((_, start)) if !message.starts_with(start) => format!("{start}: {message}").into(),
         _ => message.into(),
@@ -25,7 +25,7 @@ pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
 }
 
 /// Recovers the exact code from a general code and the prefix of its message.
-pub(crate) fn exact(code: Code, message: &str) -> Code {
+pub fn exact(code: Code, message: &str) -> Code {
     let is_meant =
         |(exact, start): &&(Code, &str)| exact.general() == code && message.starts_with(start);
     PREFIXES.iter().find(is_meant).map_or(code, |(exact, _)| *exact)

@@ -5,7 +5,7 @@
 //! particular, `no_quorum` is used only if the request was definitely not applied. If the request
 //! may have been applied, the code is `unknown_outcome`.
 
-pub(crate) mod general;
+pub mod general;
 mod reason;
 
 use super::show::redact::without_private_keys;
@@ -14,7 +14,6 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 
-#[doc(hidden)] // Internal.
 pub use reason::Reason;
 
 /// The text at the end of every error message about an internal bug. `share/doc/paxos-ssh` is the
@@ -171,7 +170,6 @@ pub struct Failure {
     pub hint: String,
     /// The key's current revision, if a conditional write failed and the key exists.
     pub revision: Option<u64>,
-    #[doc(hidden)] // Internal.
     pub reason: Option<Reason>,
 }
 
@@ -222,25 +220,18 @@ const HINT: &str = "hint: ";
 
 impl Failure {
     /// Returns whether a rate limit refused the write. In that case, nothing was written.
-    #[doc(hidden)] // Internal.
     pub fn is_rate_limited(&self) -> bool {
         self.reason == Some(Reason::RateLimited)
     }
 
     /// Creates a failure with a reason. `message` must contain the text of `Reason::words`.
-    #[doc(hidden)] // Internal.
     pub fn because(reason: Reason, message: String, hint: impl Into<String>) -> Failure {
         assert!(message.contains(reason.words()), "released clients look for these words");
         Failure { reason: Some(reason), ..Failure::new(reason.code(), message, hint) }
     }
 
     /// Creates a failure from a format that has no field for the reason.
-    pub(crate) fn decoded(
-        code: Code,
-        message: String,
-        hint: String,
-        revision: Option<u64>,
-    ) -> Failure {
+    pub fn decoded(code: Code, message: String, hint: String, revision: Option<u64>) -> Failure {
         Failure { reason: Reason::in_message(code, &message), code, message, hint, revision }
     }
 
@@ -258,10 +249,18 @@ impl Failure {
 
     /// Creates a failure from an error that has its own hint. If the error's text ends with the
     /// hint, that suffix is removed from the message.
-    #[doc(hidden)] // Internal.
     pub fn of(code: Code, error: &impl Advise) -> Failure {
         let (text, hint) = (error.to_string(), error.hint());
         Failure::new(code, text.strip_suffix(&format!("; {hint}")).unwrap_or(&text), hint)
+    }
+
+    /// Creates a failure from text of the form `message; hint`, split at the last semicolon. If the
+    /// text has no hint, uses `otherwise` as the hint.
+    pub fn told(code: Code, text: &str, otherwise: &str) -> Failure {
+        match text.rsplit_once("; ") {
+            Some((message, hint)) if !hint.is_empty() => Failure::new(code, message, hint),
+            _ => Failure::new(code, text, otherwise),
+        }
     }
 
     /// Creates a failure with the code `usage`, for invalid syntax or arguments.
@@ -270,25 +269,21 @@ impl Failure {
     }
 
     /// Replaces the code.
-    #[doc(hidden)] // Internal.
     pub fn with_code(self, code: Code) -> Failure {
         Failure { code, reason: self.reason.filter(|it| it.code() == code), ..self }
     }
 
     /// Replaces the message.
-    #[doc(hidden)] // Internal.
     pub fn with_message(self, message: String) -> Failure {
         Failure { message, ..self }
     }
 
     /// Replaces the hint.
-    #[doc(hidden)] // Internal.
     pub fn with_hint(self, hint: String) -> Failure {
         Failure { hint, ..self }
     }
 
     /// Replaces the revision.
-    #[doc(hidden)] // Internal.
     pub fn with_revision(self, revision: Option<u64>) -> Failure {
         Failure { revision, ..self }
     }
@@ -296,7 +291,6 @@ impl Failure {
     /// Adapts the hint of a failure that was received from a node. The hint may suggest a command,
     /// but the node does not know which flags the user needs in order to reach the cluster. This
     /// method adds those flags from this process's command line.
-    #[doc(hidden)] // Internal.
     pub fn received(self) -> Failure {
         Failure { hint: advice::decode(&self.hint), ..self }
     }
@@ -308,7 +302,6 @@ impl Failure {
 
     /// Splits `text` in two at the start of its last `hint:` line. Unlike `from_text`, this works
     /// even if the text has an error code that this version does not know.
-    #[doc(hidden)] // Internal.
     pub fn split_at_hint(text: &str) -> Option<(&str, &str)> {
         text.rfind(&format!("\n{HINT}")).map(|at| text.split_at(at))
     }

@@ -31,80 +31,60 @@ pub const STALLED_LANES_MAX: usize = 32;
 /// The faults that a node has detected in itself. The default value describes a healthy node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Condition {
-    #[doc(hidden)] // Internal.
     pub disk: DiskHealth,
     /// The node's typical disk sync latency. Set only if it is high.
-    #[doc(hidden)] // Internal.
     pub sync_millis: Option<u64>,
     /// The percentage of time that the node's thread waited for a CPU. Set only if it is high.
-    #[doc(hidden)] // Internal.
     pub cpu_wait_percent: Option<u8>,
     /// How many seconds the node lags behind the cluster. Set only if it is lagging.
-    #[doc(hidden)] // Internal.
     pub lag_seconds: Option<u64>,
     /// For a lagging node: true if it is missing log entries, and false if it has received the
     /// entries but is slow to apply them.
-    #[doc(hidden)] // Internal.
     pub is_log_behind: bool,
     /// The rate at which the node receives data, in bytes per second. Set only if the node is
     /// lagging, or has just stepped down as leader.
-    #[doc(hidden)] // Internal.
     pub receiving_rate: Option<u64>,
     /// The peers to which the node's large messages do not get through.
-    #[doc(hidden)] // Internal.
     pub stalled_lanes: Vec<NodeId>,
-    #[doc(hidden)] // Internal.
     pub has_expired_certificate: bool,
     /// Whether the node is the leader, and cannot get a batch of entries through to a quorum.
-    #[doc(hidden)] // Internal.
     pub is_stuck: bool,
     /// Whether the node has just stepped down as leader.
-    #[doc(hidden)] // Internal.
     pub has_stepped_down: bool,
     /// The rate at which the node can send data to a quorum, in bytes per second. It is used to
     /// find a faster leader.
     ///
     /// The leader reports its rate when low bandwidth delays replication. Each other node then
     /// measures and reports its own rate to a quorum that does not include the current leader.
-    #[doc(hidden)] // Internal.
     pub link_rate: Option<u64>,
     /// Whether a file of the node's log is damaged or was deleted, so that the node's votes would
     /// not survive a restart.
-    #[doc(hidden)] // Internal.
     pub is_log_damaged: bool,
     /// The peers to which the node's connection has been down for several seconds.
-    #[doc(hidden)] // Internal.
     pub unreachable_peers: Vec<NodeId>,
     /// The latency of the node's periodic test reads (*probes*). Set only while they are so slow
     /// that the node reports itself as degraded.
-    #[doc(hidden)] // Internal.
     pub slow_read_millis: Option<u64>,
     /// Like `slow_read_millis`, but for the node's test writes.
-    #[doc(hidden)] // Internal.
     pub slow_write_millis: Option<u64>,
     /// The peer through which the node reaches the leader, if it cannot do so directly.
-    #[doc(hidden)] // Internal.
     pub relay: Option<NodeId>,
     /// Whether the node is applying a log entry that takes a long time.
     ///
     /// This field, `has_moving_batches` and `has_queued_writes` explain why the node's test reads
     /// or writes are slow. All three are false while the probes are fast.
-    #[doc(hidden)] // Internal.
     pub applies_large_slot: bool,
     /// Whether the node is a leader whose replication is slow but making progress: its oldest batch
     /// is still in transit to a quorum. As an exception, this is false if another node is known to
     /// be a better leader.
-    #[doc(hidden)] // Internal.
     pub has_moving_batches: bool,
     /// Whether the node is the leader and has more writes queued than in flight, or has many
     /// requests of its clients waiting.
-    #[doc(hidden)] // Internal.
     pub has_queued_writes: bool,
 }
 
 impl Condition {
     /// Returns whether the node's read or write probes are too slow.
-    #[doc(hidden)] // Internal.
     pub fn is_service_slow(&self) -> bool {
         self.slow_read_millis.is_some() || self.slow_write_millis.is_some()
     }

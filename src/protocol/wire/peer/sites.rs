@@ -96,32 +96,23 @@ pub struct Comparison {
 /// initiated the transfer sends this message to the new leader, which broadcasts it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Placed {
-    #[doc(hidden)] // Internal.
     pub ballot: Ballot,
-    #[doc(hidden)] // Internal.
     pub reason: Reason,
-    #[doc(hidden)] // Internal.
     pub age_seconds: u32,
 }
 
 /// A node's round-trip times to the proposers (the possible leaders), and its request counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
-    #[doc(hidden)] // Internal.
     pub round_trips: BTreeMap<NodeId, Duration>,
     /// `writes` and `reads` count the writes and the linearizable reads since the previous survey.
-    #[doc(hidden)] // Internal.
     pub writes: u64,
-    #[doc(hidden)] // Internal.
     pub reads: u64,
     /// Whether the node stepped down as leader because of slow links, and has not measured an
     /// improvement since.
-    #[doc(hidden)] // Internal.
     pub has_slow_links: bool,
     /// The 95th percentile of the round-trip times in the last minute.
-    #[doc(hidden)] // Internal.
     pub tail_round_trips: BTreeMap<NodeId, Duration>,
-    #[doc(hidden)] // Internal.
     pub comparison: Option<Comparison>,
 }
 

@@ -60,7 +60,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// Returns whether this node could serve reads, provided that a leader is known.
-    #[doc(hidden)]
     pub fn keeps_up(&self) -> bool {
         self.readiness.unready().is_none()
     }

@@ -21,7 +21,6 @@ const MOVE_ELECTIONS: u32 = 16;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Returns the text in `paxos status` that explains why the current leader was selected.
-    #[doc(hidden)]
     pub fn placement_text(&self) -> Option<String> {
         self.reasons.report.as_ref().map(ToString::to_string)
     }

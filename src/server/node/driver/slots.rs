@@ -23,7 +23,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// spend `turn_work_max` units of work on slots, and the same amount on reads. A slot whose
     /// number is a multiple of `large_every` is treated as large, which means that another thread
     /// applies it.
-    #[doc(hidden)]
     pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
         self.node.applied.backlog.pacing = Pacing { work_max: turn_work_max, large_every };
         self.queries.reads.work_max = Some(turn_work_max);

@@ -9,7 +9,7 @@
 mod batch_times;
 mod campaigns;
 pub(crate) mod measures;
-pub(crate) mod node_status;
+pub mod node_status;
 pub mod recorder;
 pub mod report;
 pub mod status;

@@ -7,7 +7,7 @@
 //! the same slots hold different chosen entries. `comparison` finds that out when the nodes of the
 //! two sides meet, from the digests in `history`. `problems` describes all of this to the operator.
 
-pub(crate) mod comparison;
+pub mod comparison;
 pub(crate) mod history;
 pub mod identity;
 mod peer;

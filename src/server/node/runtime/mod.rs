@@ -8,8 +8,8 @@
 //! the place of all these modules.
 
 pub mod clock;
-pub(crate) mod departures;
-pub(crate) mod event_loop;
+pub mod departures;
+pub mod event_loop;
 mod gauges;
 pub mod gossip;
 pub mod handle;

@@ -5,14 +5,14 @@ use super::USERS;
 use super::endpoint::{Endpoint, as_json, parse_integer};
 use super::generator::{Generator, LEASES};
 use crate::etcd::{all_changes, changes_of, create_request};
-use paxos_ssh::internal::etcd::frames::{Format, Message};
-use paxos_ssh::internal::etcd::json::Json;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::frames::{Format, Message};
+use paxos_ssh_server::etcd::json::Json;
+use paxos_ssh_server::etcd::messages::{
     AtRevision, DeleteResponse, Done, Empty, Lease, LeasesResponse, PutRequest, PutResponse,
     RangeResponse, Renewed, TimeToLiveRequest, TimeToLiveResponse, TxnResponse, WatchCancel,
     WatchCreate, WatchRequest,
 };
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::methods::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -2,11 +2,11 @@
 //! that may legitimately differ between the servers.
 
 use crate::etcd::{Gateway, GrpcStream, Server, create_request, log_in, progress_request};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::frames::{Format, Message};
-use paxos_ssh::internal::etcd::json::Json;
-use paxos_ssh::internal::etcd::messages::{WatchCreate, WatchRequest, WatchResponse};
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::frames::{Format, Message};
+use paxos_ssh_server::etcd::json::Json;
+use paxos_ssh_server::etcd::messages::{WatchCreate, WatchRequest, WatchResponse};
+use paxos_ssh_server::etcd::methods::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

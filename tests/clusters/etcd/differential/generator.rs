@@ -4,7 +4,7 @@
 
 use crate::etcd::ZERO;
 use bytes::Bytes;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::messages::{
     Compare, DeleteRequest, GrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
     WatchCreate,
 };

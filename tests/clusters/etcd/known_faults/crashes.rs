@@ -8,12 +8,12 @@ use super::operations::{
 use crate::etcd::{DELETE_EVENT, GrpcStream, Server, all_keys, block_on, one_node};
 use crate::permit;
 use bytes::Bytes;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{
     DeleteRequest, Done, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -8,9 +8,9 @@ use super::operations::{call_with_retries, expect_equal_stores, put_op};
 use crate::etcd::{Server, block_on};
 use crate::permit;
 use crate::proxy::{Ports, Proxy, Shape, inventory};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{Done, TxnRequest};
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{Done, TxnRequest};
+use paxos_ssh_server::etcd::methods::Method;
 use std::fs;
 use support::{Cluster, NODES, free_port, poll_until};
 

@@ -11,12 +11,12 @@ use crate::etcd::{
     ANY_ID, GrpcStream, PROGRESS_ID, all_changes, all_keys, create_request, log_in,
     progress_request,
 };
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{
     Done, Empty, GrantRequest, PutRequest, RangeRequest, Renewed, WatchCreate, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 use rustix::process::Signal;
 use support::NODES;
 use tokio::task::JoinHandle;

@@ -8,9 +8,9 @@ use super::operations::{
     write_revisions_of_size,
 };
 use crate::etcd::{GrpcStream, PROGRESS_ID, all_keys, create_request, progress_request};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{Done, RangeRequest, WatchCreate, WatchResponse};
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{Done, RangeRequest, WatchCreate, WatchResponse};
+use paxos_ssh_server::etcd::methods::Method;
 use std::collections::BTreeMap;
 
 /// The revisions up to `LAST` take 10 MiB: several pages, and more than a stream buffers.

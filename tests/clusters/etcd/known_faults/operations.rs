@@ -5,14 +5,14 @@
 
 use crate::etcd::{GrpcStream, all_changes, all_keys, with_timeout};
 use futures::future::join_all;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::frames::Message;
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::frames::Message;
+use paxos_ssh_server::etcd::messages::{
     AtRevision, Compare, Done, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
     WatchCreate, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
 use std::ops::RangeInclusive;
 
 /// Repeats an idempotent call while the cluster is unavailable.

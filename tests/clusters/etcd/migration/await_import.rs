@@ -7,9 +7,9 @@
 use super::fixture::{LEASE, Migration, assert_refused};
 use crate::etcd::{Server, all_keys, block_on, wait_until};
 use crate::permit;
-use paxos_ssh::internal::etcd::messages::{Done, Lease, RangeRequest};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::Status;
+use paxos_ssh_server::etcd::messages::{Done, Lease, RangeRequest};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::Status;
 use support::{OccupiedPort, poll_until};
 use tokio::net::TcpStream;
 

@@ -9,8 +9,8 @@ use crate::etcd::{
     GrpcStream, Server, all_changes, all_keys, block_on, grant, put, put_with_lease, range,
 };
 use crate::permit;
-use paxos_ssh::internal::etcd::messages::{Done, Lease, RangeRequest, WatchResponse};
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::messages::{Done, Lease, RangeRequest, WatchResponse};
+use paxos_ssh_server::etcd::methods::Method;
 use support::{free_port, poll_until, run};
 
 #[test]

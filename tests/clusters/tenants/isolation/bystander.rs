@@ -6,10 +6,10 @@ use super::fixture::TwoTenants;
 use crate::coordination::sh;
 use crate::etcd::{ANY_ID, GrpcStream, changes_of, grant_with_ttl, put, with_timeout};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use paxos_ssh::internal::etcd::messages::{
+use paxos_ssh_server::etcd::messages::{
     Contend, Done, Lease, LockResponse, Renewed, UnlockRequest, WatchResponse,
 };
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::methods::Method;
 use serde_json::json;
 
 /// A script that runs the operations through five interfaces, each with a shell function:

@@ -5,10 +5,10 @@ use crate::etcd::{
 };
 use crate::{number_from_environment, permit};
 use futures::{StreamExt, stream};
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::messages::{Lease, WatchResponse};
-use paxos_ssh::internal::etcd::methods::Method;
-use paxos_ssh::internal::etcd::status::{Status, UNAVAILABLE};
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::messages::{Lease, WatchResponse};
+use paxos_ssh_server::etcd::methods::Method;
+use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// With `--connections-max=6`, four connections may carry watches. `noisy` takes all four, and

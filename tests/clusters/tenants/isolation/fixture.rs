@@ -2,7 +2,7 @@
 //! affected by it. Each may write under the prefix with its name.
 
 use crate::etcd::{Server, log_in};
-use paxos_ssh::internal::etcd::client::Client;
+use paxos_ssh_server::etcd::client::Client;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::process::Command;

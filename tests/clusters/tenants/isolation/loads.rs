@@ -3,10 +3,10 @@
 use super::fixture::TwoTenants;
 use crate::etcd::create_request;
 use futures::stream;
-use paxos_ssh::internal::etcd::client::Client;
-use paxos_ssh::internal::etcd::frames::Format;
-use paxos_ssh::internal::etcd::messages::{WatchCreate, WatchResponse};
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::client::Client;
+use paxos_ssh_server::etcd::frames::Format;
+use paxos_ssh_server::etcd::messages::{WatchCreate, WatchResponse};
+use paxos_ssh_server::etcd::methods::Method;
 use std::io::{BufWriter, Write};
 use std::process::Stdio;
 use std::time::Duration;

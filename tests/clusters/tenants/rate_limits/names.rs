@@ -7,8 +7,8 @@ use super::fixture::{
 use crate::coordination::{sh, shell};
 use crate::etcd::{Server, block_on, log_in};
 use crate::permit;
-use paxos_ssh::internal::etcd::messages::{Done, PutRequest};
-use paxos_ssh::internal::etcd::methods::Method;
+use paxos_ssh_server::etcd::messages::{Done, PutRequest};
+use paxos_ssh_server::etcd::methods::Method;
 use serde_json::{Value, json};
 use std::fs;
 use support::{ALL_ROLES, Cluster, free_port, poll_until};

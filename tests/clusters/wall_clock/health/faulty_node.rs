@@ -4,8 +4,8 @@
 //! the node. A fault is active while its marker file exists in the node's data directory.
 
 use super::probe::Probe;
-use paxos_ssh::cli::daemon;
-use paxos_ssh::disk::files::Handle;
+use paxos_ssh_controller::cli::daemon;
+use paxos_ssh_server::disk::files::Handle;
 use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

@@ -8,7 +8,7 @@ use self::faulty_node::{DISK_FULL, FaultyNode, READS_HANG, SYNCS_HANG};
 use self::probe::Probe;
 use super::request_flood::RequestFlood;
 use crate::{permit, stable_leader};
-use paxos_ssh::internal::controller::ClusterState;
+use paxos_ssh_controller::facts::state::ClusterState;
 use rustix::process::Signal;
 use std::fmt::Write as _;
 use std::fs;

@@ -3,7 +3,7 @@
 //! On a busy machine any response can be late. Each request is therefore repeated to a baseline
 //! listener in the test process, which suffers the same CPU contention.
 
-use paxos_ssh::config::Settings;
+use paxos_ssh_server::config::Settings;
 use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -5,10 +5,10 @@
 //! node is killed and restarted.
 
 use bytes::Bytes;
-use paxos_ssh::client::cluster::Cluster as Client;
-use paxos_ssh::client::ssh_config::Node;
-use paxos_ssh::internal::client::Submit;
-use paxos_ssh::internal::wire::ClientRequest;
+use paxos_ssh_client::cluster::Cluster as Client;
+use paxos_ssh_client::internal::Submit;
+use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_protocol::wire::client_request::ClientRequest;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};

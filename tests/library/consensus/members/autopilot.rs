@@ -3,14 +3,14 @@
 
 use super::{DriverCluster, LEARNER, add, name, other_nodes, promote};
 use crate::driver_fixture::{Pending, identity};
-use paxos_ssh::config::autopilot::{AutopilotMode, AutopilotSettings};
-use paxos_ssh::internal::node::{Event, Recall};
-use paxos_ssh::node::observe::recorder::Recalled;
-use paxos_ssh::node::observe::status::AutopilotStatus;
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::{NodeId, VoterGeneration};
-use paxos_ssh::paxos::members::change::RoleSet;
-use paxos_ssh::wire::show::event::What;
+use paxos_ssh_protocol::paxos::ballot::{NodeId, VoterGeneration};
+use paxos_ssh_protocol::paxos::members::change::RoleSet;
+use paxos_ssh_protocol::wire::show::event::What;
+use paxos_ssh_server::config::autopilot::{AutopilotMode, AutopilotSettings};
+use paxos_ssh_server::node::observe::recorder::Recalled;
+use paxos_ssh_server::node::observe::status::AutopilotStatus;
+use paxos_ssh_server::node::state::events::{Event, Recall};
+use paxos_ssh_server::node::state::world::TICK;
 use std::collections::BTreeMap;
 
 /// How many ticks an acceptor may be silent before it is considered dead.

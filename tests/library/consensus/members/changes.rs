@@ -9,13 +9,13 @@ use super::{
     remove,
 };
 use bytes::Bytes;
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::paxos::ballot::VoterGeneration;
-use paxos_ssh::paxos::configuration::ConfigurationNumber;
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::error::Code::{Busy, ConditionFailed, NotFound};
+use paxos_ssh_protocol::paxos::ballot::VoterGeneration;
+use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::wire::error::Code::{Busy, ConditionFailed, NotFound};
+use paxos_ssh_server::node::state::events::RequestError;
 
 #[test]
 fn a_new_node_replaces_the_leader_while_clients_write() {

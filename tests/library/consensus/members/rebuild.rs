@@ -6,14 +6,14 @@
 
 use super::{ACCEPTOR, DriverCluster, LEARNER, NO_ROLES, demote, other_nodes, promote};
 use bytes::Bytes;
-use paxos_ssh::disk::snapshots::Loaded;
-use paxos_ssh::disk::snapshots::reader::check;
-use paxos_ssh::internal::node::{Event, Transfer};
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::members::change::MemberChange;
-use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
-use paxos_ssh::store::{KeyValue, Store};
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::paxos::members::change::MemberChange;
+use paxos_ssh_protocol::store::engine::{Batch, Change, Engine, ReadEngine, Space};
+use paxos_ssh_protocol::store::{KeyValue, Store};
+use paxos_ssh_server::disk::snapshots::Loaded;
+use paxos_ssh_server::disk::snapshots::reader::check;
+use paxos_ssh_server::node::state::events::{Event, Transfer};
+use paxos_ssh_server::node::state::world::TICK;
 
 /// The bytes of log entries between snapshots, which is about twenty writes.
 const SNAPSHOT_AFTER: u64 = 2048;

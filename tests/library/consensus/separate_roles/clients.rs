@@ -4,11 +4,11 @@
 use super::{A1, A2, CLIENT, L1, Node, P1, ack, ballot, generation, heartbeat};
 use crate::consensus::TIMING;
 use bytes::Bytes;
-use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh::paxos::configuration::ConfigurationNumber;
-use paxos_ssh::paxos::effects::{Note, Rejection, Token};
-use paxos_ssh::paxos::message::Statement;
-use paxos_ssh::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_protocol::paxos::effects::{Note, Rejection, Token};
+use paxos_ssh_protocol::paxos::message::Statement;
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
 
 #[test]
 fn a_client_fetches_entries_only_to_learn_a_newer_configuration() {
@@ -113,7 +113,7 @@ fn a_node_fetches_from_an_unknown_peer_that_reports_a_newer_configuration() {
     let stranger = NodeId(99);
     let mut client = Node::new(CLIENT);
     // The peer reports that it has slots up to 500, and configuration 2.
-    client.replica.told(stranger, Slot(500), ConfigurationNumber(2));
+    client.replica.on_peer_progress(stranger, Slot(500), ConfigurationNumber(2));
     client.tick(TIMING.request);
     assert!(client.take_sent().contains(&(vec![stranger], Statement::Fetch { first: Slot(1) })));
 }

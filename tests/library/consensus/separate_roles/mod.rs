@@ -8,16 +8,20 @@ mod leaders;
 mod votes;
 
 use super::start_replica;
-use paxos_ssh::paxos::ballot::{
+use paxos_ssh_protocol::paxos::ballot::{
     Ballot, ClusterId, ClusterTime, Incarnation, NodeId, ProposalNumber, ProposerId, Slot,
     VoterGeneration,
 };
-use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use paxos_ssh::paxos::effects::Effects;
-use paxos_ssh::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement, Value};
-use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::paxos::replica::Replica;
+use paxos_ssh_protocol::paxos::configuration::{
+    Configuration, ConfigurationNumber, Genesis, Member, Roles,
+};
+use paxos_ssh_protocol::paxos::effects::Effects;
+use paxos_ssh_protocol::paxos::message::{
+    DiskHealth, Entry, Message, Payload, Pledge, Statement, Value,
+};
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::paxos::replica::Replica;
 use std::sync::Arc;
 
 /// The maximum number of open slots. It is small, so that a lagging node soon falls out of the

@@ -10,10 +10,10 @@ use super::{
     entry, generation,
 };
 use crate::consensus::TIMING;
-use paxos_ssh::paxos::ballot::{Slot, VoterGeneration};
-use paxos_ssh::paxos::effects::{Note, Offence};
-use paxos_ssh::paxos::message::{Entry, Payload, Pledge, Statement};
-use paxos_ssh::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::ballot::{Slot, VoterGeneration};
+use paxos_ssh_protocol::paxos::effects::{Note, Offence};
+use paxos_ssh_protocol::paxos::message::{Entry, Payload, Pledge, Statement};
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
 use std::sync::Arc;
 
 #[test]

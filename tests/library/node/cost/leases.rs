@@ -4,12 +4,12 @@
 //! holder. Before that, access to a lease depends only on the keys that are attached to it.
 
 use super::{Node, WAIT_TIMEOUT, admin, user};
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::range::{KeyRange, LeaseId};
-use paxos_ssh::store::request::{Request, Response};
-use paxos_ssh::store::txn::{Attach, Op, Txn};
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::store::txn::{Attach, Op, Txn};
+use paxos_ssh_server::node::state::caller::Caller;
+use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 
 #[test]

@@ -6,13 +6,13 @@
 use super::{ME, Node, WAIT_TIMEOUT, admin, nested_txn, rewrite};
 use crate::driver_fixture::driver_parts;
 use crate::fakes::{FakePeers, FakeWorld};
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::node::driver::Driver;
-use paxos_ssh::store::cost::KEPT_BYTES_MAX;
-use paxos_ssh::store::outcome::{Budget, Refusal};
-use paxos_ssh::store::range::KeyRange;
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::txn::{Attach, Op, Txn};
+use paxos_ssh_protocol::store::cost::KEPT_BYTES_MAX;
+use paxos_ssh_protocol::store::outcome::{Budget, Refusal};
+use paxos_ssh_protocol::store::range::KeyRange;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::txn::{Attach, Op, Txn};
+use paxos_ssh_server::node::driver::Driver;
+use paxos_ssh_server::node::state::events::RequestError;
 
 /// The memory limit of the store.
 const LIMIT: u64 = 32 << 20;

@@ -5,10 +5,10 @@
 
 use super::{Node, admin, compare_and_put, nested_txn, rewrite, user};
 use bytes::Bytes;
-use paxos_ssh::store::cost::{COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
-use paxos_ssh::store::range::{Detail, KeyRange, RangeRead, SortBy};
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::txn::{Attach, Compare, Op, Relation, Target};
+use paxos_ssh_protocol::store::cost::{COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
+use paxos_ssh_protocol::store::range::{Detail, KeyRange, RangeRead, SortBy};
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Relation, Target};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::time::Duration;
@@ -18,7 +18,7 @@ const LIMIT: u64 = 32 << 20;
 
 /// The most work allowed in one event loop iteration. It exceeds `TURN_WORK_MAX`, because the last
 /// slot may overshoot that limit and reads have a separate budget.
-const TURN_WORK_BOUND: u64 = 4 * paxos_ssh::node::state::backlog::TURN_WORK_MAX;
+const TURN_WORK_BOUND: u64 = 4 * paxos_ssh_server::node::state::backlog::TURN_WORK_MAX;
 
 /// The least memory that one row of the store takes.
 const ROW_OVERHEAD: u64 = 136;

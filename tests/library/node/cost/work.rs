@@ -6,15 +6,15 @@ use super::{
     Node, TXN_WIDTH, WAIT_TIMEOUT, admin, all_keys_exist, compare_and_put, nested_txn, user,
 };
 use bytes::Bytes;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::node::state::backlog::TURN_WORK_MAX;
-use paxos_ssh::paxos::message::{Message, Payload, Statement};
-use paxos_ssh::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, LARGE_WORK};
-use paxos_ssh::store::outcome::{Budget, Refusal};
-use paxos_ssh::store::range::{KeyRange, LeaseId};
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::txn::{Attach, Compare, Op, Target, Txn};
-use paxos_ssh::wire::log::marks::split_mark;
+use paxos_ssh_protocol::paxos::message::{Message, Payload, Statement};
+use paxos_ssh_protocol::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, LARGE_WORK};
+use paxos_ssh_protocol::store::outcome::{Budget, Refusal};
+use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Target, Txn};
+use paxos_ssh_protocol::wire::log::marks::split_mark;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_server::node::state::backlog::TURN_WORK_MAX;
 use std::time::Duration;
 
 const KEYS: usize = 8_192;

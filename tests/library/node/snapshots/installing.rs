@@ -5,11 +5,11 @@
 //! only when the test delivers them.
 
 use super::{AFTER_SESSION_EXPIRY, ClusterLog, ME, MINUTE, Node, SECOND, put};
-use paxos_ssh::disk::snapshots::Loaded;
-use paxos_ssh::internal::store::Command;
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::store::command::SessionId;
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::store::command::SessionId;
+use paxos_ssh_protocol::store::operation::Command;
+use paxos_ssh_server::disk::snapshots::Loaded;
+use paxos_ssh_server::node::state::world::TICK;
 
 #[test]
 fn pending_writes_are_applied_exactly_once_across_a_snapshot() {

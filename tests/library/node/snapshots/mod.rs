@@ -16,26 +16,31 @@ use crate::driver_fixture::{
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::disk::log::memory::MemoryDisk;
-use paxos_ssh::disk::snapshots::{
-    Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
-};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::internal::store::{Command, Operation, apply};
-use paxos_ssh::internal::wire::{PeerMessage, decode_command, encode_command};
-use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::paxos::ballot::{
+use paxos_ssh_protocol::internal::store::apply;
+use paxos_ssh_protocol::internal::wire::encode_command;
+use paxos_ssh_protocol::paxos::ballot::{
     Ballot, ClusterTime, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh::paxos::configuration::{ConfigurationNumber, Configurations, Genesis, Roles};
-use paxos_ssh::paxos::message::{DiskHealth, Entry, Message, Payload, Statement};
-use paxos_ssh::paxos::snapshot::SnapshotPoint;
-use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Condition, SessionId};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_protocol::paxos::configuration::{
+    ConfigurationNumber, Configurations, Genesis, Roles,
+};
+use paxos_ssh_protocol::paxos::message::{DiskHealth, Entry, Message, Payload, Statement};
+use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::command::{Condition, SessionId};
+use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::disk::engine::MemoryEngine;
+use paxos_ssh_server::disk::log::memory::MemoryDisk;
+use paxos_ssh_server::disk::snapshots::{
+    Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
+};
+use paxos_ssh_server::node::driver::{Driver, Parts, RebuildError};
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::{TICK, World};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -6,16 +6,17 @@
 
 use super::{AFTER_SESSION_EXPIRY, ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS};
 use bytes::Bytes;
-use paxos_ssh::disk::ReadBack;
-use paxos_ssh::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::internal::store::{Operation, outcome_code};
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::store::command::SessionId;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
-use paxos_ssh::wire::peer::store_call::StoreAnswer;
+use paxos_ssh_protocol::internal::store::outcome_code;
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::store::command::SessionId;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_protocol::wire::peer::store_call::StoreAnswer;
+use paxos_ssh_server::disk::ReadBack;
+use paxos_ssh_server::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::TICK;
 
 /// The slot at which snapshot digests are compared.
 const COMPARED_SLOT: Slot = Slot(2);

@@ -6,12 +6,12 @@
 
 use super::{ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS, put};
 use bytes::Bytes;
-use paxos_ssh::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::paxos::message::Payload;
-use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::message::Payload;
+use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::TICK;
 
 #[test]
 fn all_stores_take_their_snapshots_at_the_same_slots() {

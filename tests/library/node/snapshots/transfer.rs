@@ -5,13 +5,13 @@
 
 use super::{ClusterLog, LEADER, ME, MINUTE, Node, PEER, SECOND};
 use bytes::Bytes;
-use paxos_ssh::disk::snapshots::{PieceWanted, SnapshotEvent, SnapshotPiece};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::message::Statement;
-use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::paxos::message::Statement;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::disk::snapshots::{PieceWanted, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::TICK;
 use std::time::Duration;
 
 /// Returns the chunks requested since the last call, as (peer, snapshot slot, offset). A slot of

@@ -3,12 +3,12 @@
 
 use super::{ClusterLog, ME, Node, WITNESS};
 use bytes::Bytes;
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::peer::store_call::{Query, StoreAnswer, StoreCall};
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_protocol::wire::peer::store_call::{Query, StoreAnswer, StoreCall};
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::TICK;
 
 /// The number of 1 MiB values. Views may pin two versions of such a store, but not three.
 const KEYS: usize = 20;

@@ -3,10 +3,10 @@
 
 use super::{one_record_of_each_kind, only_segment, open, open_error, replayed, try_open};
 use crate::storage::temp_dir;
-use paxos_ssh::disk::files::Kernel;
-use paxos_ssh::disk::log::is_in_use;
-use paxos_ssh::disk::{LogError, LogOwner};
-use paxos_ssh::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_server::disk::files::Kernel;
+use paxos_ssh_server::disk::log::is_in_use;
+use paxos_ssh_server::disk::{LogError, LogOwner};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;

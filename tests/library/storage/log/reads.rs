@@ -11,11 +11,11 @@ use super::{
 };
 use crate::storage::temp_dir;
 use bytes::Bytes;
-use paxos_ssh::disk::files::Handle;
-use paxos_ssh::disk::{Log, LogError};
-use paxos_ssh::paxos::ballot::*;
-use paxos_ssh::paxos::effects::LogRead;
-use paxos_ssh::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::effects::LogRead;
+use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_server::disk::files::Handle;
+use paxos_ssh_server::disk::{Log, LogError};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

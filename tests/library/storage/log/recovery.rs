@@ -11,10 +11,10 @@ use super::{
 };
 use crate::storage::temp_dir;
 use bytes::Bytes;
-use paxos_ssh::disk::LogError;
-use paxos_ssh::disk::files::{Handle, Kernel, Storage};
-use paxos_ssh::paxos::ballot::*;
-use paxos_ssh::paxos::record::{LogPosition, Record};
+use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_protocol::paxos::record::{LogPosition, Record};
+use paxos_ssh_server::disk::LogError;
+use paxos_ssh_server::disk::files::{Handle, Kernel, Storage};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

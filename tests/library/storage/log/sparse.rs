@@ -11,15 +11,15 @@
 
 use super::{BLOCK_ALIGNMENT, HEADER_BYTES, segment_versions, segments};
 use bytes::Bytes;
-use paxos_ssh::disk::files::Handle;
-use paxos_ssh::disk::log::writer::{Step, Writer};
-use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
-use paxos_ssh::disk::{Log, LogError};
-use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::paxos::record::{Record, Recovered};
-use paxos_ssh::telemetry::metrics::LogMetrics;
-use paxos_ssh::telemetry::watchdog::Watchdog;
+use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::paxos::record::{Record, Recovered};
+use paxos_ssh_protocol::telemetry::metrics::LogMetrics;
+use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_server::disk::files::Handle;
+use paxos_ssh_server::disk::log::writer::{Step, Writer};
+use paxos_ssh_server::disk::log::{DiskLog, LogSettings, open_stepped};
+use paxos_ssh_server::disk::{Log, LogError};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -2,8 +2,8 @@
 //! in chunks, which the API calls pieces.
 
 use super::{LARGE_VALUE, SnapshotNode, StoreFixture, head};
-use paxos_ssh::disk::snapshots::*;
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_server::disk::snapshots::*;
 use std::fs;
 use std::time::Duration;
 

@@ -9,11 +9,10 @@ use super::{Input, Step};
 use crate::checks::digest;
 use crate::scenarios::members::addresses::is_correct_address;
 use bytes::Bytes;
-use paxos_ssh::internal::wire::split_sent_after;
-use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh::paxos::configuration::Configuration;
-use paxos_ssh::paxos::message::{Entry, Payload, Statement, Value};
-use paxos_ssh::wire::log::marks::split_mark;
+use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_protocol::paxos::configuration::Configuration;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload, Statement, Value};
+use paxos_ssh_protocol::wire::log::marks::{split_mark, split_sent_after};
 use std::collections::HashMap;
 
 /// The first byte of an encoded command that belongs to a session.

@@ -6,12 +6,12 @@
 
 use super::{Input, Step};
 use crate::world::params::COORDINATION_VERSION;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::node::observe::report::Identity;
+use paxos_ssh_server::node::observe::status::Health;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Flag bits in the `slot` field of [`SnapshotMessage::Held`], a node's report on its store. `COPY`

@@ -7,12 +7,12 @@
 
 use crate::checks::violated;
 use bytes::Bytes;
-use paxos_ssh::client::LeaseId;
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::store::Store;
-use paxos_ssh::wire::log::marks::renewed_leases;
+use paxos_ssh_client::LeaseId;
+use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::wire::log::marks::renewed_leases;
+use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One second, in the nanoseconds of log timestamps.

@@ -14,14 +14,14 @@ use super::violated;
 use crate::world::params::Params;
 use bytes::Bytes;
 use model::{Keys, Row};
-use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::store::Store;
-use paxos_ssh::store::command::VALUE_BYTES_MAX;
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::upkeep::Upkeep;
-use paxos_ssh::wire::log::command::request_in;
-use paxos_ssh::wire::log::marks::decode_upkeep;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::store::Store;
+use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::upkeep::Upkeep;
+use paxos_ssh_protocol::wire::log::command::request_in;
+use paxos_ssh_protocol::wire::log::marks::decode_upkeep;
+use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::collections::BTreeMap;
 
 /// The prefix of all keys that the coordination clients use.

@@ -4,7 +4,7 @@
 //! Source: etcd's API guarantees for `Txn` and `Range`.
 
 use bytes::Bytes;
-use paxos_ssh::client::{
+use paxos_ssh_client::{
     Attach, Compare, Detail, Item, LeaseId, Op, OpResult, RangeRead, Relation, SortBy, Target, Txn,
 };
 use std::cmp::Ordering;

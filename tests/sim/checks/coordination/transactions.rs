@@ -10,7 +10,7 @@ use super::ChangeLog;
 use super::model::{Execution, ModelResult, Row};
 use crate::checks::violated;
 use bytes::Bytes;
-use paxos_ssh::client::{Txn, TxnResult};
+use paxos_ssh_client::{Txn, TxnResult};
 use std::collections::BTreeSet;
 
 /// The prefix of the keys that transactions share. Every value written to them is unique, unless an

@@ -6,9 +6,9 @@ use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NodeRoles, Params};
-use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::node::observe::status::{Health, PeerState};
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_server::node::observe::report::Identity;
+use paxos_ssh_server::node::observe::status::{Health, PeerState};
 use std::time::Duration;
 
 const SEEDS: u64 = 4;

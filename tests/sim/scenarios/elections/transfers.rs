@@ -4,8 +4,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use crate::world::requests::Pending;
-use paxos_ssh::internal::node::{Event, Transfer};
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_server::node::state::events::{Event, Transfer};
 use std::time::Duration;
 
 /// A link that the transfer needs is down for the first 50 ms. The transfer must still succeed.

@@ -2,12 +2,12 @@
 
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
-use paxos_ssh::client::LeaseId;
-use paxos_ssh::internal::node::{CallResult, Event, Read};
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_client::LeaseId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_server::node::state::caller::Caller;
+use paxos_ssh_server::node::state::events::{CallResult, Event, Read};
 use std::time::Duration;
 
 /// Kept short, so that a new write quickly detects that the service has recovered.

@@ -17,10 +17,10 @@ use crate::world::World;
 use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, NodeRoles, Params};
 use crate::world::requests::{Pending, put};
 use bytes::Bytes;
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::message::DiskHealth;
-use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::message::DiskHealth;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_server::node::observe::status::Health;
 use std::time::Duration;
 use support::random::Random;
 

@@ -6,9 +6,9 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NEWEST_VERSION, NodeRoles, Params};
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_server::node::observe::status::Health;
+use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -6,12 +6,12 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::events::{Poll, Position};
-use paxos_ssh::store::range::KeyRange;
-use paxos_ssh::store::request::Request;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::events::{Poll, Position};
+use paxos_ssh_protocol::store::range::KeyRange;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_server::node::observe::status::Health;
+use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 
 /// 1 Gbit/s.

@@ -10,9 +10,9 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NEWEST_VERSION, NodeRoles, Params};
 use bytes::Bytes;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::paxos::replica::Replica;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_protocol::paxos::replica::Replica;
 use std::time::Duration;
 
 /// Enough for an election and a change.

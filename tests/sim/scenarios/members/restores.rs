@@ -9,9 +9,10 @@ use crate::world::node::BOOT_WAIT;
 use crate::world::params::Params;
 use crate::world::requests::put;
 use bytes::Bytes;
-use paxos_ssh::internal::node::{Event, RollbackRisk};
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::record::Record;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;
 
 const SEEDS: u64 = 30;

@@ -9,10 +9,10 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::node::LOG_DIRECTORY;
 use crate::world::params::{NodeRoles, Params};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::wire::peer::member_call::MemberMessage;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_protocol::wire::peer::member_call::MemberMessage;
+use paxos_ssh_server::node::state::events::Event;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

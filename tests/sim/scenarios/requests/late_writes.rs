@@ -8,9 +8,9 @@ use crate::world::faults::long_delays::{LongDelay, Place};
 use crate::world::node::SimNode;
 use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::put;
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 
 /// The node that gets the delayed copy. The other three have all roles.

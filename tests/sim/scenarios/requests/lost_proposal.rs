@@ -15,11 +15,12 @@ use crate::world::World;
 use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::{Pending, put};
 use bytes::Bytes;
-use paxos_ssh::internal::node::{Event, Lookup, Read, RequestError, Write, caller};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::peer::store_call::Query;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::wire::peer::store_call::Query;
+use paxos_ssh_server::internal::node::caller;
+use paxos_ssh_server::node::state::events::{Event, Lookup, Read, RequestError, Write};
 use std::time::Duration;
 
 const SEEDS: u64 = 30;

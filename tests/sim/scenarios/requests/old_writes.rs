@@ -11,8 +11,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use crate::world::requests::put;
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 
 /// The number of writes before the abandoned write. They occupy more slots than the next leader

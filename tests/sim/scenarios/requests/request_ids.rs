@@ -15,12 +15,15 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use bytes::Bytes;
-use paxos_ssh::internal::node::{Event, RequestError, Write, caller};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::store::KeyValue;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::sessions::{REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED_IDS_VERSION};
+use paxos_ssh_protocol::store::KeyValue;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::sessions::{
+    REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED_IDS_VERSION,
+};
+use paxos_ssh_server::internal::node::caller;
+use paxos_ssh_server::node::state::events::{Event, RequestError, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -23,11 +23,11 @@ use crate::world::params::{
     ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, NEWEST_VERSION, NodeRoles, Params,
 };
 use crate::world::requests::Pending;
-use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op};
-use paxos_ssh::internal::node::CallResult;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::cost::LARGE_WORK;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_client::{Attach, KeyRange, LeaseId, Op};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::cost::LARGE_WORK;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_server::node::state::events::CallResult;
 use std::time::Duration;
 use support::random::Random;
 

@@ -11,9 +11,9 @@ use crate::runner::Runner;
 use crate::world::World;
 use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, NodeRoles, Params};
 use crate::world::requests::{Pending, TIMEOUT, put};
-use paxos_ssh::config::autopilot::AutopilotSettings;
-use paxos_ssh::config::leader::LeaderSettings;
-use paxos_ssh::internal::node::{Event, Transfer};
+use paxos_ssh_server::config::autopilot::AutopilotSettings;
+use paxos_ssh_server::config::leader::LeaderSettings;
+use paxos_ssh_server::node::state::events::{Event, Transfer};
 use std::time::Duration;
 
 const SEEDS: u64 = 3;

@@ -8,8 +8,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NEWEST_VERSION, Params};
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_server::node::observe::status::Health;
 use std::time::Duration;
 use support::random::Random;
 

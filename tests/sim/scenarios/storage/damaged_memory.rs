@@ -15,12 +15,12 @@ use crate::world::faults::FaultKind;
 use crate::world::params::Params;
 use crate::world::requests::TIMEOUT;
 use bytes::Bytes;
-use paxos_ssh::disk::snapshots::{Loaded, StoreView};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::paxos::ballot::Slot;
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::engine::{Batch, Change, Engine, ReadEngine, Space};
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_server::disk::snapshots::{Loaded, StoreView};
 use std::collections::BTreeSet;
 use support::random::Random;
 

@@ -4,8 +4,8 @@ use crate::runner::Runner;
 use crate::world::World;
 use crate::world::params::Params;
 use crate::world::requests::put;
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_server::node::observe::status::Health;
 use std::time::Duration;
 
 const HANG_DURATION: Duration = Duration::from_secs(4);

@@ -10,11 +10,11 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use bytes::Bytes;
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 
 const SEEDS: u64 = 10;

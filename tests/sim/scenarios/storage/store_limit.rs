@@ -12,10 +12,10 @@ use crate::world::World;
 use crate::world::params::NodeRoles;
 use crate::world::params::Params;
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
+use paxos_ssh_protocol::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::sessions::REQUEST_ID_KEPT_MIN;
+use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 
 const STORE_LIMIT: u64 = 256 << 10;

@@ -13,9 +13,9 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
 use crate::world::params::{NodeRoles, Params};
-use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
 use std::path::Path;
 use std::time::Duration;
 

@@ -12,12 +12,12 @@ use crate::world::World;
 use crate::world::node::SimNode;
 use crate::world::requests::Pending;
 use bytes::Bytes;
-use paxos_ssh::internal::node::{Event, RequestError};
-use paxos_ssh::internal::store::Operation;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::store::request::Request as StoreRequest;
-use paxos_ssh::wire::peer::store_call::Found;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::request::Request as StoreRequest;
+use paxos_ssh_protocol::wire::peer::store_call::Found;
+use paxos_ssh_server::node::state::events::{Event, RequestError};
 use std::time::Duration;
 
 /// How long a client waits beyond the timeout, in case the node is paused.

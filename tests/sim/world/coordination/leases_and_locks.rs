@@ -7,11 +7,11 @@ use super::watchers::{WAIT_MILLIS, poll_watch};
 use super::{ActorContext, unexpected};
 use crate::checks::coordination::locks::Locks;
 use crate::checks::violated;
-use paxos_ssh::client::{Attach, LeaseId, Op, OpResult, Txn, TxnResult};
-use paxos_ssh::store::events::{Poll, Position};
-use paxos_ssh::store::locks::{Contender, Standing, trusted_millis};
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_client::{Attach, LeaseId, Op, OpResult, Txn, TxnResult};
+use paxos_ssh_protocol::store::events::{Poll, Position};
+use paxos_ssh_protocol::store::locks::{Contender, Standing, trusted_millis};
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::request::{Request, Response};
 use std::rc::Rc;
 
 const LOCK_NAME: &[u8] = b"x/m";

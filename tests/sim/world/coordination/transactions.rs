@@ -4,11 +4,11 @@
 use super::{ActorContext, unexpected};
 use crate::checks::coordination::transactions::SHARED;
 use bytes::Bytes;
-use paxos_ssh::client::{
+use paxos_ssh_client::{
     Attach, Compare, Detail, KeyRange, Op, RangeRead, Relation, SortBy, Target, Txn,
 };
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::request::{Request, Response};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -9,12 +9,12 @@ use super::{ActorContext, unexpected};
 use crate::checks::coordination::transactions::SHARED;
 use crate::checks::violated;
 use bytes::Bytes;
-use paxos_ssh::client::KeyRange;
-use paxos_ssh::store::events::Position;
-use paxos_ssh::store::history::lookback::{Changes, Lookback};
-use paxos_ssh::store::history::undo::{Goal, Undo};
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_client::KeyRange;
+use paxos_ssh_protocol::store::events::Position;
+use paxos_ssh_protocol::store::history::lookback::{Changes, Lookback};
+use paxos_ssh_protocol::store::history::undo::{Goal, Undo};
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::request::{Request, Response};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

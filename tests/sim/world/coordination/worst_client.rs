@@ -7,13 +7,13 @@
 use super::{ActorContext, AtEnd, unexpected};
 use crate::checks::violated;
 use crate::world::World;
-use paxos_ssh::client::{
+use paxos_ssh_client::{
     Attach, Compare, KeyRange, LeaseId, Op, RangeRead, Relation, SortBy, Target, Txn,
 };
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::cost::COMPARED_ROWS_MAX;
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh_protocol::store::cost::COMPARED_ROWS_MAX;
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_server::node::state::caller::Caller;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use super::file::File;
 use super::{DirectoryChange, simulated_error};
 use crate::checks::violated;
 use crate::world::disk::SimDisk;
-use paxos_ssh::disk::files::{Handle, Storage};
+use paxos_ssh_server::disk::files::{Handle, Storage};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;

@@ -7,9 +7,9 @@ use crate::world::faults::FaultKind;
 use crate::world::node::snapshots::snapshot_slot;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY, StartError};
 use crate::world::{Action, World};
-use paxos_ssh::disk::LogError;
-use paxos_ssh::paxos::ballot::{Slot, VoterGeneration};
-use paxos_ssh::paxos::record::Record;
+use paxos_ssh_protocol::paxos::ballot::{Slot, VoterGeneration};
+use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_server::disk::LogError;
 use std::path::Path;
 
 /// A scheduled power cut occurs within this many disk operations.

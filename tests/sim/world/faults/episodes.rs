@@ -5,9 +5,9 @@
 use crate::checks::Machine;
 use crate::world::requests::{Pending, put};
 use crate::world::{Action, World};
-use paxos_ssh::internal::node::{Event, TakeSnapshot};
-use paxos_ssh::store::outcome::Outcome;
-use paxos_ssh::wire::peer::member_call::MemberMessage;
+use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::peer::member_call::MemberMessage;
+use paxos_ssh_server::node::state::events::{Event, TakeSnapshot};
 use std::time::Duration;
 
 /// The range of outage durations. An outage may use up at most two seconds of a lease's TTL, so it

@@ -15,10 +15,10 @@ use crate::checks::Machine;
 use crate::world::network::Link;
 use crate::world::network::partitions::Partition;
 use crate::world::{Action, World};
-use paxos_ssh::internal::node::{Event, Transfer};
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::node::state::events::{Event, Transfer};
 
 /// A kind of fault. Message loss, delay, duplication, reordering and clock drift are not listed,
 /// because they are continuous. `Params` sets their rates.

@@ -4,12 +4,13 @@
 use crate::checks::{Machine, violated};
 use crate::world::network::{Delivery, Link, LinkConditions, Outgoing};
 use crate::world::{Action, CLONE_OFFSET, World};
-use paxos_ssh::internal::node::{Event, lane};
-use paxos_ssh::internal::wire::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::Lane;
-use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
-use paxos_ssh::wire::peer::store_call::StoreCall;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::transport::Lane;
+use paxos_ssh_protocol::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh_protocol::wire::peer::store_call::StoreCall;
+use paxos_ssh_server::node::runtime::departures::lane;
+use paxos_ssh_server::node::state::events::Event;
 
 /// The size limit for messages on the consensus lane, the connection for heartbeats and votes. A
 /// larger message would delay them.

@@ -13,13 +13,13 @@
 mod messages;
 pub mod partitions;
 
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::lanes::BulkLane;
-use paxos_ssh::paxos::message::Message;
-use paxos_ssh::paxos::message::Statement::Fetched;
-use paxos_ssh::transport::Lane;
-use paxos_ssh::transport::settings::{Settings, WINDOW_BYTES};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::lanes::BulkLane;
+use paxos_ssh_protocol::paxos::message::Message;
+use paxos_ssh_protocol::paxos::message::Statement::Fetched;
+use paxos_ssh_protocol::transport::Lane;
+use paxos_ssh_protocol::transport::settings::{Settings, WINDOW_BYTES};
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use support::random::Random;
 

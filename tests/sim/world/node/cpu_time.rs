@@ -6,8 +6,8 @@ use crate::checks::Machine;
 use crate::world::node::ProcessId;
 use crate::world::node::environment::Offloaded;
 use crate::world::{Action, World};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::node::state::world::AppliedSlot;
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::AppliedSlot;
 
 /// Shorter iterations do not block the node, because they are negligible compared with message
 /// delays.

@@ -3,15 +3,15 @@
 //! the time and the state of the links.
 
 use crate::scenarios::members::addresses::is_correct_address;
-use paxos_ssh::internal::node::Peers;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::node::state::world::{SlotTask, World as Runtime};
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::lanes::BulkLane;
-use paxos_ssh::paxos::message::{Message, Statement};
-use paxos_ssh::transport::peers::PeerAddress;
-use paxos_ssh::transport::peers::routes::Reach;
-use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::lanes::BulkLane;
+use paxos_ssh_protocol::paxos::message::{Message, Statement};
+use paxos_ssh_protocol::transport::peers::PeerAddress;
+use paxos_ssh_protocol::transport::peers::routes::Reach;
+use paxos_ssh_protocol::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_server::node::state::peers::Peers;
+use paxos_ssh_server::node::state::world::{SlotTask, World as Runtime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -9,8 +9,8 @@ use crate::checks::Machine;
 use crate::checks::conduct::Input;
 use crate::world::node::{ProcessId, SimDriver};
 use crate::world::{Action, World};
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::node::state::world::TICK;
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::TICK;
 use std::sync::atomic::Ordering;
 
 /// The most events queued for a paused or busy process. Further events are dropped, as with full

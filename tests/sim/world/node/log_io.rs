@@ -4,9 +4,9 @@
 use crate::checks::Machine;
 use crate::world::node::ProcessId;
 use crate::world::{Action, World};
-use paxos_ssh::disk::log::writer::Step;
-use paxos_ssh::disk::{LAZY_SYNC, LogEvent};
-use paxos_ssh::internal::node::Event;
+use paxos_ssh_server::disk::log::writer::Step;
+use paxos_ssh_server::disk::{LAZY_SYNC, LogEvent};
+use paxos_ssh_server::node::state::events::Event;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

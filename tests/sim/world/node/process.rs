@@ -4,8 +4,9 @@ use crate::checks::conduct::Input;
 use crate::checks::{Machine, violated};
 use crate::world::node::StartError;
 use crate::world::{Action, World};
-use paxos_ssh::config::StoreLimit;
-use paxos_ssh::internal::node::{Event, RollbackRisk};
+use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_server::config::StoreLimit;
+use paxos_ssh_server::node::state::events::Event;
 
 /// The range of delays before a process starts again after a failed start or a disk error.
 const START_RETRY_MICROS: (u64, u64) = (20_000, 400_000);

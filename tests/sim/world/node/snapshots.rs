@@ -5,12 +5,12 @@ use crate::checks::Machine;
 use crate::scenarios::storage::damaged_memory::{CORRUPTED_VALUE, is_damaged};
 use crate::world::node::{ProcessId, SNAPSHOT_DIRECTORY};
 use crate::world::{Action, World};
-use paxos_ssh::disk::snapshots::SnapshotEvent;
-use paxos_ssh::disk::snapshots::reader::lacks_rows;
-use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
-use paxos_ssh::internal::node::Event;
-use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::paxos::ballot::Slot;
+use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_server::disk::snapshots::SnapshotEvent;
+use paxos_ssh_server::disk::snapshots::reader::lacks_rows;
+use paxos_ssh_server::disk::snapshots::worker::SnapshotWorker;
+use paxos_ssh_server::node::state::events::Event;
+use paxos_ssh_server::node::state::world::TICK;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

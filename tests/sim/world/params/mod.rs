@@ -9,8 +9,8 @@ mod random;
 use crate::world::faults::FaultKind;
 use crate::world::faults::episodes::Episode;
 use crate::world::final_tests::FinalTest;
-use paxos_ssh::node::snapshots::schedule::SNAPSHOT_AFTER;
-use paxos_ssh::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_server::node::snapshots::schedule::SNAPSHOT_AFTER;
 use std::collections::BTreeMap;
 
 /// The first cluster version with transactions, watches and leases.

@@ -10,7 +10,7 @@ use crate::world::params::{
     ActorLoad, COORDINATION_VERSION, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, MemberChanges,
     NEWEST_VERSION, NodeRoles, Params,
 };
-use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
+use paxos_ssh_protocol::wire::build::SNAPSHOTS_VERSION;
 use support::random::Random;
 
 /// The probability of a small store size limit, which the load often reaches.

@@ -8,8 +8,8 @@ use super::lane::{Packet, Receiver, Sender};
 use super::paths::Paths;
 use super::socket::Socket;
 use crate::world::network::Link;
-use paxos_ssh::transport::Lane;
-use paxos_ssh::transport::settings::Settings;
+use paxos_ssh_protocol::transport::Lane;
+use paxos_ssh_protocol::transport::settings::Settings;
 
 /// The approximate bytes of the request and the response in each round trip of a dial. The key
 /// exchange needs large packets, so a path that loses them also prevents a redial.

@@ -11,11 +11,11 @@
 //! `src/server/node/runtime/links.rs`. Keep the model consistent with those files.
 
 use super::socket::Socket;
-use paxos_ssh::internal::wire::PeerMessage;
-use paxos_ssh::paxos::lanes::BulkLane;
-use paxos_ssh::transport::Lane;
-use paxos_ssh::transport::settings::{PACKET_BYTES, Settings, WINDOW_BYTES};
-use paxos_ssh::wire::frame::HEADER_BYTES;
+use paxos_ssh_protocol::paxos::lanes::BulkLane;
+use paxos_ssh_protocol::transport::Lane;
+use paxos_ssh_protocol::transport::settings::{PACKET_BYTES, Settings, WINDOW_BYTES};
+use paxos_ssh_protocol::wire::frame::HEADER_BYTES;
+use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use std::collections::VecDeque;
 
 /// A receipt is requested after this many bytes.

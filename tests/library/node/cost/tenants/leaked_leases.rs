@@ -4,12 +4,12 @@
 use super::{SECOND, put, tenant_pairs};
 use crate::node::cost::{Node, admin};
 use bytes::Bytes;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::locks::Contender;
-use paxos_ssh::store::range::LeaseId;
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::txn::{Attach, Op, Txn};
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::locks::Contender;
+use paxos_ssh_protocol::store::range::LeaseId;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::txn::{Attach, Op, Txn};
+use paxos_ssh_server::node::state::caller::Caller;
 
 /// The memory limit of the store.
 const SMALL_LIMIT: u64 = 1 << 20;

@@ -4,14 +4,14 @@
 use super::{put, tenant_pairs};
 use crate::node::cost::{Node, admin};
 use bytes::Bytes;
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::locks::Contender;
-use paxos_ssh::store::outcome::Refusal;
-use paxos_ssh::store::range::LeaseId;
-use paxos_ssh::store::request::{Request, Response};
-use paxos_ssh::store::txn::Attach;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::locks::Contender;
+use paxos_ssh_protocol::store::outcome::Refusal;
+use paxos_ssh_protocol::store::range::LeaseId;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_server::node::state::caller::Caller;
+use paxos_ssh_server::node::state::events::RequestError;
 
 /// Builds a request that grants a lease with this ID and joins the lock's queue, in one command.
 fn contend(lease: i64) -> Request {

@@ -11,15 +11,15 @@ mod request_ids;
 
 use super::{Node, PendingRequest};
 use bytes::Bytes;
-use paxos_ssh::config::{Environment, Loaded};
-use paxos_ssh::internal::node::{CallResult, Event, RequestError};
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::locks::Contender;
-use paxos_ssh::store::range::LeaseId;
-use paxos_ssh::store::request::{Request, Response};
-use paxos_ssh::store::txn::Attach;
-use paxos_ssh::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::locks::Contender;
+use paxos_ssh_protocol::store::range::LeaseId;
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_server::config::{Environment, Loaded};
+use paxos_ssh_server::node::state::caller::Caller;
+use paxos_ssh_server::node::state::events::{CallResult, Event, RequestError};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@
 
 use super::{SECOND, delete, put};
 use crate::node::cost::{Node, admin, all_keys_exist, compare_and_put};
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::store::txn::Attach;
+use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_server::node::state::events::RequestError;
 
 #[test]
 fn nested_quotas_all_apply_and_count_pending_writes() {

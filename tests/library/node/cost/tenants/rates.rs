@@ -3,11 +3,11 @@
 
 use super::{SECOND, certificate_tenants, delete, put, sidecar_tenants, tenant_pairs};
 use crate::node::cost::{Node, all_keys_exist, compare_and_put};
-use paxos_ssh::internal::node::RequestError;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::store::range::LeaseId;
-use paxos_ssh::store::request::Request;
-use paxos_ssh::store::txn::Attach;
+use paxos_ssh_protocol::store::command::Condition;
+use paxos_ssh_protocol::store::range::LeaseId;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_server::node::state::events::RequestError;
 
 #[test]
 fn a_rate_limit_delays_one_tenant_but_not_its_renewals_and_releases() {

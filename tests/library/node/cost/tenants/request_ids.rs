@@ -6,8 +6,8 @@
 
 use super::{certificate_tenants, sidecar_tenants, tenant_pairs};
 use crate::node::cost::Node;
-use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::store::request::Request;
+use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_server::node::state::caller::Caller;
 
 /// Returns the request ID of a write in a client's own session, acknowledging no earlier outcomes.
 fn session_request_id(nonce: usize, sequence: usize) -> String {

@@ -11,11 +11,12 @@ use crate::world::params::{COORDINATION_VERSION, LARGE_VALUE_SEGMENT_BYTES, Para
 use crate::world::requests::{Pending, TIMEOUT, put};
 use crate::world::tcp::{Backlog, links};
 use bytes::Bytes;
-use paxos_ssh::internal::node::{Event, Lookup, NodeStatus, Read, RequestError};
-use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::message::DiskHealth;
-use paxos_ssh::wire::peer::store_call::Query;
+use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::message::DiskHealth;
+use paxos_ssh_protocol::wire::peer::store_call::Query;
+use paxos_ssh_server::node::observe::node_status::NodeStatus;
+use paxos_ssh_server::node::observe::status::Health;
+use paxos_ssh_server::node::state::events::{Event, Lookup, Read, RequestError};
 use std::time::Duration;
 
 /// A generous deadline for the first election and for raising the cluster version.

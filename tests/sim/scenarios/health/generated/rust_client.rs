@@ -7,8 +7,8 @@
 //! | `ID watch KEY REVISION` | the `revision` of each event, and `error` when the watch ends |
 //! | `ID lock NAME` | `held`, and `error` when the lock is lost |
 
-use paxos_ssh::client::blocking::Client;
-use paxos_ssh::client::{Error, KeyRange, LockOptions, WatchOptions};
+use paxos_ssh_client::blocking::Client;
+use paxos_ssh_client::{Error, KeyRange, LockOptions, WatchOptions};
 use serde_json::json;
 use std::path::Path;
 

@@ -116,7 +116,7 @@ fn check_products(inventory: &Topology) {
     let genesis = state.genesis().expect("an inventory that was taken makes a genesis");
     for node in inventory.nodes.iter().take(NODES_JUDGED_MAX) {
         let text = state.genesis_file(&node.name).expect("each node gets a genesis");
-        let file = decode_genesis(&text).expect("a genesis that was written is read");
+        let (file, _) = decode_genesis(&text).expect("a genesis that was written is read");
         assert_eq!(file.genesis, genesis, "the genesis changed on its way:\n{text}");
         let text = settings_text(inventory, Some(&state), node).expect("each node gets settings");
         check_settings(inventory, node, &text);

@@ -44,9 +44,14 @@ fn check_settings(text: &[u8]) {
 fn check_genesis(text: &[u8]) {
     let Ok(text) = std::str::from_utf8(text) else { return };
     match decode_genesis(text) {
-        Ok(file) => {
-            let again = encode_genesis(&file).expect("a genesis that was read can be written");
-            assert_eq!(decode_genesis(&again), Ok(file), "written again, it differs:\n{again}");
+        Ok((file, revision)) => {
+            let again =
+                encode_genesis(&file, revision).expect("a genesis that was read can be written");
+            assert_eq!(
+                decode_genesis(&again),
+                Ok((file, revision)),
+                "written again, it differs:\n{again}"
+            );
         }
         Err(error) => assert!(!error.to_string().is_empty()),
     }

@@ -96,8 +96,8 @@ proptest! {
 
     #[test]
     fn a_genesis_file_round_trips(file in genesis()) {
-        let text = encode_genesis(&file).unwrap();
-        prop_assert_eq!(decode_genesis(&text), Ok(file), "{}", text);
+        let text = encode_genesis(&file, None).unwrap();
+        prop_assert_eq!(decode_genesis(&text), Ok((file, None)), "{}", text);
     }
 
     #[test]

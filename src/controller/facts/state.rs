@@ -22,7 +22,7 @@ use crate::paxos::members::change::RoleSet;
 use crate::paxos::quorum::QuorumSystem;
 use crate::transport::pki::certify;
 use crate::wire::error::{Code, Failure};
-use crate::wire::log::genesis::{GenesisFile, Restored, encode_genesis_at};
+use crate::wire::log::genesis::{GenesisFile, Restored, encode_genesis};
 use crate::wire::show::report::{MemberReport, StatusReport};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -551,7 +551,7 @@ impl ClusterState {
         restored: Option<Restored>,
     ) -> Result<String, StateError> {
         let file = GenesisFile { genesis: self.genesis()?, generation, restored };
-        encode_genesis_at(&file, self.revision.filter(|_| file.restored.is_some()))
+        encode_genesis(&file, self.revision.filter(|_| file.restored.is_some()))
             .map_err(|error| StateError::Genesis(error.to_string()))
     }
 }
@@ -602,7 +602,7 @@ mod tests {
         assert_eq!(back.as_ref(), Some(&state));
         assert_eq!(state.node("n2").unwrap().genesis, GenesisDelivery::Given);
         assert_eq!(state.node("n1").unwrap().genesis, GenesisDelivery::Pending);
-        let file = decode_genesis(&state.genesis_file("n3").unwrap()).unwrap();
+        let (file, _) = decode_genesis(&state.genesis_file("n3").unwrap()).unwrap();
         assert_eq!(file.genesis, state.genesis().unwrap());
         assert_eq!(file.generation, Some(VoterGeneration(u64::MAX - 2)));
         assert_eq!(file.genesis.cluster, ClusterId(u128::MAX - 3));

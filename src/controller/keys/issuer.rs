@@ -194,18 +194,9 @@ impl Issuer {
     }
 
     /// Writes a person's ssh_config next to their certificate, and returns its absolute path. `key`
-    /// is the path of their private key, if it is outside the keys directory.
+    /// is the path of their private key, if it is outside the keys directory. Also returns a note
+    /// for the user if the file was edited.
     pub fn write_ssh_config_of(
-        &self,
-        name: &str,
-        key: Option<&Path>,
-        targets: &[SshTarget],
-    ) -> Result<PathBuf, KeysError> {
-        self.replace_ssh_config_of(name, key, targets).map(|(path, _note)| path)
-    }
-
-    /// Like `write_ssh_config_of`, but also returns a note for the user if the file was edited.
-    pub(crate) fn replace_ssh_config_of(
         &self,
         name: &str,
         key: Option<&Path>,

@@ -103,11 +103,6 @@ impl<V: Value> Acceptor<V> {
         self.votes.get(slot)
     }
 
-    /// Returns the number of slots for which the acceptor holds a vote.
-    pub fn open_votes(&self) -> usize {
-        self.votes.len()
-    }
-
     /// Returns the open votes from slot `first` on.
     pub(super) fn votes_from(&self, first: Slot) -> impl Iterator<Item = &Vote<V>> {
         self.votes.rows_from(first).map(|(_, vote)| vote)

@@ -11,12 +11,6 @@ use super::replica::Replica;
 use super::snapshot::SnapshotPoint;
 
 impl<V: Value> Replica<V> {
-    /// Returns the metadata for a snapshot of the whole chosen prefix.
-    pub fn snapshot_point(&self) -> SnapshotPoint {
-        let slot = self.learner.chosen();
-        SnapshotPoint { slot, configurations: self.configurations.after(slot) }
-    }
-
     /// Allows the log to drop the entries up to `slot`, which a durable local snapshot must cover.
     ///
     /// # Panics

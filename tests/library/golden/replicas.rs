@@ -6,7 +6,7 @@
 
 use super::format;
 use paxos_ssh_protocol::paxos::ballot::{
-    ClusterId, ClusterTime, Incarnation, NodeId, ProposerId, Slot, VoterGeneration,
+    ClusterId, Incarnation, NodeId, ProposerId, Slot, VoterGeneration,
 };
 use paxos_ssh_protocol::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
@@ -346,7 +346,6 @@ impl TracedReplicas {
 
     pub fn propose(&mut self, name: &str, command: u64) {
         self.input(name, |replica, effects| {
-            replica.observe_time(ClusterTime(0));
             replica.propose(Token(command), command, effects);
         });
     }

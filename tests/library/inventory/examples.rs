@@ -108,7 +108,7 @@ fn the_genesis_of_local_roles_gives_each_node_its_role() {
         assert_eq!(roles.acceptor.is_some(), role == "a", "{}", member.name);
         assert_eq!(roles.learner, role == "l", "{}", member.name);
         // Each node's genesis file has its voter generation, if the node votes.
-        let file = decode_genesis(&state.genesis_file(&member.name).unwrap()).unwrap();
+        let (file, _) = decode_genesis(&state.genesis_file(&member.name).unwrap()).unwrap();
         assert_eq!((file.generation, &file.genesis), (roles.acceptor, &genesis));
     }
     assert_eq!(generations, 3, "only acceptors have a generation");

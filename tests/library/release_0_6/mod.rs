@@ -230,7 +230,7 @@ fn a_backup_of_each_version_is_verified_and_restored() {
         let directory = parent.path().join(SNAPSHOTS);
         let head = SnapshotHead { cluster_version: NEWEST_VERSION, ..checked.head };
         let backup = BackupFile { path: &path, digest: &digest };
-        restore(&directory, head.clone(), Some(backup), Arc::new(Kernel)).unwrap();
+        restore(&directory, head.clone(), Some(backup), None, Arc::new(Kernel)).unwrap();
         let (snapshots, _worker) =
             thread::open_stepped(&directory, head.cluster, true, Arc::new(Kernel)).unwrap();
         let loaded = snapshots.load_newest(head.point.slot).unwrap().expect("it was restored");

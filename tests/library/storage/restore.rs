@@ -95,7 +95,7 @@ fn write_backup(directory: &Path) -> Restored {
 
 fn write_genesis(directory: &Path, restored: &Restored) {
     let file = GenesisFile { restored: Some(restored.clone()), ..genesis_file() };
-    fs::write(directory.join(GENESIS_FILE), encode_genesis(&file).unwrap()).unwrap();
+    fs::write(directory.join(GENESIS_FILE), encode_genesis(&file, None).unwrap()).unwrap();
 }
 
 /// Opens the node's log and initialises it, as a starting node does. Returns the state of the log,

@@ -85,7 +85,8 @@ fn ssh_and_paxos_understand_paths_with_special_characters() {
         assert!(node.is_ok(), "{name}: {}", node.err().unwrap());
 
         let key = keys.join("ada's own");
-        let config = issuer.write_ssh_config_of("ada", Some(&key), &[local_target("node1", 7101)]);
+        let written = issuer.write_ssh_config_of("ada", Some(&key), &[local_target("node1", 7101)]);
+        let config = written.map(|(path, _note)| path);
         let config = config.unwrap();
         let settings = resolved_settings(&config, "node1");
         // Here ssh prints a path as it is written, before tokens are expanded.

@@ -373,7 +373,7 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     // expressed in ssh_config syntax, and no certificate should be issued in that case.
     let private = public_key.as_deref().and_then(private_half);
     let (ssh_config, edited) =
-        issuer.replace_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+        issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
     // Older certificates of this person that allow more than the new one stay valid, so warn.
     let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
     let replaces_key = line.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys);

@@ -88,12 +88,7 @@ impl<V: Value> Leading<V> {
 }
 
 impl<V: Value> Replica<V> {
-    /// Advances the replicated time that this node uses to timestamp its proposals.
-    pub fn observe_time(&mut self, now: ClusterTime) {
-        self.stamps.now = self.stamps.now.max(now);
-    }
-
-    /// Like [`Replica::observe_time`], but replaces all of `Stamps`, and may set the clock back.
+    /// Sets the replicated time with which this node stamps its proposals. It may go back.
     pub fn observe(&mut self, stamps: Stamps) {
         self.stamps = stamps;
     }

@@ -91,19 +91,11 @@ struct GenesisText {
     members: Vec<MemberText>,
 }
 
-/// Encodes a genesis file as YAML.
+/// Encodes a genesis file as YAML. `revision` is where a restored cluster continues.
 ///
 /// # Errors
 /// Passes on serializer errors, which do not occur for any value that [`decode_genesis`] accepts.
-pub fn encode_genesis(file: &GenesisFile) -> Result<String, GenesisError> {
-    encode_genesis_at(file, None)
-}
-
-/// Like [`encode_genesis`], but also writes the revision at which a restored cluster continues.
-pub fn encode_genesis_at(
-    file: &GenesisFile,
-    revision: Option<u64>,
-) -> Result<String, GenesisError> {
+pub fn encode_genesis(file: &GenesisFile, revision: Option<u64>) -> Result<String, GenesisError> {
     let configuration = &file.genesis.configuration;
     let (phase1, phase2) = members::sizes(configuration).map_err(GenesisError)?;
     let text = GenesisText {
@@ -120,16 +112,11 @@ pub fn encode_genesis_at(
     serde_saphyr::to_string(&text).map_err(|error| GenesisError(error.to_string()))
 }
 
-/// Parses a genesis file.
+/// Parses a genesis file. Also returns the revision at which a restored cluster continues.
 ///
 /// # Errors
 /// Fails if the text is not YAML in the expected format, or if the configuration is invalid.
-pub fn decode_genesis(text: &str) -> Result<GenesisFile, GenesisError> {
-    decode_genesis_at(text).map(|(file, _revision)| file)
-}
-
-/// Like [`decode_genesis`], but also returns the revision at which a restored cluster continues.
-pub fn decode_genesis_at(text: &str) -> Result<(GenesisFile, Option<u64>), GenesisError> {
+pub fn decode_genesis(text: &str) -> Result<(GenesisFile, Option<u64>), GenesisError> {
     let text: GenesisText =
         serde_saphyr::from_str(text).map_err(|error| GenesisError(error.to_string()))?;
     if text.version != GENESIS_VERSION {
@@ -183,16 +170,16 @@ mod tests {
 
     #[test]
     fn a_genesis_round_trips() {
-        let text = encode_genesis(&file()).unwrap();
-        assert_eq!(decode_genesis(&text), Ok(file()), "{text}");
+        let text = encode_genesis(&file(), None).unwrap();
+        assert_eq!(decode_genesis(&text), Ok((file(), None)), "{text}");
         assert!(!text.contains("restored"), "older versions do not know this field");
-        let text = encode_genesis(&restored()).unwrap();
-        assert_eq!(decode_genesis(&text), Ok(restored()), "{text}");
+        let text = encode_genesis(&restored(), None).unwrap();
+        assert_eq!(decode_genesis(&text), Ok((restored(), None)), "{text}");
     }
 
     #[test]
     fn an_invalid_genesis_is_refused() {
-        let good = encode_genesis(&restored()).unwrap();
+        let good = encode_genesis(&restored(), None).unwrap();
         for (from, to, complaint) in [
             ("version: 1", "version: 2", "version 2"),
             ("window: 4096", "window: 0", "window 0"),

@@ -14,7 +14,6 @@ use super::placement::PlacementReport;
 use super::probe::ProbeReport;
 use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, StatusReport};
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
-use super::snapshot_file::SnapshotFileReport;
 use super::trace::TraceReport;
 use super::users::UsersReport;
 use crate::store::range::{Item, LeaseId};
@@ -95,8 +94,6 @@ pub enum CommandResult {
     Trace(Box<TraceReport>),
     /// The result of `snapshot info`.
     Snapshot(SnapshotReport),
-    /// The result of `snapshot info FILE`.
-    SnapshotFile(Box<SnapshotFileReport>),
     /// The result of `config show`.
     Settings(Box<SettingsReport>),
     /// The result of `config explain`.
@@ -201,7 +198,6 @@ impl CommandResult {
             CommandResult::Lines(lines) => lines.iter().map(|line| format!("{line}\n")).collect(),
             CommandResult::Trace(report) => report.to_table(),
             CommandResult::Snapshot(report) => format!("{}\n", report.to_text()),
-            CommandResult::SnapshotFile(report) => report.to_text(),
             CommandResult::Settings(report) => report.to_table(),
             CommandResult::SettingHelp(help) => help.to_text(),
             CommandResult::SettingChanges { report, .. } => report.to_table(),
@@ -375,7 +371,6 @@ fn write_result<M: SerializeMap>(
             map.serialize_entry("age_seconds", age_seconds)?;
             map.serialize_entry("bytes", bytes)
         }
-        CommandResult::SnapshotFile(report) => report.write_fields(map),
         CommandResult::Trace(report) => write_trace(report, map),
     }
 }

@@ -71,22 +71,12 @@ pub struct BackupFile<'a> {
 /// if it is missing.
 ///
 /// The snapshot contains the metadata in `head` and the data in `backup`. Pass no backup for a node
-/// that stores no data. The snapshot is durable when this function returns, and the call can safely
-/// be repeated.
+/// that stores no data. The revision of the store is raised to `revision`, if that is given. The
+/// snapshot is durable when this function returns, and the call can safely be repeated.
 ///
 /// # Errors
 /// Fails if the backup is damaged or has the wrong digest, or if the snapshot cannot be written.
 pub fn restore(
-    directory: &Path,
-    head: SnapshotHead,
-    backup: Option<BackupFile<'_>>,
-    storage: Arc<dyn Storage>,
-) -> Result<(), SnapshotError> {
-    restore_at(directory, head, backup, None, storage)
-}
-
-/// Like [`restore`], but raises the revision of the store to at least `revision`, if it is given.
-pub(crate) fn restore_at(
     directory: &Path,
     head: SnapshotHead,
     backup: Option<BackupFile<'_>>,

@@ -20,7 +20,7 @@ use crate::paxos::members::unsafe_recovery::UnsafeRecoveryError;
 use crate::paxos::record::{Record, Recovered};
 use crate::telemetry::log::info;
 use crate::wire::error::Code;
-use crate::wire::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis_at};
+use crate::wire::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis};
 use crate::wire::log::recovery_file::RecoveryFileError;
 use bytes::Bytes;
 use std::io;
@@ -163,7 +163,7 @@ pub fn found(
 ) -> Result<(), FoundingError> {
     let path = data_dir.join(GENESIS_FILE);
     let Some(text) = read_optional(&path)? else { return Ok(()) };
-    let (file, revision) = decode_genesis_at(&text)
+    let (file, revision) = decode_genesis(&text)
         .map_err(|source| FoundingError::Genesis { path: path.clone(), source })?;
     if let Some(genesis) = &recovered.genesis
         && genesis.cluster != file.genesis.cluster
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(FoundingError::Slow(FIRST_SYNC_MAX).failure_code(), Code::Internal);
         assert_eq!(failed(io::ErrorKind::IsADirectory.into()), Code::BadSettings);
         let path = PathBuf::from(GENESIS_FILE);
-        let source = decode_genesis_at("no genesis").unwrap_err();
+        let source = decode_genesis("no genesis").unwrap_err();
         assert_eq!(FoundingError::Genesis { path, source }.failure_code(), Code::BadSettings);
     }
 }

@@ -12,7 +12,7 @@
 use super::genesis::FoundingError;
 use crate::disk::files::Storage;
 use crate::disk::snapshots::SnapshotHead;
-use crate::disk::snapshots::backup::{BackupFile, restore_at};
+use crate::disk::snapshots::backup::{BackupFile, restore};
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::snapshot::SnapshotPoint;
 use crate::telemetry::log::info;
@@ -49,7 +49,7 @@ pub(super) fn first_snapshot(
     let path = data_dir.join(BACKUP_FILE);
     let keeps_store = configuration.learners().any(|id| id == me);
     let backup = keeps_store.then_some(BackupFile { path: &path, digest: &restored.digest });
-    restore_at(&data_dir.join(SNAPSHOTS), head, backup, revision, Arc::clone(disk))
+    restore(&data_dir.join(SNAPSHOTS), head, backup, revision, Arc::clone(disk))
         .map_err(FoundingError::Backup)?;
     info!(%slot, keeps_store, "initialized this node from a backup");
     Ok(Some(point))

@@ -436,6 +436,8 @@ impl Backend for FakeNode {
             health,
             fails_with_leader: false,
             is_ailing: false,
+            vote_wait: None,
+            differing_history: None,
             why: "node3 cannot be reached".into(),
             next: "start node3".into(),
             uptime: Duration::from_millis(61_500),

@@ -7,7 +7,7 @@ use super::found::{Facts, MemberOptions, NodeFacts};
 use super::node_settings::{
     can_reload_to, lacks_call_backs, settings, supports_reload, without_deferred,
 };
-use super::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
+use super::observe::client::{NodeClient, QUERY_TIMEOUT, access_reports, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
 use super::placement::homes::{elsewhere, must_not_be_elsewhere};
@@ -339,14 +339,14 @@ fn query_running_nodes(
     let node_client = NodeClient::new(keys, &cluster.topology.cluster)?;
     let mut running = cluster.contacts();
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
-    let (responses, info) = node_client.query_with_info(&running, QUERY_TIMEOUT);
+    let responses = node_client.query_all(&running, QUERY_TIMEOUT);
     facts.leader = leader(&responses);
     facts.reported = Membership::reported(&responses);
     if let Some(members) = facts.reported.clone() {
-        let found = ClusterFaults::reported(members, &responses, &info.margins, |_| false);
+        let found = ClusterFaults::reported(members, &responses, |_| false);
         facts.faulty = found.faulty_nodes();
     }
-    facts.access = info.access;
+    facts.access = access_reports(&responses);
     let seen = facts.leader.iter().filter_map(|leader| responses.get(leader)?.as_ref().ok());
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();

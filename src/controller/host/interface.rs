@@ -187,16 +187,12 @@ impl dyn Host + '_ {
 
     /// Queries the node's status over its Unix socket on the host, which requires no SSH key.
     pub fn status(&self, paths: &NodePaths) -> Result<StatusReport, HostError> {
-        serde_json::from_str(&self.status_json(paths)?).map_err(|error| {
+        let text = ask!(self, Call::Status(paths.clone()), Answer::Line(text) => text)?;
+        serde_json::from_str(&text).map_err(|error| {
             let reason = format!("invalid status response: {error}");
             let hint = "check that the node and paxos-ctl have the same version";
             HostError::new(paths, "query its status", reason, hint)
         })
-    }
-
-    /// Like `status`, but returns the JSON text, which has further sections.
-    pub(crate) fn status_json(&self, paths: &NodePaths) -> Result<String, HostError> {
-        ask!(self, Call::Status(paths.clone()), Answer::Line(text) => text)
     }
 
     /// Summarises the write-ahead log of a stopped node.

@@ -68,5 +68,13 @@ pub fn sample() -> StatusReport {
         version: "0.1.0".into(),
         cluster_version: Some(1),
         cluster_versions: (1, 1),
+        access: None,
+        last_backup: None,
+        relay: None,
+        margin: None,
+        placement: None,
+        coordination: None,
+        vote_wait: None,
+        differing_history_slot: None,
     }
 }

@@ -30,6 +30,7 @@ use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::access::SIDECAR_PREFIX;
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
+use crate::wire::show::report::StatusReport;
 use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::help;
 use crate::wire::words::logs::LogQuery;
@@ -185,15 +186,15 @@ impl<B: Backend> Executor<B> {
         if let Some(users) = users.as_mut().filter(|_| is_admin) {
             users.sidecars.extend(connected(SIDECAR_PREFIX));
         }
-        CommandResult::Status(
-            Box::new(status::report(&status)),
-            status::coordination(&self.coordination, is_admin),
-            Some(self.last_backup.report()),
-            status.placement.clone().map(Box::new),
-            status.margin.clone().map(Box::new),
-            status.relay.clone(),
-            users.map(Box::new),
-        )
+        CommandResult::Status(Box::new(StatusReport {
+            access: users,
+            last_backup: Some(self.last_backup.report()),
+            relay: status.relay.clone(),
+            margin: status.margin.clone(),
+            placement: status.placement.clone(),
+            coordination: status::coordination(&self.coordination, is_admin),
+            ..status::report(&status)
+        }))
     }
 
     fn metrics(&self, format: MetricsFormat) -> CommandResult {

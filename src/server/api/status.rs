@@ -18,7 +18,7 @@ use crate::wire::show::report::{
 };
 use std::time::Duration;
 
-/// Builds the report for `paxos status`.
+/// Builds the part of the report that `paxos status` and `paxos top` share.
 pub(super) fn report(status: &NodeStatus) -> StatusReport {
     let number = status.ballot.number;
     StatusReport {
@@ -70,6 +70,14 @@ pub(super) fn report(status: &NodeStatus) -> StatusReport {
         version: status.version.to_owned(),
         cluster_version: status.cluster_version,
         cluster_versions: Build::own().cluster_versions,
+        access: None,
+        last_backup: None,
+        relay: None,
+        margin: None,
+        placement: None,
+        coordination: None,
+        vote_wait: status.vote_wait,
+        differing_history_slot: status.differing_history.map(|slot| slot.0),
     }
 }
 

@@ -391,6 +391,10 @@ impl Screen for &StalledClient {
 async fn a_report_is_finished_while_the_client_does_not_read() {
     let client = StalledClient::default();
     let screen = &mut &client;
-    let shown = client.has_gathered.run_until_cancelled(show(&client, TopQuery::default(), screen));
+    let shown = client.has_gathered.run_until_cancelled(Box::pin(show(
+        &client,
+        TopQuery::default(),
+        screen,
+    )));
     assert_eq!(tokio::time::timeout(Duration::from_secs(20), shown).await, Ok(None));
 }

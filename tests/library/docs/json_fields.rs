@@ -33,16 +33,22 @@ fn collect(source: &str, name: &str, prefix: &str, fields: &mut Vec<Field>) {
     let Some((_, body)) = source.split_once(&start) else { return };
     let body = body.split("\n}").next().unwrap_or_default();
     let (mut meaning, mut renamed) = (String::new(), None);
+    let mut is_omitted = false;
     for line in body.lines().map(str::trim) {
         if let Some(text) = line.strip_prefix("///") {
             meaning.push_str(text);
         } else if let Some(rest) = line.strip_prefix("#[serde(rename = \"") {
             renamed = rest.split('"').next().map(str::to_owned);
+        } else if line.contains("skip_serializing_if") {
+            is_omitted = true;
         } else if let Some((field, kind)) =
             line.strip_prefix("pub ").and_then(|declaration| declaration.split_once(": "))
         {
             let field = renamed.take().unwrap_or_else(|| field.to_owned());
-            let (kind, inner) = json_kind(kind.trim_end_matches(','));
+            let (mut kind, inner) = json_kind(kind.trim_end_matches(','));
+            if std::mem::take(&mut is_omitted) {
+                kind = kind.replace(" or null", ", if present");
+            }
             let list = if kind.starts_with("array") { "[]" } else { "" };
             let name = format!("{prefix}{field}");
             let meaning = std::mem::take(&mut meaning).trim().to_owned();
@@ -64,7 +70,7 @@ fn json_kind(kind: &str) -> (String, &str) {
         return ("array".to_owned(), json_kind(inner).1);
     }
     let name = match kind {
-        "String" | "JsonId" => "string",
+        "String" | "JsonId" | "VoteWait" => "string",
         "bool" => "boolean",
         "u8" | "u16" | "u32" | "u64" | "i64" | "f64" => "number",
         tuple if tuple.starts_with('(') => "array",

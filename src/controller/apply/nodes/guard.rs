@@ -165,9 +165,9 @@ pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Ve
     let Ok(client) = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster)) else {
         return Vec::new();
     };
-    let (responses, notes) = client.query_with_info(&cluster.contacts(), WARNING_TIMEOUT);
+    let responses = client.query_all(&cluster.contacts(), WARNING_TIMEOUT);
     let Some(members) = Membership::reported(&responses) else { return Vec::new() };
-    let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
+    let found = ClusterFaults::reported(members, &responses, |_| false);
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let damaged = names.iter().filter(|name| found.has(name, Cause::LogDamaged));
     let mut warnings = Vec::from_iter(damaged.map(|name| {

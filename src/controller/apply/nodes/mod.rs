@@ -21,8 +21,7 @@ use crate::facts::trust::must_be_one_cluster;
 use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::host::{Layout, NodePaths, names, unit};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::margin::MarginReport;
-use crate::wire::show::report::{BOOT_WAIT_MAX, HAS_BOOTED, StatusReport};
+use crate::wire::show::report::{BOOT_WAIT_MAX, StatusReport, VoteWait};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,7 +58,6 @@ pub(crate) struct NodeManager<'a> {
 struct MemberSurvey {
     membership: Option<Membership>,
     responses: BTreeMap<String, NodeResponse>,
-    margins: BTreeMap<String, MarginReport>,
 }
 
 /// Restarts the nodes one at a time, faulty nodes first and the leader last, and waits for each to
@@ -213,15 +211,14 @@ impl<'a> NodeManager<'a> {
     /// Returns the members and their faults, or `None` if the members are unknown. Uses the members
     /// that the nodes report, because the inventory may have been edited since the last deployment.
     pub(crate) fn query_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
-        let MemberSurvey { membership, responses, margins } = self.survey()?;
+        let MemberSurvey { membership, responses } = self.survey()?;
         let may_run = |name: &str| {
             self.cluster
                 .known_node(name)
                 .and_then(|node| self.cluster.is_running(node))
                 .unwrap_or(true)
         };
-        Ok(membership
-            .map(|members| ClusterFaults::reported(members, &responses, &margins, may_run)))
+        Ok(membership.map(|members| ClusterFaults::reported(members, &responses, may_run)))
     }
 
     fn survey(&self) -> Result<MemberSurvey, Failure> {
@@ -242,7 +239,7 @@ impl<'a> NodeManager<'a> {
             // An outbound-only node accepts no direct connections.
             contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
         }
-        let (mut responses, notes) = self.client.query_with_info(&contacts, QUERY_TIMEOUT);
+        let mut responses = self.client.query_all(&contacts, QUERY_TIMEOUT);
         let membership =
             Membership::reported(&responses).or_else(|| state.as_ref().map(Into::into));
         // The responses may list members that this machine does not know yet. Query them too.
@@ -250,11 +247,8 @@ impl<'a> NodeManager<'a> {
         let members = membership.iter().flat_map(|membership| &membership.members);
         let unlisted = members.filter(|member| !known(&member.name));
         let unlisted = unlisted.filter_map(|member| Contact::at(&member.name, &member.address));
-        let (more, more_notes) =
-            self.client.query_with_info(&Vec::from_iter(unlisted), QUERY_TIMEOUT);
-        responses.extend(more);
-        let margins = notes.margins.into_iter().chain(more_notes.margins).collect();
-        Ok(MemberSurvey { membership, responses, margins })
+        responses.extend(self.client.query_all(&Vec::from_iter(unlisted), QUERY_TIMEOUT));
+        Ok(MemberSurvey { membership, responses })
     }
 
     /// Waits until all of `nodes` respond and at least one knows a leader.
@@ -374,7 +368,8 @@ impl<'a> NodeManager<'a> {
                 return Ok(());
             }
             waited += limit;
-            if !responses.values().flatten().any(|status| status.why.contains(HAS_BOOTED)) {
+            if !responses.values().flatten().any(|status| status.vote_wait == Some(VoteWait::Boot))
+            {
                 break;
             }
         }

@@ -255,7 +255,7 @@ impl<'a> Recovery<'a> {
             // Count a node that has lost its vote as *fenced* (barred from voting) only if the
             // cluster has no working quorum.
             let is_voteless = statuses().any(|status| status.voteless.contains(&node.name));
-            let is_waiting = report.is_some_and(|report| report.waits_to_vote());
+            let is_waiting = report.is_some_and(|report| report.vote_wait.is_some());
             let fenced = !serves && is_voteless && !is_waiting;
             let remains = Remains { fenced, ..estimated_log(&known, &node.name, chosen) };
             extents.insert(

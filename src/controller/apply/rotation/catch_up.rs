@@ -6,7 +6,6 @@
 //! refuse whichever bundle lacks a revocation, and the next command merges the two.
 
 use super::commands::KeyManager;
-use crate::facts::observe::client::ReportedInfo;
 use crate::facts::trust::{CatchUp, Hosts, compare};
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
@@ -88,15 +87,17 @@ impl KeyManager<'_> {
     /// Returns the statuses of the running nodes. Also returns, by node name, each trust bundle
     /// that the node found in the replicated log but refused to use.
     fn query_nodes(&self, hosts: &Hosts<'_>) -> (Vec<StatusReport>, BTreeMap<String, String>) {
-        let texts = in_parallel(hosts, |(node, found)| {
-            found.running.and_then(|_| self.cluster.host.status_json(&NodePaths::of(node)).ok())
+        let responses = in_parallel(hosts, |(node, found)| {
+            found.running.and_then(|_| self.cluster.host.status(&NodePaths::of(node)).ok())
         });
-        let (mut statuses, mut from_log) = (Vec::new(), BTreeMap::new());
-        for ((node, _), text) in hosts.iter().zip(texts) {
-            let Some(text) = text else { continue };
-            statuses.extend(serde_json::from_str::<StatusReport>(&text));
-            let access = serde_json::from_str::<ReportedInfo>(&text).ok().and_then(|it| it.access);
-            from_log.extend(access.and_then(|it| Some((node.name.clone(), it.unmerged_bundle?))));
+        let mut statuses = Vec::new();
+        let mut from_log = BTreeMap::new();
+        for ((node, _), status) in hosts.iter().zip(responses) {
+            let Some(status) = status else { continue };
+            if let Some(bundle) = status.access.as_ref().and_then(|it| it.unmerged_bundle.clone()) {
+                from_log.insert(node.name.clone(), bundle);
+            }
+            statuses.push(status);
         }
         (statuses, from_log)
     }

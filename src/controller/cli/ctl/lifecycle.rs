@@ -14,6 +14,7 @@ use crate::apply::nodes::{self, NodeManager, stop};
 use crate::apply::rotation::sidecars;
 use crate::cli::{exit, output};
 use crate::facts::cluster::{Cluster, StepCallback};
+use crate::facts::observe::client::access_reports;
 use crate::facts::sidecars::{Sidecar, warn_about_unknown};
 use crate::host::Halt;
 use crate::tools::status::{self, is_known};
@@ -21,26 +22,30 @@ use crate::tools::verify::streams::verify_running;
 use crate::tools::verify::verdict::report;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::harmless;
+use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::words::request::Format;
 use serde_json::{Value, json};
 
 pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
-    let status::Status { overview, differences, notes } = status::gather(cluster)?;
+    let status::Status { overview, differences, responses } = status::gather(cluster)?;
     let mut json = json!(overview);
     json["ok"] = json!(true);
     json["differences"] = json!(differences);
     let mut text =
         overview.to_table() + &crate::facts::observe::differences::to_table(&differences);
-    json["last_backup"] = json!(notes.last_backup);
-    if let Some(margin) = overview.leader.as_ref().and_then(|leader| notes.margins.get(leader)) {
+    let statuses = || responses.values().flatten();
+    let last_backup = LastBackupReport::newest(statuses().filter_map(|status| status.last_backup));
+    json["last_backup"] = json!(last_backup);
+    let leader = statuses().find(|status| overview.leader.as_ref() == Some(&status.node));
+    if let Some(margin) = leader.and_then(|status| status.margin.as_ref()) {
         text.extend(margin.row().map(|(name, value)| format!("\n{name} {value}\n")));
         json["margin"] = json!(margin);
     }
-    if let Some(placement) = notes.placement {
+    if let Some(placement) = statuses().find_map(|status| status.placement.as_ref()) {
         text.push_str(&format!("\n{}\n", harmless(&placement.to_string())));
         json["placement"] = json!(placement);
     }
-    text.extend(notes.last_backup.map(|backup| format!("\n{backup}\n")));
+    text.extend(last_backup.map(|backup| format!("\n{backup}\n")));
     // The state of the sidecars does not affect the exit status.
     match status::sidecars::status(cluster) {
         Ok(all) if all.is_empty() => {}
@@ -53,7 +58,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
             json["sidecars_error"] = json!(failure);
         }
     }
-    let warnings = warn_about_unknown(cluster, &notes.access);
+    let warnings = warn_about_unknown(cluster, &access_reports(&responses));
     if !warnings.is_empty() {
         text.push_str(&format!("\n{}\n", warnings.join("\n")));
         json["warnings"] = json!(warnings);

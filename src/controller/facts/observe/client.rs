@@ -14,9 +14,6 @@ use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::access::AccessReport;
-use crate::wire::show::last_backup::LastBackupReport;
-use crate::wire::show::margin::MarginReport;
-use crate::wire::show::placement::PlacementReport;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -169,41 +166,21 @@ impl NodeClient {
         contacts: &[Contact],
         limit: Duration,
     ) -> BTreeMap<String, NodeResponse> {
-        self.query_with_info(contacts, limit).0
-    }
-
-    /// Like `query_all`, but also returns the cluster-wide information from the responses.
-    pub(crate) fn query_with_info(
-        &self,
-        contacts: &[Contact],
-        limit: Duration,
-    ) -> (BTreeMap<String, NodeResponse>, ClusterWideInfo) {
         let query = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
                 let output = run_on_node(&endpoint, "paxos status -o json", limit).await;
-                (name, output.as_ref().ok().and_then(read_info), output.and_then(read_status))
+                (name, output.and_then(read_status))
             }
         };
         let results = self.runtime.block_on(futures::future::join_all(contacts.iter().map(query)));
-        let all = || results.iter().filter_map(|(_, info, _)| info.as_ref());
-        let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
-        let placement = all().find_map(|it| it.placement.clone());
-        let (mut responses, mut margins, mut access): (
-            BTreeMap<_, _>,
-            BTreeMap<_, _>,
-            BTreeMap<_, _>,
-        ) = Default::default();
-        for (name, info, response) in results {
-            if let Some(info) = info {
-                margins.extend(info.margin.map(|margin| (name.clone(), margin)));
-                access.extend(info.access.map(|report| (name.clone(), report)));
-            }
+        let mut responses = BTreeMap::new();
+        for (name, response) in results {
             if response.is_ok() || !responses.contains_key(&name) {
                 responses.insert(name, response);
             }
         }
-        (responses, ClusterWideInfo { last_backup, placement, margins, access })
+        responses
     }
 
     /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
@@ -240,29 +217,17 @@ impl NodeClient {
     }
 }
 
-/// The parts of a status response that describe the whole cluster. Older nodes do not report them.
-#[derive(Default)]
-pub(crate) struct ClusterWideInfo {
-    pub(crate) last_backup: Option<LastBackupReport>,
-    pub(crate) placement: Option<PlacementReport>,
-    /// The number of further failures that the cluster can tolerate, as reported by each node. The
-    /// key is the name of the reporting node.
-    pub(crate) margins: BTreeMap<String, MarginReport>,
-    /// Who may use each node.
-    pub(crate) access: BTreeMap<String, AccessReport>,
-}
-
-/// One node's contribution to the [`ClusterWideInfo`].
-#[derive(serde::Deserialize)]
-pub(crate) struct ReportedInfo {
-    pub(crate) access: Option<AccessReport>,
-    last_backup: Option<LastBackupReport>,
-    placement: Option<PlacementReport>,
-    margin: Option<MarginReport>,
-}
-
-fn read_info(output: &CommandOutput) -> Option<ReportedInfo> {
-    serde_json::from_slice(&output.stdout).ok()
+/// Returns who may use each node that has responded.
+pub(crate) fn access_reports(
+    responses: &BTreeMap<String, NodeResponse>,
+) -> BTreeMap<String, AccessReport> {
+    let mut reports = BTreeMap::new();
+    for (name, response) in responses {
+        if let Ok(StatusReport { access: Some(access), .. }) = response {
+            reports.insert(name.clone(), access.clone());
+        }
+    }
+    reports
 }
 
 /// Parses a status response. The exit status is ignored, because a node without a quorum prints a

@@ -4,7 +4,7 @@
 use super::client::{NodeResponse, leader};
 use super::membership::Membership;
 use crate::paxos::members::margin::{Availability, Estimate, Impairment};
-use crate::wire::show::margin::{Cause, MarginReport, MemberFault};
+use crate::wire::show::margin::{Cause, MemberFault};
 use crate::wire::show::report::{MemberReport, StatusReport};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,6 @@ impl ClusterFaults {
     pub(crate) fn reported(
         members: Membership,
         responses: &BTreeMap<String, NodeResponse>,
-        margins: &BTreeMap<String, MarginReport>,
         may_run: impl Fn(&str) -> bool,
     ) -> ClusterFaults {
         let statuses = || responses.values().flatten();
@@ -65,7 +64,7 @@ impl ClusterFaults {
             faults.extend(lost.map(|cause| MemberFault::new(name, cause)));
             // Add the faults that the node reports. Whether a member is unreachable is decided
             // above, from the responses of all nodes.
-            let own = margins.get(name).map(|margin| margin.faults.clone());
+            let own = status.margin.as_ref().map(|margin| margin.faults.clone());
             let own = own.unwrap_or_else(|| faults_of_older_version(status, &names));
             faults.extend(own.into_iter().filter(|fault| fault.cause != Cause::Unreachable));
         }
@@ -184,7 +183,7 @@ mod tests {
                 StatusReport { node: name.into(), why: why.into(), state, ..status.clone() };
             (name.to_owned(), Ok(status))
         });
-        ClusterFaults::reported((&status).into(), &responses.collect(), &BTreeMap::new(), |_| true)
+        ClusterFaults::reported((&status).into(), &responses.collect(), |_| true)
     }
 
     #[test]

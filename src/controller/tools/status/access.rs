@@ -2,7 +2,7 @@
 
 use super::overview::Overview;
 use crate::facts::cluster::Cluster;
-use crate::facts::observe::client::QUERY_TIMEOUT;
+use crate::facts::observe::client::{QUERY_TIMEOUT, access_reports};
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, Wanted, names};
 use crate::wire::show::access::AccessReport;
@@ -59,7 +59,7 @@ pub(super) fn check(cluster: &Cluster, reports: &Reports, overview: &mut Overvie
     let Ok(client) = cluster.node_client() else { return };
     let mut contacts = cluster.contacts();
     contacts.retain(|contact| reports.contains_key(&contact.name));
-    for (why, next) in disagreements(&client.query_with_info(&contacts, QUERY_TIMEOUT).1.access) {
+    for (why, next) in disagreements(&access_reports(&client.query_all(&contacts, QUERY_TIMEOUT))) {
         if overview.health == "healthy" {
             overview.health = "degraded".to_owned();
         }

@@ -14,7 +14,7 @@ use super::status::advice::advise;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::found::{Facts, NodeFacts};
-use crate::facts::observe::client::{ClusterWideInfo, QUERY_TIMEOUT};
+use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, access_reports};
 use crate::facts::observe::differences;
 use crate::facts::observe::differences::Difference;
 use crate::facts::observe::membership::Membership;
@@ -51,7 +51,7 @@ pub(crate) struct Status {
     pub(crate) overview: Overview,
     /// Where the cluster's members differ from the inventory.
     pub(crate) differences: Vec<Difference>,
-    pub(crate) notes: ClusterWideInfo,
+    pub(crate) responses: BTreeMap<String, NodeResponse>,
 }
 
 /// Collects the status of all hosts and nodes, with a five-second timeout for nodes. Works even if
@@ -68,9 +68,8 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         }
     }
     let client = cluster.node_client();
-    let mut notes = ClusterWideInfo::default();
     if let Ok(client) = &client {
-        (seen.responses, notes) = client.query_with_info(&cluster.contacts(), QUERY_TIMEOUT);
+        seen.responses = client.query_all(&cluster.contacts(), QUERY_TIMEOUT);
     }
     seen.elsewhere = elsewhere(cluster, &reached(&nodes, &seen.found));
     if let Err(failure) = client {
@@ -111,13 +110,13 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     if overview.health != "healthy" {
         advise(cluster, &seen, &mut overview);
     }
-    access::check(cluster, &notes.access, &mut overview);
+    access::check(cluster, &access_reports(&seen.responses), &mut overview);
     if overview.health == "healthy"
         && let Some(advice) = raise_advice(&seen)
     {
         overview.next = advice;
     }
-    Ok(Status { overview, differences, notes })
+    Ok(Status { overview, differences, responses: seen.responses })
 }
 
 /// Suggests raising the cluster version if all nodes support a higher one. The cluster version

@@ -288,7 +288,7 @@ fn is_are(names: &[&str]) -> String {
 /// Returns advice if nodes have different histories. Such nodes also report each other as down.
 fn history_advice(seen: &Observed) -> Option<String> {
     let mut statuses = seen.responses.values().flatten();
-    let differ = statuses.any(|status| status.next.contains(HISTORIES_RUNBOOK));
+    let differ = statuses.any(|status| status.differing_history_slot.is_some());
     differ.then(|| format!("some nodes have different histories: {HISTORIES_RUNBOOK}"))
 }
 
@@ -304,7 +304,7 @@ fn link_advice(seen: &Observed) -> Option<String> {
 /// Returns the hint of a blocker. A node that only waits to vote has its own advice.
 fn blocker_advice(blocker: &Blocker, seen: &Observed) -> String {
     let Blocker::NoVote(name) = blocker else { return blocker.hint() };
-    match seen.status(name).filter(|status| status.waits_to_vote()) {
+    match seen.status(name).filter(|status| status.vote_wait.is_some()) {
         Some(status) => format!("{name}: {}", status.next),
         None => blocker.hint(),
     }

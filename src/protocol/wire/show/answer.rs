@@ -3,14 +3,10 @@
 //! Rendering does no I/O. `get` returns a value exactly as it was stored: text output has the raw
 //! bytes, and JSON output has the field `value` if they are UTF-8, or `value_base64` otherwise.
 
-use super::access::AccessReport;
-use super::coordination::{self, CoordinationReport};
+use super::coordination;
 use super::escape::{harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
 use super::fields::{Fields, write_bytes};
-use super::last_backup::LastBackupReport;
-use super::margin::MarginReport;
-use super::placement::PlacementReport;
 use super::probe::ProbeReport;
 use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, StatusReport};
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
@@ -29,17 +25,8 @@ use std::io::Write;
 /// The result of a successful command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandResult {
-    /// The result of `status`: the basic report, followed by its optional sections.
-    Status(
-        Box<StatusReport>,
-        Option<CoordinationReport>,
-        Option<LastBackupReport>,
-        Option<Box<PlacementReport>>,
-        Option<Box<MarginReport>>,
-        /// The peer through which the node reaches the leader, if it cannot do so directly.
-        Option<String>,
-        Option<Box<AccessReport>>,
-    ),
+    /// The result of `status`.
+    Status(Box<StatusReport>),
     /// The result of `users`, and the name under which the requesting client appears in the report.
     Users(UsersReport, String),
     /// The result of `health`.
@@ -137,7 +124,7 @@ impl CommandResult {
     /// transaction's comparisons failed, or `config diff` found changes.
     pub fn exit(&self) -> u8 {
         match self {
-            CommandResult::Status(report, ..) => report::status_exit(&report.health),
+            CommandResult::Status(report) => report::status_exit(&report.health),
             CommandResult::Response(both) => match &both.1 {
                 Response::Txn(result) if !result.succeeded => Code::ConditionFailed.exit(),
                 _ => 0,
@@ -167,14 +154,7 @@ impl CommandResult {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            // `more` has the statistics of the history, watches and leases.
-            CommandResult::Status(report, more, backup, placement, margin, relay, _) => {
-                let backup = backup.map(|backup| ("backup", backup.to_string()));
-                let placed = placement.as_ref().map(|it| ("placed", it.to_string()));
-                let rows = more.iter().flat_map(|it| it.rows()).chain(backup).chain(placed);
-                let rows = rows.chain(relay.clone().map(|name| ("relay", name)));
-                report.table_with(rows.chain(margin.as_ref().and_then(|it| it.row())).collect())
-            }
+            CommandResult::Status(report) => report.to_table(),
             CommandResult::Response(both) => return coordination::table(&both.0, &both.1).into(),
             CommandResult::Users(report, _) => report.to_table(),
             CommandResult::Short(_, line) => format!("{line}\n"),
@@ -312,15 +292,7 @@ fn write_result<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match result {
-        CommandResult::Status(report, more, backup, placement, margin, relay, access) => {
-            write_status(report, node_id, map)?;
-            access.iter().try_for_each(|it| map.serialize_entry("access", it))?;
-            backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
-            relay.iter().try_for_each(|it| map.serialize_entry("relay", it))?;
-            margin.iter().try_for_each(|it| map.serialize_entry("margin", it))?;
-            placement.iter().try_for_each(|it| map.serialize_entry("placement", it))?;
-            more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
-        }
+        CommandResult::Status(report) => write_status(report, node_id, map),
         CommandResult::Response(both) => coordination::fields(&both.0, &both.1).write(map),
         CommandResult::Users(report, caller) => report.write_fields(caller, map),
         CommandResult::Short(fields, _) => fields.write(map),
@@ -420,7 +392,23 @@ fn write_status<M: SerializeMap>(
     map.serialize_entry("uptime_seconds", &report.uptime_seconds)?;
     map.serialize_entry("version", &report.version)?;
     map.serialize_entry("cluster_version", &report.cluster_version)?;
-    map.serialize_entry("cluster_versions", &report.cluster_versions)
+    map.serialize_entry("cluster_versions", &report.cluster_versions)?;
+    write_if_present("access", &report.access, map)?;
+    write_if_present("last_backup", &report.last_backup, map)?;
+    write_if_present("relay", &report.relay, map)?;
+    write_if_present("margin", &report.margin, map)?;
+    write_if_present("placement", &report.placement, map)?;
+    write_if_present("coordination", &report.coordination, map)?;
+    write_if_present("vote_wait", &report.vote_wait, map)?;
+    write_if_present("differing_history_slot", &report.differing_history_slot, map)
+}
+
+fn write_if_present<M: SerializeMap>(
+    name: &str,
+    value: &Option<impl Serialize>,
+    map: &mut M,
+) -> Result<(), M::Error> {
+    value.iter().try_for_each(|value| map.serialize_entry(name, value))
 }
 
 impl Serialize for Record {

@@ -13,7 +13,7 @@ use crate::wire::client_request::{Contender, Standing, TxnResult};
 use serde::Serialize;
 
 /// A node's statistics on its change history, watches and leases, as shown by `paxos status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct CoordinationReport {
     pub history_oldest_revision: u64,
     pub history_seconds: u64,

@@ -1,8 +1,13 @@
 //! The output of `paxos status`, `paxos health` and `paxos members`, as JSON and as text. Scripts
 //! and `paxos-ctl` parse the JSON, so fields may be added but never change their meaning.
 
+use super::access::AccessReport;
+use super::coordination::CoordinationReport;
 use super::escape::{harmless, one_line};
+use super::last_backup::LastBackupReport;
+use super::margin::MarginReport;
 pub use super::members_table::members_table;
+use super::placement::PlacementReport;
 use super::table::short_duration;
 pub use super::table::{mebibytes, table};
 pub use crate::wire::error::{health_exit, status_exit};
@@ -217,11 +222,15 @@ pub struct AutopilotReport {
 pub const HISTORIES_RUNBOOK: &str =
     "see \"The nodes have two histories\" in docs/repair/recovery.md";
 
-/// Part of a node's reason if its acceptor waits to check its log with the other acceptors.
-pub const WAITS_TO_VOTE: &str = "so the node waits to vote";
-
-/// Part of a node's reason if that wait follows a boot, and so has a time limit.
-pub const HAS_BOOTED: &str = "this node's host has booted";
+/// Why an acceptor waits to check its log with the other acceptors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VoteWait {
+    /// The host has booted. The wait lasts at most [`BOOT_WAIT_MAX`].
+    Boot,
+    /// The data directory is a copy.
+    Copy,
+}
 
 /// How long an acceptor waits for its peers after a boot. It then votes without their reports, so
 /// that a quorum recovers from a power cut even if the other hosts do not.
@@ -324,25 +333,38 @@ pub struct StatusReport {
     /// The oldest and the newest cluster version that the node's software supports.
     #[serde(default)]
     pub cluster_versions: (u16, u16),
+    /// Who may use this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access: Option<AccessReport>,
+    /// The last backup that this node sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<LastBackupReport>,
+    /// The peer through which this node reaches the leader, if it cannot do so directly.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relay: Option<String>,
+    /// How many more nodes can fail, if this node knows the members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub margin: Option<MarginReport>,
+    /// Why leadership was transferred to the current leader, if it was.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<PlacementReport>,
+    /// The statistics of the history, watches and leases, if this node stores data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coordination: Option<CoordinationReport>,
+    /// Why this node's acceptor waits to check its log with the others: `boot` or `copy`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vote_wait: Option<VoteWait>,
+    /// The first slot at which this node's history differs from another node's, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub differing_history_slot: Option<u64>,
 }
 
 /// A status this old is shown with its age. Even in a huge cluster, a node refreshes it sooner.
 const STALE_SECONDS: f64 = 1.0;
 
 impl StatusReport {
-    /// Returns whether the node's acceptor waits to check its log with the other acceptors.
-    pub fn waits_to_vote(&self) -> bool {
-        self.why.contains(WAITS_TO_VOTE)
-    }
-
     /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
-        self.table_with(Vec::new())
-    }
-
-    /// Like `to_table`, with the additional rows `newer` from the optional sections of the status.
-    /// They are inserted before the rows `uptime` and `health`.
-    pub(super) fn table_with(&self, newer: Vec<(&'static str, String)>) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let q = &self.quorum;
         let mut rows = vec![
@@ -373,11 +395,6 @@ impl StatusReport {
                     q.reachable, q.acceptors, q.phase1, q.phase2
                 ),
             ),
-            (
-                "uptime",
-                format!("{}, version {}", short_duration(self.uptime_seconds), self.version),
-            ),
-            ("health", self.health.clone()),
         ];
         let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
         let more = [
@@ -385,8 +402,15 @@ impl StatusReport {
             self.snapshot.as_ref().map(|snapshot| ("snapshot", self.snapshot_row(snapshot))),
             self.store.map(|store| ("store", store.to_text())),
         ];
-        let at = rows.len() - 2;
-        rows.splice(at..at, more.into_iter().flatten().chain(newer));
+        rows.extend(more.into_iter().flatten());
+        rows.extend(self.coordination.iter().flat_map(CoordinationReport::rows));
+        rows.extend(self.last_backup.map(|backup| ("backup", backup.to_string())));
+        rows.extend(self.placement.as_ref().map(|placement| ("placed", placement.to_string())));
+        rows.extend(self.relay.clone().map(|name| ("relay", name)));
+        rows.extend(self.margin.as_ref().and_then(MarginReport::row));
+        let uptime = short_duration(self.uptime_seconds);
+        rows.push(("uptime", format!("{uptime}, version {}", self.version)));
+        rows.push(("health", self.health.clone()));
         if let Some(HttpReport { address, problem: Some(problem) }) = &self.http {
             rows.push(("http", format!("not served on {address}: {problem}")));
         }

@@ -17,6 +17,7 @@ use crate::paxos::rollback::wait::RollbackRisk;
 use crate::telemetry::log::{error, info, warn};
 use crate::wire::frame::HISTORIES_PROTOCOL;
 use crate::wire::peer::history::HistoryMessage;
+use crate::wire::show::report::VoteWait;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -206,6 +207,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Adds a waiting acceptor and differing histories to the status.
     pub(super) fn report_rollback(&self, status: &mut NodeStatus) {
+        status.differing_history = match self.histories.standing() {
+            Standing::Stopped(slot) | Standing::Undecided(slot) => Some(slot),
+            Standing::Serving => self.histories.excluded().map(|(_, slot)| slot).min(),
+        };
         if let Some((why, next)) = problems::of_own_history(&self.histories, &self.node) {
             status.health = Health::NoQuorum;
             status.fails_with_leader = false;
@@ -216,6 +221,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             && let Some((why, next)) = problems::of_wait(&self.node, self.doubts.boot_wait_end)
         {
             status.add_problem(&why, &next);
+            let risk = self.node.replica().and_then(|replica| replica.waits_for());
+            status.vote_wait = risk.map(|risk| match risk {
+                RollbackRisk::Boot => VoteWait::Boot,
+                RollbackRisk::Copy => VoteWait::Copy,
+            });
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::transport::pki::keyring::Standing;
 use crate::wire::build::Build;
 use crate::wire::show::margin::MarginReport;
 use crate::wire::show::placement::PlacementReport;
+use crate::wire::show::report::VoteWait;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +72,10 @@ pub struct NodeStatus {
     pub margin: Option<MarginReport>,
     /// The names of the acceptors that cannot vote because their logs are lost or outdated.
     pub voteless: Vec<String>,
+    /// Why this node's acceptor waits to check its log with the other acceptors, if it does.
+    pub vote_wait: Option<VoteWait>,
+    /// The first slot at which this node's history differs from another node's.
+    pub differing_history: Option<Slot>,
     /// All members, including this node, ordered by id.
     pub members: Vec<MemberStatus>,
     /// The gossiped state of the non-voting members. Filled in when the status is read.
@@ -169,6 +174,8 @@ impl NodeStatus {
             health: Health::NoQuorum,
             fails_with_leader: false,
             is_ailing: false,
+            vote_wait: None,
+            differing_history: None,
             why: String::new(),
             next: String::new(),
             uptime,

@@ -6,7 +6,7 @@ use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::rollback::wait::RollbackRisk;
-use crate::wire::show::report::{HAS_BOOTED, HISTORIES_RUNBOOK, WAITS_TO_VOTE};
+use crate::wire::show::report::HISTORIES_RUNBOOK;
 use std::time::Duration;
 
 /// A description and a hint for the operator.
@@ -34,14 +34,16 @@ pub(crate) fn of_wait(node: &Node<impl World>, boot_wait_end: Duration) -> Optio
     Some(match risk {
         RollbackRisk::Boot => {
             let left = boot_wait_end.saturating_sub(node.now()).as_secs() + 1;
-            let why =
-                format!("{HAS_BOOTED}, {WAITS_TO_VOTE} until {until}, for at most {left} s more");
+            let why = format!(
+                "this node's host has booted, so the node waits to vote until {until}, for at most \
+                 {left} s more"
+            );
             (why, format!("{remedy}, or let the wait run out"))
         }
         RollbackRisk::Copy => {
             let why = format!(
-                "this node's data directory is a copy, which may be outdated, {WAITS_TO_VOTE} \
-                 until {until}"
+                "this node's data directory is a copy, which may be outdated, so the node waits \
+                 to vote until {until}"
             );
             let next = format!(
                 "{remedy}; if that is impossible, `paxos members accept-log {}` ends the wait, \

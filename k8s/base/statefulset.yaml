@@ -40,7 +40,19 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Pods may share a Kubernetes node if there are too few. overlays/production forbids this.
+      # Together, these two preferences outweigh the scheduler's others, such as a machine that is
+      # idle or has the image. They are not requirements, so that pods still start on a single
+      # machine, or next to their volumes. overlays/production requires a machine for each pod.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            podAffinityTerm:
+              topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: paxos
+                  app.kubernetes.io/instance: paxos
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname

@@ -114,10 +114,11 @@ storage:
   # If empty, the default StorageClass is used.
   className: ''
 
-# Set to DoNotSchedule to require a separate Kubernetes node for each pod.
+# Pods prefer separate Kubernetes nodes. Set to DoNotSchedule to require one for each pod.
 spread: ScheduleAnyway
 nodeSelector: {}
 tolerations: []
+# Added to the preference for separate Kubernetes nodes.
 affinity: {}
 priorityClassName: ''
 podLabels: {}

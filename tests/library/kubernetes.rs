@@ -134,6 +134,7 @@ fn the_rules_detect_each_kind_of_mistake() {
             "port 7022 is scraped, not 7023",
         ),
         ("StatefulSet", "/spec/replicas", json!(5), "paxos-4"),
+        ("StatefulSet", "/spec/template/spec/affinity", json!({}), "prefer separate machines"),
         (
             "StatefulSet",
             "/spec/template/spec/enableServiceLinks",

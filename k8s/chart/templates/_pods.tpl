@@ -43,6 +43,22 @@ securityContext:
   {{- mergeOverwrite $context (.Values.podSecurityContext | default dict) | toYaml | nindent 2 }}
 {{- end }}
 
+{{/*
+The user's affinity, plus a preference for separate machines: (list LABELS AFFINITY). A topology
+spread constraint alone can lose against the scheduler's other preferences.
+*/}}
+{{- define "paxos.affinity" -}}
+{{- $affinity := index . 1 | default dict | deepCopy }}
+{{- $selector := dict "matchLabels" (index . 0 | fromYaml) }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+{{- $anti := $affinity.podAntiAffinity | default dict }}
+{{- $key := "preferredDuringSchedulingIgnoredDuringExecution" }}
+{{- $_ := set $anti $key (append (get $anti $key | default list) (dict "weight" 100 "podAffinityTerm" $term)) }}
+{{- $_ := set $affinity "podAntiAffinity" $anti -}}
+affinity:
+  {{- toYaml $affinity | nindent 2 }}
+{{- end }}
+
 {{- define "paxos.containerSecurity" -}}
 {{- $context := dict
     "allowPrivilegeEscalation" false

@@ -31,10 +31,7 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "paxos.affinity" (list (include "paxos.labels" .) .Values.affinity) | nindent 6 }}
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
       - maxSkew: 1

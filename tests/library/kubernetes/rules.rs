@@ -59,6 +59,7 @@ pub const RULES: &[Rule] = &[
     check_hardening,
     check_rbac,
     check_probes,
+    check_spread,
     check_members,
 ];
 
@@ -389,6 +390,24 @@ fn check_probes(objects: &[Value]) -> Vec<String> {
                     findings.push(format!("{}: {probe} does not request {path}", title(object)));
                 }
             }
+        }
+    }
+    findings
+}
+
+/// Checks that the pods of a StatefulSet avoid each other's machines with the highest weight. They
+/// must not require that, or they would not start on a single machine or next to their volumes.
+fn check_spread(objects: &[Value]) -> Vec<String> {
+    let mut findings = Vec::new();
+    for set in of_kind(objects, "StatefulSet") {
+        let rules = &set["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
+        let avoids_itself = |rule: &Value| {
+            rule["weight"] == 100
+                && rule["podAffinityTerm"]["topologyKey"] == "kubernetes.io/hostname"
+                && rule["podAffinityTerm"]["labelSelector"] == set["spec"]["selector"]
+        };
+        if !items(rules, "preferredDuringSchedulingIgnoredDuringExecution").any(avoids_itself) {
+            findings.push(format!("{}: its pods do not prefer separate machines", title(set)));
         }
     }
     findings

@@ -41,7 +41,7 @@ spec:
       serviceAccountName: application
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Both containers have one group, which may read the credentials and open the sockets.
+      # The fsGroup may read the credentials and open the sockets.
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

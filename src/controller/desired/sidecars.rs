@@ -63,8 +63,8 @@ pub(crate) struct SidecarSpec {
     /// Whether clients may use the etcd ports without a token.
     pub(crate) is_open: bool,
     pub(crate) etcd: EtcdPort,
-    /// The Unix group that may use the sockets and read the token. `None` selects the sidecar's own
-    /// group.
+    /// The Unix group that may use the sockets and read the token. With `None`, the sidecar runs
+    /// in its own group, and only its account may use the sockets.
     pub(crate) unix_group: Option<String>,
     /// The address for health checks and metrics over HTTP.
     pub(crate) http: Option<SocketAddr>,

@@ -184,7 +184,7 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
         set(key, &paths.run_directory().join(name).display());
     }
     if !spec.settings.contains_key("access") {
-        set("access", &if paths.is_system_wide() { "group" } else { "owner" });
+        set("access", &if spec.unix_group.is_some() { "group" } else { "owner" });
     }
     if let Some(ports) = &spec.etcd.listen {
         set("etcd_listen", ports);

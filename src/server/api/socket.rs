@@ -22,6 +22,9 @@ pub enum Access {
     Group,
     /// Every user who can reach the file.
     Everyone,
+    /// Like `Group` if the socket's directory is setgid, and otherwise like `Owner`. Someone chose
+    /// the group of such a directory, whereas a primary group may include every user of the host.
+    Auto,
 }
 
 /// An error from creating a socket.
@@ -55,6 +58,7 @@ impl Socket {
     /// # Errors
     /// If the socket cannot be created in the directory.
     pub fn bind(path: &Path, access: Access) -> Result<Socket, SocketError> {
+        let access = access.resolved_for(path);
         // A new socket file gets its mode from the umask, which may allow too much. Bind under a
         // temporary name, set the mode, and only then rename the file to `path`.
         let mut fresh = path.as_os_str().to_owned();
@@ -112,9 +116,20 @@ impl Drop for Socket {
 }
 
 impl Access {
+    /// Replaces `Auto` with what it means for a socket at `path`.
+    fn resolved_for(self, path: &Path) -> Access {
+        const SETGID: u32 = 0o2000;
+        if self != Access::Auto {
+            return self;
+        }
+        let directory = std::fs::metadata(path.with_file_name("."));
+        let is_setgid = directory.is_ok_and(|it| it.permissions().mode() & SETGID != 0);
+        if is_setgid { Access::Group } else { Access::Owner }
+    }
+
     fn mode(self) -> u32 {
         match self {
-            Access::Owner => 0o600,
+            Access::Owner | Access::Auto => 0o600,
             Access::Group => 0o660,
             Access::Everyone => 0o666,
         }

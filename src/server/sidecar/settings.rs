@@ -138,7 +138,13 @@ pub const SETTINGS: &[Setting] = &[
         OFF,
         "an address that serves only health and metrics, for probes and Prometheus",
     ),
-    setting("access", "WHO", "group", "who may open the sockets: owner, group or everyone"),
+    setting(
+        "access",
+        "WHO",
+        "auto",
+        "who may open the sockets: owner, group, everyone, or auto (group in a setgid directory, \
+         else owner)",
+    ),
     setting("timeout", "DURATION", "5s", "the default timeout of an HTTP request; at most 60s"),
     setting(
         "requests-max",
@@ -386,10 +392,11 @@ fn loopback(given: &SettingText) -> Result<SocketAddr, Failure> {
 
 fn access(given: &SettingText) -> Result<Access, Failure> {
     match given.text.as_str() {
+        "auto" => Ok(Access::Auto),
         "owner" => Ok(Access::Owner),
         "group" => Ok(Access::Group),
         "everyone" => Ok(Access::Everyone),
-        _ => Err(given.invalid("use owner, group or everyone")),
+        _ => Err(given.invalid("use owner, group, everyone or auto")),
     }
 }
 
@@ -425,7 +432,7 @@ mod tests {
         assert_eq!(settings.ssh_config, Path::new("/etc/paxos-client/ssh_config"));
         assert_eq!(settings.socket.as_deref(), Some(Path::new("/run/paxos/paxos.sock")));
         assert_eq!((settings.api_listen, settings.http), (None, None));
-        assert_eq!(settings.access, Access::Group);
+        assert_eq!(settings.access, Access::Auto);
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod http_protocol;
 mod memory;
 mod outages;
 mod renewals;
+mod socket_access;
 
 pub use fixture::Sidecar;
 pub use http_client::Response;

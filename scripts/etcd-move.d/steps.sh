@@ -133,6 +133,8 @@ move_back() {
     timeout 180 paxos-ctl stop sidecar@e{1,2,3}-api
     timed "the export" \
         with_certificate root timeout 180 paxos export --to-etcd "$SCHEME://$NET.1:$PRIVATE"
+    # This removes the sidecars.
+    deploy_nodes
     stop_etcd
     start_etcd "$PUBLIC"
 }

@@ -63,6 +63,9 @@ sidecar_is_private() {
         ! as nobody test -w /run/paxos-sidecar/testbed/etcd.sock || fail "every user has a socket"
         exec 3<>/dev/tcp/127.0.0.1/2379
     ' || fail "the sidecar of h3 is open to the wrong users"
+    # The inventory gives the sidecar of h1 no group.
+    [ "$(on h1 'stat -c %a /run/paxos-sidecar/testbed/*.sock | sort -u')" = 600 ] ||
+        fail "the sockets of h1 are open to a group"
 }
 
 # The systemd unit on h3 must be sandboxed: systemd's exposure score must not exceed $EXPOSURE_MAX.
@@ -89,6 +92,16 @@ sidecar_is_a_unit() {
     boot h3
     awake h3 operator
     sidecars_serve "$FIRST" h1 h3
+    say "a sidecar that was stopped does not return after a reboot"
+    expect 0 ctl stop sidecar@h3
+    log_out h3
+    kill -KILL "$(cat "$PLACE/machines/h3/pid")"
+    boot h3
+    awake h3 operator
+    on h3 "! systemctl is-enabled $SIDECAR_UNIT && ! systemctl is-active $SIDECAR_UNIT" ||
+        fail "the stopped sidecar starts at boot"
+    expect 0 ctl start sidecar@h3
+    on h3 "systemctl is-enabled $SIDECAR_UNIT" || fail "the started sidecar does not start at boot"
 }
 
 # Runs the manual's example unit for `paxos elect` on h1 and h3, through their sidecars. After

@@ -123,6 +123,14 @@ impl Systemd {
         self.unit_text(name)?.map_or(Ok(()), |_text| self.stop_and_wait(name).map(drop))
     }
 
+    /// Keeps the single-file unit `name` from starting at boot, until it is launched again.
+    pub(crate) fn disable_unit(&self, name: &str) -> io::Result<()> {
+        if self.unit_text(name)?.is_some() {
+            self.run(&["disable", "--quiet", name])?;
+        }
+        Ok(())
+    }
+
     /// Stops, disables and deletes the single-file unit `name`, if it is installed.
     pub(crate) fn remove_unit(&self, name: &str) -> io::Result<()> {
         if self.unit_text(name)?.is_none() {

@@ -63,7 +63,8 @@ pub(crate) enum Task {
     Start(Setup),
     /// Stops the sidecar and deletes its files.
     Remove,
-    /// Stops the sidecar and keeps its files. Requires [`SidecarState::supports_stop`].
+    /// Stops the sidecar until its next start by the controller, and keeps its files.
+    /// Requires [`SidecarState::supports_stop`].
     Stop,
     /// Like `Start`, but with the installed setup. Requires [`SidecarState::supports_stop`].
     Restart,

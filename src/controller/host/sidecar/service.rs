@@ -111,9 +111,12 @@ pub(super) fn restart_as_installed(paths: &SidecarPaths, group: Option<&str>) ->
     service::start(&sidecar).map(drop)
 }
 
-/// Stops the sidecar. The group and the account matter only for starting it.
+/// Stops the sidecar, also across a reboot. Its clients may since have moved to etcd, and a sidecar
+/// that returned by itself would serve them outdated data.
 pub(super) fn stop(paths: &SidecarPaths) -> io::Result<()> {
-    service::stop(&Sidecar { paths, group: ACCOUNT, account: None })
+    let disabled = systemd(paths).map_or(Ok(()), |it| it.disable_unit(&paths.unit_name()));
+    // The group and the account matter only for starting the sidecar.
+    service::stop(&Sidecar { paths, group: ACCOUNT, account: None }).and(disabled)
 }
 
 /// Removes the sidecar's systemd unit and stops the sidecar.

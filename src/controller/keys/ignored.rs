@@ -4,6 +4,7 @@
 //! `.gitignore` prevents `git add .` from adding the keys to that repository.
 
 use super::KeysError;
+use super::supplied::has_private_key;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -23,16 +24,19 @@ pub(crate) fn hide(directory: &Path) -> Result<(), KeysError> {
     }
 }
 
-/// Deletes the `.gitignore` after a cluster has been destroyed, unless the user has edited the
-/// file. `left` lists the files that remain in `directory`, and is updated accordingly. If the
-/// directory is then empty, it is deleted too.
+/// Deletes the `.gitignore` after a cluster has been destroyed, unless the user has edited the file
+/// or a private key remains. `left` lists the files that remain in `directory`, and is updated
+/// accordingly. If the directory is then empty, it is deleted too.
 pub(crate) fn forget(directory: &Path, left: &mut Vec<PathBuf>) -> io::Result<()> {
     let path = directory.join(NAME);
     if !fs::read(&path).is_ok_and(|text| text == TEXT.as_bytes()) {
         return Ok(());
     }
-    fs::remove_file(&path)?;
     left.retain(|one| *one != path);
+    if left.iter().any(|file| has_private_key(file)) {
+        return Ok(());
+    }
+    fs::remove_file(&path)?;
     match fs::remove_dir(directory) {
         Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => Err(error),
         _ => Ok(()),

@@ -30,8 +30,8 @@
 //! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
 //! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
 //! and `archive` keeps replaced certificates. `newer` brings the directory up to date with the
-//! hosts, using `merge`. `inherited` keeps revocations across a restore.
-//! `files`, `lock`, `ignored` and `error` are helpers.
+//! hosts, using `merge`. `inherited` keeps revocations across a restore. `supplied` recognises the
+//! operator's own keys. `files`, `lock`, `ignored` and `error` are helpers.
 //!
 //! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
@@ -51,6 +51,7 @@ mod openssh;
 pub(crate) mod own_lines;
 pub mod people;
 pub mod signers;
+pub(crate) mod supplied;
 
 use crate::files::environment;
 use crate::paxos::ballot::ClusterId;

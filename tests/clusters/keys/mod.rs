@@ -17,4 +17,5 @@ mod misleading_names;
 mod resume;
 mod revocation;
 mod secrets;
+mod supplied;
 mod wrong_clock;

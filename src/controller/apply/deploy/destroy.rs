@@ -1,6 +1,8 @@
 //! Destroys a cluster: stops its processes and deletes its data and keys.
 //!
-//! Only files that a node or `paxos-ctl` created are deleted. Unknown files are kept and reported.
+//! Only files that a node or `paxos-ctl` created are deleted. Unknown files, and keys that the
+//! operator supplied, are kept and reported.
+//!
 //! Before deleting anything, the command checks that the directories belong to this cluster and
 //! that the inventory describes it; see `destroy_check`.
 
@@ -15,7 +17,7 @@ use crate::facts::sidecars::{Sidecar, folder};
 use crate::facts::state::STATE;
 use crate::host::remove::remove_known;
 use crate::host::{Halt, NodePaths};
-use crate::keys::{self, KeysError};
+use crate::keys::{self, KeysError, supplied};
 use crate::transport::pki::identity;
 use crate::transport::pki::no_follow::Confined;
 use crate::wire::error::{Code, Failure};
@@ -90,20 +92,39 @@ pub(crate) fn destroy_and_report(
         }
     }
     on_step(&format!("remove {}", cluster.keys_dir.display()))?;
-    let names = key_names();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let remove_error = |error| {
         let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
         Failure::new(Code::Internal, message, "fix its permissions and run destroy again")
     };
-    left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(remove_error)?);
-    keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(remove_error)?;
+    left.extend(remove_keys(&cluster.keys_dir, name).map_err(remove_error)?);
     // The keys directory has a folder with one record per installed sidecar. If a sidecar could not
     // be removed, its record is kept so that the next `destroy` can retry. Do not report the folder
     // as an unknown file in that case.
     left.retain(|path| sidecars.is_empty() || *path != folder(cluster));
     let nodes = strays.iter().map(ToString::to_string).collect();
     Ok(NotRemoved { files: left, nodes, sidecars })
+}
+
+/// Deletes what `paxos-ctl` created in the keys directory, and returns the paths that remain.
+fn remove_keys(directory: &Path, cluster: &str) -> io::Result<Vec<PathBuf>> {
+    supplied::retire_cas(directory, cluster)?;
+    let kept = supplied::files(directory, cluster);
+    let remove_except_kept = |folder: &Path, names: Vec<String>| {
+        let is_kept = |name: &&String| kept.iter().any(|file| file.starts_with(folder.join(name)));
+        let ours = Vec::from_iter(names.iter().filter(|it| !is_kept(it)).map(String::as_str));
+        remove_known(Confined::open_own(folder), &ours)
+    };
+    let (people, mut left) = (directory.join(supplied::PEOPLE), Vec::new());
+    if kept.iter().any(|file| file.starts_with(&people)) {
+        let entries = fs::read_dir(&people)?.flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        left = remove_except_kept(&people, names.collect())?;
+    }
+    left.extend(remove_except_kept(directory, key_names())?);
+    // The list already has the files in that folder.
+    left.retain(|path| *path != people);
+    keys::ignored::forget(directory, &mut left)?;
+    Ok(left)
 }
 
 /// Checks that the keys directory belongs to this cluster, according to its trust bundle or state
@@ -119,7 +140,10 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
             "run paxos-ctl as the owner of that directory, or specify another with --keys-dir";
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
-    let ours = key_names().iter().any(|name| cluster.keys_dir.join(name).exists());
+    // An earlier `destroy` has left the supplied keys behind.
+    let kept = supplied::files(&cluster.keys_dir, name);
+    let is_ours = |path: &Path| path.exists() && !kept.iter().any(|file| file.starts_with(path));
+    let ours = key_names().iter().any(|name| is_ours(&cluster.keys_dir.join(name)));
     let by_bundle = match keys::owner(&cluster.keys_dir) {
         Ok(Some(found)) if found != *name => {
             let (directory, wanted) = (cluster.keys_dir.clone(), name.clone());

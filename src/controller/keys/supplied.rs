@@ -1,0 +1,115 @@
+//! Recognises the keys that an operator has put into the keys directory. `destroy` keeps them,
+//! because they may be the only copy of a key that is also used elsewhere.
+//!
+//! `paxos-ctl` gives every key that it generates a fixed comment. A key with any other comment, or
+//! whose comment cannot be read, counts as supplied.
+
+use super::ClusterKeys;
+use super::ca_stages::new_ca_file;
+use super::files::{list, read_key};
+use super::issuer::ca_file;
+use super::people::CERTIFICATE;
+use crate::files::bounded;
+use crate::host::unless_missing;
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify::{self, PrivateKey};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// The folder of people's keys.
+pub(crate) const PEOPLE: &str = "people";
+
+fn public_file(private: &Path) -> PathBuf {
+    private.with_added_extension("pub")
+}
+
+/// Returns those of a key's private and public files that exist.
+fn files_of(private: &Path) -> Vec<PathBuf> {
+    let mut files = vec![private.to_owned(), public_file(private)];
+    files.retain(|file| fs::symlink_metadata(file).is_ok());
+    files
+}
+
+/// Returns whether a file holds a private key in any PEM format.
+pub(super) fn has_private_key(path: &Path) -> bool {
+    text_of(path).contains("PRIVATE KEY-----")
+}
+
+/// Returns the text of a regular file, or an empty text.
+fn text_of(path: &Path) -> String {
+    if !path.is_file() {
+        return String::new();
+    }
+    let bytes = bounded::read_text(path).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns whether there is a key at `private`, or in its `.pub` file, whose comment is not
+/// `generated`.
+fn is_supplied(private: &Path, generated: &str) -> bool {
+    let text = text_of(private);
+    match (PrivateKey::from_openssh(text.trim()), read_key(&public_file(private))) {
+        (Ok(key), _) if !key.is_encrypted() => key.comment().as_bytes() != generated.as_bytes(),
+        // A passphrase hides the comment, and a key in an ssh-agent has only a `.pub` file.
+        (_, Ok(Some(public))) => public.comment().as_bytes() != generated.as_bytes(),
+        _ => has_private_key(private),
+    }
+}
+
+/// Returns the files of the supplied keys for these roles.
+fn ca_files(directory: &Path, cluster: &str, roles: &[CaRole]) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for role in roles.iter().copied() {
+        for private in [ca_file(role), new_ca_file(role)].map(|name| directory.join(name)) {
+            if is_supplied(&private, &certify::ca_comment(role, cluster)) {
+                files.extend(files_of(&private));
+            }
+        }
+    }
+    files
+}
+
+/// Returns the files of the supplied keys in [`PEOPLE`]. The public key of a certified person is
+/// only a copy of what the certificate holds.
+fn people_files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in list(&directory.join(PEOPLE)).unwrap_or_default() {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        if name.ends_with(CERTIFICATE) {
+            continue;
+        }
+        if let Some(person) = name.strip_suffix(".pub") {
+            if !path.with_file_name(format!("{person}{CERTIFICATE}")).exists() {
+                files.push(path);
+            }
+        } else if is_supplied(&path, &format!("{name}@{cluster}")) {
+            files.extend(files_of(&path));
+        }
+    }
+    files
+}
+
+/// Returns the files of all supplied keys in a cluster's keys directory.
+pub(crate) fn files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
+    [ca_files(directory, cluster, &CaRole::ALL), people_files(directory, cluster)].concat()
+}
+
+/// Renames the supplied CA keys if the cluster has revoked anything, or if that is unknown.
+///
+/// A new cluster in this directory adopts the CA keys that it finds, but starts without
+/// revocations. It would therefore accept the revoked certificates again.
+pub(crate) fn retire_cas(directory: &Path, cluster: &str) -> io::Result<()> {
+    let may_have_revoked = match ClusterKeys::open(directory, cluster) {
+        Ok(keys) => keys.is_some_and(|keys| !keys.bundle.revocations.is_empty()),
+        Err(_) => true,
+    };
+    if !may_have_revoked {
+        return Ok(());
+    }
+    let prefix = format!("retired-{:08x}-", rand::random::<u32>());
+    for file in ca_files(directory, cluster, &[CaRole::Host, CaRole::Peer, CaRole::Operator]) {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        unless_missing(fs::rename(&file, directory.join(format!("{prefix}{name}"))))?;
+    }
+    Ok(())
+}

@@ -177,7 +177,7 @@ pub(crate) struct Facts {
     pub voteless: Vec<String>,
     /// The cluster version, if a node reported it.
     pub version: Option<u16>,
-    /// Local nodes that were found under a different directory, user or machine than the controller
+    /// Nodes that were found under a different directory, user or machine than the controller
     /// expects.
     pub elsewhere: Vec<Elsewhere>,
     /// The destructive changes that the operator has requested.
@@ -209,9 +209,10 @@ impl Facts {
     }
 
     /// Returns whether the cluster version supports membership changes. Assumes that it does if the
-    /// version is unknown.
+    /// version is unknown, or if an unfinished first deployment has yet to raise it.
     pub(crate) fn can_change_members(&self) -> bool {
-        self.version.is_none_or(|version| version >= SNAPSHOTS_VERSION)
+        let will_be_raised = self.state.as_ref().is_some_and(|state| state.raise_to.is_some());
+        will_be_raised || self.version.is_none_or(|version| version >= SNAPSHOTS_VERSION)
     }
 
     /// Returns whether a node must first be added as a member, or be given a new log, before it can

@@ -125,8 +125,14 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     if plan.fatal_blocker().is_none() {
         let raise = first_raise(topology, facts).filter(|_| plan.blockers.is_empty());
         plan.steps = steps(&usable, facts, access);
-        plan.steps.extend(raise.map(|version| Step::from(Action::Raise(version))));
-        plan.steps.extend(member_steps(topology, facts, &names));
+        let mut changes = member_steps(topology, facts, &names);
+        // A raise needs all nodes of the inventory, so it follows the steps that let nodes join.
+        let only_moves = changes.iter().all(|step| matches!(step.action, Action::Move(_)));
+        if let Some(version) = raise {
+            let position = if only_moves { 0 } else { changes.len() };
+            changes.insert(position, Step::from(Action::Raise(version)));
+        }
+        plan.steps.extend(changes);
     }
     plan
 }

@@ -183,7 +183,7 @@ impl Action {
     pub(crate) fn needs_links(&self) -> bool {
         let uses_nodes =
             matches!(self, Action::Start | Action::ReloadSettings | Action::Wait | Action::Restart);
-        uses_nodes || self.changes_members()
+        uses_nodes || matches!(self, Action::Raise(_)) || self.changes_members()
     }
 
     /// Returns whether the action is part of a membership change.

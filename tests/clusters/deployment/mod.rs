@@ -11,3 +11,4 @@ mod signals;
 mod system_calls;
 mod threads;
 mod two_sites;
+mod wrong_address;

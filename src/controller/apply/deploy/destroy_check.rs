@@ -11,7 +11,9 @@ use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::observe::membership::newest;
 use crate::facts::placement::host_records::recorded_nodes;
-use crate::facts::placement::locate::{Owner, Stray, listed, owner, recorded_members, stray};
+use crate::facts::placement::locate::{
+    Evidence, Owner, Stray, listed, owner, recorded_members, stray,
+};
 use crate::facts::state::{KnownMember, KnownMembers};
 use crate::host::NodePaths;
 use crate::host::executable::hex;
@@ -28,8 +30,8 @@ const MARK_BYTES: usize = 4;
 /// Checks that the inventory describes this cluster.
 ///
 /// Returns the nodes that may still exist at a location that is not in the inventory. `destroy`
-/// will not remove them. They are normally former members. If one is a current member, the check
-/// fails unless the operator has confirmed with the correct `mark`.
+/// will not remove them. They are normally former members, which must not be running. If one is a
+/// current member, the check fails unless the operator has confirmed with the correct `mark`.
 pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = recorded_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
@@ -47,9 +49,26 @@ pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<
     if strays.iter().any(Stray::is_certain) {
         return Err(inventory_mismatch(cluster, &listed(&strays)));
     }
+    must_not_run(&former)?;
     must_have_same_identities(cluster, &members, &remembered)?;
     must_be_confirmed(cluster, mark, &strays)?;
     Ok([strays, former].concat())
+}
+
+/// Fails if a former member still runs. After `destroy`, nothing would record where it is.
+fn must_not_run(former: &[Stray]) -> Result<(), Failure> {
+    let running = Vec::from_iter(former.iter().filter(|it| it.evidence == Evidence::Runs));
+    if running.is_empty() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(running.iter().map(|it| it.name.as_str())).join(",");
+    let message =
+        format!("a former member would be left running: {}; nothing was changed", listed(running));
+    let hint = ctl_hint!(
+        "stop it on its host, or stop it and delete its data: {}",
+        "deploy --remove {names} --purge"
+    );
+    Err(Failure::new(Code::BadSettings, message, hint))
 }
 
 /// Returns the members that the running nodes report, except members that never got a certificate.
@@ -65,15 +84,20 @@ fn reported_members(cluster: &Cluster) -> Option<Vec<KnownMember>> {
 
 /// Checks that the inventory has each member's real ID and address. This catches a copied inventory
 /// that has new ports or IDs but still points to the original cluster's directories.
+///
+/// Until the first deployment has finished, a different address is accepted, because the operator
+/// may have corrected it.
 fn must_have_same_identities(
     cluster: &Cluster,
     members: &[KnownMember],
     remembered: &[KnownMember],
 ) -> Result<(), Failure> {
+    let is_unfinished = matches!(cluster.state(), Ok(Some(state)) if state.raise_to.is_some());
     let differs = |member: &KnownMember| {
         let node = cluster.topology.node(&member.name)?;
-        let is_same =
-            |known: &KnownMember| (known.id, &known.address) == (node.id.0, &node.address());
+        let is_same = |known: &KnownMember| {
+            known.id == node.id.0 && (is_unfinished || known.address == node.address())
+        };
         if is_same(member) || remembered.iter().any(is_same) {
             return None;
         }

@@ -182,6 +182,9 @@ impl<'a> Deployer<'a> {
             }
             on_step(&step.to_string())?;
             if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
+                // Record the locations before nodes start, in case this run does not finish.
+                record_directories(self.cluster);
+                record_hosts(self.cluster);
                 self.update_outbound_nodes(steps);
                 self.prepare_moves(steps)?;
             }

@@ -5,6 +5,9 @@
 //! first writes a file with the new addresses to every host. If a peer does not respond at its old
 //! address, a node tries the address in that file. The nodes can then form a quorum on any mix of
 //! old and new addresses. Finally, the controller updates each address in the log.
+//!
+//! A first deployment with a wrong address is corrected in the same way, so the cluster keeps the
+//! identity that its nodes have already received.
 
 use super::{Deployer, install_settings};
 use crate::apply::nodes::NodeManager;
@@ -62,18 +65,23 @@ impl NodeManager<'_> {
 }
 
 impl Deployer<'_> {
+    /// Returns whether the node is on its host, or one of `steps` puts it there.
+    fn is_installed(&self, node: &NodeSpec, steps: &[Step]) -> bool {
+        let installs = |step: &Step| {
+            matches!(step.action, Action::Install { .. } | Action::GiveGenesis)
+                && step.nodes.contains(&node.name)
+        };
+        let found = self.facts.nodes.get(&node.name);
+        found.is_some_and(|it| (it.log || it.genesis_waiting) && it.occupant.is_none())
+            || steps.iter().any(installs)
+    }
+
     /// Sends the addresses of all members to the nodes that accept no inbound connections. Such a
     /// node must itself open the connection to a new member, so it needs that member's address.
     /// Every deployment sends the addresses, in case a host was unreachable during the previous
     /// one.
     pub(super) fn update_outbound_nodes(&mut self, steps: &[Step]) {
-        let is_installed = |node: &NodeSpec| {
-            let installs = |step: &Step| {
-                matches!(step.action, Action::Install { .. }) && step.nodes.contains(&node.name)
-            };
-            let found = self.facts.nodes.get(&node.name);
-            found.is_some_and(|it| it.log && it.occupant.is_none()) || steps.iter().any(installs)
-        };
+        let is_installed = |node: &NodeSpec| self.is_installed(node, steps);
         let nodes = self.cluster.topology.nodes.iter();
         let nodes = Vec::from_iter(nodes.filter(|node| node.dials_out() && is_installed(node)));
         for error in send_addresses(self.cluster, &nodes) {
@@ -94,19 +102,31 @@ impl Deployer<'_> {
             return Ok(());
         }
         let mut nodes = cluster.named_nodes(&[])?;
-        nodes.retain(|node| facts.nodes.get(&node.name).is_some_and(|found| found.log));
+        nodes.retain(|node| self.is_installed(node, steps));
         send_addresses(cluster, &nodes);
         nodes.retain(|node| {
             let found = &facts.nodes[&node.name];
             let must_restart = found.restarts_to_move() || found.needs_restart();
-            moving.contains(&&node.name) && found.running.is_some() && must_restart
+            moving.contains(&&node.name) && found.log && found.running.is_some() && must_restart
         });
-        if nodes.is_empty() || self.manager()?.wait_for_quorum() {
+        if nodes.is_empty() {
             return Ok(());
         }
-        // The cluster is down until these nodes listen on their new addresses, so restart them
-        // without a quorum check.
-        nodes.into_iter().try_for_each(|node| self.restart_to_move(node))
+        if !self.manager()?.wait_for_quorum() {
+            // The cluster is down until these nodes listen on their new addresses, so restart them
+            // without a quorum check.
+            return nodes.into_iter().try_for_each(|node| self.restart_to_move(node));
+        }
+        // An unfinished first deployment raises the cluster version before it moves members, and
+        // that step needs a response from every node at its new address.
+        if steps.iter().any(|step| matches!(step.action, Action::Raise(_))) {
+            for node in nodes {
+                self.manager()?.must_spare(&node.name, Disruption::Restart)?;
+                self.restart_to_move(node)?;
+                self.manager()?.wait(&[node])?;
+            }
+        }
+        Ok(())
     }
 
     fn restart_to_move(&mut self, node: &NodeSpec) -> Result<(), Failure> {

@@ -316,7 +316,12 @@ impl<'a> NodeManager<'a> {
             "{} is running but did not respond within {STARTUP_TIMEOUT:?}: {why}",
             node.name
         );
-        let hint = format!("see its log: {}", log_location(node));
+        let hint = format!(
+            "if {} is the wrong address, correct paxos_address and deploy again; otherwise see its \
+             log: {}",
+            node.address(),
+            log_location(node)
+        );
         Err(Failure::new(Code::Internal, message, hint))
     }
 

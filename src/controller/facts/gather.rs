@@ -10,7 +10,7 @@ use super::node_settings::{
 use super::observe::client::{NodeClient, QUERY_TIMEOUT, access_reports, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
-use super::placement::homes::{elsewhere, must_not_be_elsewhere};
+use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
 use super::sidecar_files::inspect;
@@ -130,6 +130,7 @@ fn with_bundles_from_log(
     let seen: Vec<(&NodeSpec, &HostState)> =
         seen.filter_map(|(node, found)| Some((node, found.as_ref().ok()?))).collect();
     facts.elsewhere = elsewhere(cluster, &seen);
+    drop_replaced(&mut facts.elsewhere, &facts.options.replace);
     must_not_be_a_second_cluster(cluster, &seen)?;
     facts.catch_up = keys.map(|keys| compare_trust(&keys, &seen, from_log)).transpose()?;
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());

@@ -129,21 +129,25 @@ fn sum_of(texts: impl IntoIterator<Item = Vec<u8>>) -> String {
 /// Returns whether a running node process is still waiting for its keys and initial cluster
 /// configuration. This happens only in a pod, which the kubelet starts before the node is deployed.
 pub(crate) fn awaits_deployment(paths: &NodePaths) -> bool {
-    let has_log = || paths.open().is_ok_and(|directory| has_log(paths, &directory));
+    let has_log = || paths.open().and_then(|directory| has_log(paths, &directory)).unwrap_or(false);
     paths.layout == Layout::Image && !has_log()
 }
 
-/// Returns whether the directory of the node's write-ahead log contains any files.
-pub(crate) fn has_log(paths: &NodePaths, directory: &Confined) -> bool {
-    match paths.layout {
+/// Returns whether the directory of the node's write-ahead log contains any files. Fails without
+/// permission to look, because the log may then be intact.
+pub(crate) fn has_log(paths: &NodePaths, directory: &Confined) -> io::Result<bool> {
+    let has_files = match paths.layout {
         // Follow symlinks, because the user may have linked the log directory to another disk.
         Layout::Own | Layout::Image => {
-            fs::read_dir(paths.path(names::LOG)).is_ok_and(|mut entries| entries.next().is_some())
+            fs::read_dir(paths.path(names::LOG)).map(|mut entries| entries.next().is_some())
         }
         Layout::System { .. } => {
-            let log = directory.folder(names::LOG).and_then(|log| log.names());
-            log.is_ok_and(|names| !names.is_empty())
+            directory.folder(names::LOG).and_then(|log| log.names()).map(|names| !names.is_empty())
         }
+    };
+    match has_files {
+        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Ok(false),
+        has_files => has_files,
     }
 }
 

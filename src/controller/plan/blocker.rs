@@ -118,6 +118,9 @@ pub enum Blocker {
 impl Blocker {
     /// Returns whether this blocks the whole deployment, and not just one node or entry.
     pub fn stops_everything(&self) -> bool {
+        if let Blocker::Elsewhere(elsewhere) = self {
+            return elsewhere.is_certain();
+        }
         !matches!(
             self,
             Blocker::LogLost(_)
@@ -360,7 +363,7 @@ fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String
     } else {
         format!(
             "if the disk with their directories is not mounted, mount it; if the inventory lists \
-             the wrong hosts, correct it; otherwise {}",
+             the wrong hosts or directories, correct it; otherwise {}",
             from_backup_hint(cluster, false)
         )
     };

@@ -14,6 +14,7 @@
 
 mod busy_bastion;
 mod clients;
+mod data_directories;
 mod record;
 mod transports;
 

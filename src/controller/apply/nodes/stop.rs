@@ -4,7 +4,7 @@
 use super::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
-use crate::facts::placement::homes::must_not_be_elsewhere;
+use crate::facts::placement::homes::{must_be_here, must_not_be_elsewhere};
 use crate::host::wait::in_parallel;
 use crate::host::{Halt, Halted, NodePaths};
 use crate::wire::error::{Code, Failure};
@@ -50,7 +50,7 @@ pub(crate) fn halt(
     // A node that appears to be stopped may in fact be installed in a different directory. The
     // check for this reads files and would block on a hung disk, so it runs only after the other
     // nodes have been stopped.
-    failure.map_or_else(|| must_not_be_elsewhere(cluster, &missing), Err)?;
+    failure.map_or_else(|| must_be_here(cluster, &missing), Err)?;
     Ok(halted)
 }
 

@@ -9,7 +9,11 @@
 //! * which process holds the node's port,
 //! * which data directory was recorded at deployment, and
 //! * whether the node responds at its address.
+//!
+//! [`elsewhere`] also includes the results of [`mismatch()`], which applies to all nodes.
 
+use super::locate::recorded_members;
+use super::mismatch::{HOW_TO_MOVE, Mismatch, RESPONSE_TIMEOUT, mismatch};
 use crate::desired::{Connection, NodeSpec};
 use crate::facts::cluster::Cluster;
 use crate::facts::journal;
@@ -28,15 +32,11 @@ use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::{identity, no_follow};
 use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fmt, fs, io};
 
 /// The file that records a local node's data directory. It is stored in `nodes/NAME/` in the keys
 /// directory.
 const RECORD_FILE: &str = "directory";
-
-/// The timeout for checking whether an apparently missing node responds at its address.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A set of nodes that were found at the same unexpected location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,36 +61,42 @@ pub enum Location {
     /// The node responds at its address, but its process is not visible. It runs on another machine
     /// or in another container.
     Unseen,
+    /// The inventory gives another host, login or data directory than the node's.
+    Mismatch(Mismatch),
 }
 
-/// Fails if any of these local nodes is at an unexpected location or runs as another user. A node
-/// whose directory cannot be read passes this check, because the caller reports that error later.
+/// Fails if any of these nodes is at an unexpected location or runs as another user. A node whose
+/// directory cannot be read passes this check, because the caller reports that error later.
 pub(crate) fn must_be_here(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
-    must_be_found(cluster, nodes, |_found| true)
+    let mut on_hosts = nodes.to_vec();
+    on_hosts.retain(|node| node.connection.pod().is_none());
+    must_be_found(cluster, &on_hosts, |_found| true)
 }
 
-/// Like [`must_be_here`], but accepts nodes that run as another user.
+/// Like [`must_be_here`], but checks only local nodes, and accepts those that run as another user.
+/// It logs in nowhere, so a host that hangs cannot delay an urgent command such as a revocation.
 pub(crate) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
-    must_be_found(cluster, nodes, |found| found.other_user.is_none())
+    let mut local = nodes.to_vec();
+    local.retain(|node| node.connection == Connection::Local);
+    must_be_found(cluster, &local, |found| found.other_user.is_none())
 }
 
-/// Fails if a local node is at an unexpected location. Skips the nodes for whose state `counts`
+/// Fails if a node was found at an unexpected location. Skips the nodes for whose state `counts`
 /// returns false.
 fn must_be_found(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
     counts: fn(&HostState) -> bool,
 ) -> Result<(), Failure> {
-    let mut local = nodes.to_vec();
-    local.retain(|node| node.connection == Connection::Local);
-    let found = in_parallel(&local, |node| cluster.inspect(node).ok().filter(counts));
-    let seen = local.iter().zip(&found);
+    let found = in_parallel(nodes, |node| cluster.inspect(node).ok().filter(counts));
+    let seen = nodes.iter().zip(&found);
     let seen: Vec<_> = seen.filter_map(|(node, found)| Some((*node, found.as_ref()?))).collect();
-    elsewhere(cluster, &seen).first().map_or(Ok(()), |elsewhere| Err(elsewhere.failure()))
+    let first = elsewhere(cluster, &seen).into_iter().find(Elsewhere::is_certain);
+    first.map_or(Ok(()), |elsewhere| Err(elsewhere.failure()))
 }
 
-/// Returns the local nodes that exist at an unexpected location. `seen` holds the state found at
-/// each node's expected location.
+/// Returns the nodes that exist, or may exist, at an unexpected location. `seen` holds the state
+/// found at each node's expected location.
 pub(crate) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> Vec<Elsewhere> {
     let mut all: Vec<Elsewhere> = Vec::new();
     let mut add = |node: &NodeSpec, place: Location| match all
@@ -100,17 +106,34 @@ pub(crate) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> 
         Some(known) => known.nodes.push(node.name.clone()),
         None => all.push(Elsewhere { nodes: vec![node.name.clone()], place }),
     };
+    let members = recorded_members(cluster);
+    let is_local = |node: &NodeSpec| node.connection == Connection::Local;
+    let places = in_parallel(seen, |&(node, found)| {
+        let in_other_home = if is_local(node) { place(cluster, node, found) } else { None };
+        in_other_home.or_else(|| mismatch(cluster, &members, node, found).map(Location::Mismatch))
+    });
     let mut missing = Vec::new();
-    let is_local = |(node, _): &&(&NodeSpec, &HostState)| node.connection == Connection::Local;
-    for (node, found) in seen.iter().filter(is_local) {
-        match place(cluster, node, found) {
+    for (&(node, found), place) in seen.iter().zip(places) {
+        match place {
             Some(place) => add(node, place),
-            None if found.running.is_none() && is_unexplained(found) => missing.push(*node),
+            None if is_local(node) && found.running.is_none() && is_unexplained(found) => {
+                missing.push(node);
+            }
             None => {}
         }
     }
     responding(cluster, &missing).into_iter().for_each(|node| add(node, Location::Unseen));
     all
+}
+
+/// Removes the `replaced` nodes from `all`, if `deploy --replace` may abandon their locations.
+pub(crate) fn drop_replaced(all: &mut Vec<Elsewhere>, replaced: &[String]) {
+    for one in all.iter_mut() {
+        if matches!(&one.place, Location::Mismatch(mismatch) if mismatch.is_replaceable()) {
+            one.nodes.retain(|node| !replaced.contains(node));
+        }
+    }
+    all.retain(|one| !one.nodes.is_empty());
 }
 
 /// Returns the node's unexpected location, or `None` if this machine shows no sign of one.
@@ -243,6 +266,11 @@ impl Elsewhere {
         self.nodes.iter().any(|name| name == node)
     }
 
+    /// Returns whether the nodes were observed at the other location.
+    pub(crate) fn is_certain(&self) -> bool {
+        !matches!(self.place, Location::Mismatch(Mismatch::Unchecked { .. }))
+    }
+
     pub fn hint(&self) -> String {
         let me = ownership::this_user();
         let as_user = |user: &Option<String>| match user {
@@ -255,9 +283,8 @@ impl Elsewhere {
                     format!("run paxos-ctl with {variable}{}", as_user(user))
                 }
                 None => format!(
-                    "move the data back to {}, or set paxos_data_dir to its current location; \
-                     then run paxos-ctl again{}",
-                    expected.display(),
+                    "set paxos_data_dir to the data's current location, and run paxos-ctl \
+                     again{}; {HOW_TO_MOVE}",
                     as_user(user)
                 ),
             },
@@ -271,6 +298,7 @@ impl Elsewhere {
                               runs"
                     .to_owned()
             }
+            Location::Mismatch(mismatch) => mismatch.hint(&self.nodes),
         }
     }
 
@@ -304,6 +332,7 @@ impl fmt::Display for Elsewhere {
                 let respond = if one { "responds" } else { "respond" };
                 write!(f, "{names} {respond}, but no matching process was found on this machine")
             }
+            Location::Mismatch(mismatch) => f.write_str(&mismatch.message(&self.nodes)),
         }
     }
 }

@@ -109,7 +109,8 @@ impl fmt::Display for Stray {
     }
 }
 
-fn describe(paths: &NodePaths) -> String {
+/// Describes a node's location for a message, as "in DIRECTORY on HOST".
+pub(super) fn describe(paths: &NodePaths) -> String {
     let host = match &paths.connection {
         Connection::Local => "this machine".to_owned(),
         Connection::Ssh(login) => format!("the host of \"{}\"", login.to_command()),

@@ -52,7 +52,8 @@ pub(crate) fn find(
     };
     let settings_at = files.iter().position(|name| name == names::SETTINGS);
     let files: Vec<Option<Vec<u8>>> = files.iter().map(read).collect::<Result<_, _>>()?;
-    let log = directory.as_ref().is_some_and(|directory| has_log(paths, directory));
+    let log = directory.as_ref().map_or(Ok(false), |directory| has_log(paths, directory));
+    let log = context(paths, "look for its log", unless_hidden(log, other_user.as_ref()))?;
     // A pod's process may start before the node is deployed, and then waits for its files.
     let (running, waiting) =
         if awaits_deployment(paths) { (None, process) } else { (process, None) };

@@ -12,8 +12,10 @@ use super::disk::remove_scratch;
 use super::install::check_not_noexec;
 use super::local::context;
 use super::ownership::{self, restore_owner};
+use super::ports::SettingsOwner;
 use super::service::{self, Service};
 use super::systemd::{self, Systemd};
+use crate::files::home_path;
 use crate::host::error::HostError;
 use crate::host::process::Identity;
 use crate::host::remove::remove_known;
@@ -112,11 +114,27 @@ fn unit_context<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Resu
 /// Starts the node and returns its pid.
 pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     check_not_noexec(paths, "start it")?;
+    must_use_its_directory(paths)?;
     context(paths, "record its settings and keys", started::note(paths))?;
     if paths.layout == Layout::Own {
         restore_owner(&paths.directory, &names::ALL);
     }
     unit_context(paths, "start it", service::start(paths))
+}
+
+/// Fails if the installed settings give another data directory, as they do after the directory was
+/// moved. The node would start from its previous location.
+fn must_use_its_directory(paths: &NodePaths) -> Result<(), HostError> {
+    let settings = paths.read(names::SETTINGS).ok().flatten();
+    let written = SettingsOwner::of(settings.as_deref()).and_then(|owner| owner.data_dir);
+    let Some(written) = written else { return Ok(()) };
+    let real = |path: PathBuf| fs::canonicalize(&path).unwrap_or(path);
+    if real(home_path::resolved(&written.to_string_lossy())) == real(paths.directory.clone()) {
+        return Ok(());
+    }
+    let reason = format!("its settings still give the data directory {}", written.display());
+    let hint = ctl_hint!("install the new settings and start it: {}", "deploy");
+    Err(HostError::new(paths, "start it", reason, hint))
 }
 
 /// Stops or kills the node's process and waits for it to exit.

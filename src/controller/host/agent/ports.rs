@@ -136,6 +136,8 @@ pub(crate) struct SettingsOwner {
     pub cluster: String,
     pub node: String,
     pub id: u64,
+    /// The data directory as written, so possibly with a leading `~/`.
+    pub data_dir: Option<PathBuf>,
 }
 
 impl SettingsOwner {

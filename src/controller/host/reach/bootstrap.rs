@@ -80,7 +80,7 @@ while read -r word size sum path; do
   home;
   case $word in
   look)
-    directory=no; log=no; up=$path;
+    directory=no; log=no; up=$path/log;
     if $run test -d "$path"; then directory=yes; fi;
     if [ -n "$($run ls -A "$path/log" 2>/dev/null)" ]; then log=yes; fi;
     until [ -z "$up" ] || $run test -d "$up"; do up=${up%/*}; done;
@@ -250,8 +250,8 @@ impl Bootstrap {
             return Err(ConnectError::new(
                 format!("{user} has no permission to enter {log}, so its contents are unknown"),
                 format!(
-                    "log in as the owner of {log}, or set paxos_data_dir to a directory that \
-                     {user} owns"
+                    "set ansible_become: true, or log in as the owner of {log}; a new node can \
+                     also use a paxos_data_dir that {user} owns"
                 ),
             ));
         }

@@ -23,7 +23,7 @@ use crate::host::sidecar::paths::SidecarPaths;
 use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
 use crate::host::{Halted, HostState, Layout, NodePaths, release};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
@@ -55,6 +55,8 @@ pub struct RemoteHost {
     holders: Mutex<BTreeMap<PathBuf, (NodePaths, LockOwner)>>,
     /// The time and error of the last connection attempt, if it failed.
     failed: Mutex<Option<(Instant, ConnectError)>>,
+    /// The executables of the nodes that calls were about. Any of them can run the host's agent.
+    executables: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl Host for RemoteHost {
@@ -64,10 +66,14 @@ impl Host for RemoteHost {
             Call::Sidecar(about) => self.sidecar_request(about, &call),
             Call::Renew(_) => self.renew(&call),
             Call::Release(paths) => self.release(paths, &call),
-            _ => match self.request(&call)? {
-                Some(response) => Ok(response),
-                None => self.respond_without_agent(&call),
-            },
+            _ => {
+                let (ref paths, what) = call.subject();
+                let mut session = self.connected(paths, &what)?;
+                match Session::request(&mut session, &call)? {
+                    Some(response) => Ok(response),
+                    None => Self::respond_without_agent(&mut session, &call),
+                }
+            }
         }
     }
 
@@ -130,8 +136,8 @@ impl Host for RemoteHost {
 impl RemoteHost {
     /// Creates the host. It does not connect until the first call.
     pub(crate) fn new(target: Destination, watched: Watched) -> RemoteHost {
-        let (session, sidecar, holders, failed) = Default::default();
-        RemoteHost { target, watched, session, sidecar, holders, failed }
+        let (session, sidecar, holders, failed, executables) = Default::default();
+        RemoteHost { target, watched, session, sidecar, holders, failed, executables }
     }
 
     /// Makes the next call connect, even if the last attempt has just failed.
@@ -143,6 +149,10 @@ impl RemoteHost {
         self.session.lock().expect("the lock is not poisoned")
     }
 
+    fn executables(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.executables.lock().expect("the lock is not poisoned")
+    }
+
     fn connect(&self, paths: &NodePaths) -> Result<Session, ConnectError> {
         let mut failed = self.failed.lock().expect("the lock is not poisoned");
         if let Some((at, error)) = failed.as_ref()
@@ -150,7 +160,9 @@ impl RemoteHost {
         {
             return Err(error.clone());
         }
-        let connected = Session::open(&self.target, paths, &[paths.executable()]);
+        let mut agents = Vec::from_iter(self.executables().iter().cloned());
+        agents.sort_by_key(|executable| *executable != paths.executable());
+        let connected = Session::open(&self.target, paths, &agents);
         *failed = connected.as_ref().err().map(|error| (Instant::now(), error.clone()));
         connected
     }
@@ -163,6 +175,12 @@ impl RemoteHost {
         what: &str,
     ) -> Result<MutexGuard<'_, Option<Session>>, HostError> {
         let mut session = self.session();
+        // Only an agent can see processes. If the host has none so far, because the previous calls
+        // were about a directory without a binary, this call's directory may have one.
+        let is_new = self.executables().insert(paths.executable());
+        if is_new && matches!(*session, Some(Session::Shell(_))) {
+            *session = None;
+        }
         if session.is_none() {
             *session = Some(self.connect(paths).map_err(|error| error.on_host(paths, what))?);
             self.acquire_again(&mut session, paths, what)?;
@@ -299,14 +317,19 @@ impl RemoteHost {
     }
 
     /// Builds the response to a call for a host that has no `paxos` binary, and therefore no agent.
-    fn respond_without_agent(&self, call: &Call) -> Result<Answer, HostError> {
+    fn respond_without_agent(
+        session: &mut Option<Session>,
+        call: &Call,
+    ) -> Result<Answer, HostError> {
         let (ref paths, what) = call.subject();
         // The response for a host without a node. It is correct only if the data directory is
         // missing too, which is checked below.
         let none = match call {
             Call::Find { files, .. } => {
-                let found =
-                    HostState { files: vec![None; files.len()], ..self.inspect_by_shell(paths)? };
+                let found = HostState {
+                    files: vec![None; files.len()],
+                    ..Self::inspect_by_shell(session, paths)?
+                };
                 return Ok(Answer::Found(Box::new(found)));
             }
             Call::LogTail(..) => return Ok(Answer::Lines(Vec::new())),
@@ -318,7 +341,7 @@ impl RemoteHost {
                 return Err(HostError::new(paths, what, reason, "deploy again"));
             }
         };
-        if self.inspect_by_shell(paths)?.directory {
+        if Self::inspect_by_shell(session, paths)?.directory {
             let (executable, directory) = (paths.executable(), paths.directory.display());
             let reason =
                 format!("{} is missing, although {directory} exists", executable.display());
@@ -329,8 +352,10 @@ impl RemoteHost {
     }
 
     /// Inspects a host without an agent, through the shell.
-    fn inspect_by_shell(&self, paths: &NodePaths) -> Result<HostState, HostError> {
-        let mut session = self.session();
+    fn inspect_by_shell(
+        session: &mut Option<Session>,
+        paths: &NodePaths,
+    ) -> Result<HostState, HostError> {
         let Some(Session::Shell(bootstrap)) = session.as_mut() else {
             return Ok(HostState::default());
         };

@@ -84,7 +84,7 @@ fn foreign_owner(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) ->
     };
     // Ignore a settings file that cannot be parsed, because a deployment overwrites it.
     let named = text(0).and_then(|text| serde_saphyr::from_str::<SettingsOwner>(text).ok());
-    if let Some(SettingsOwner { cluster, node: other, id }) = named
+    if let Some(SettingsOwner { cluster, node: other, id, .. }) = named
         && (cluster != known.cluster || other != node.name || id != node.id.0)
     {
         return Some(format!(

@@ -11,7 +11,8 @@ use crate::host::HostState;
 /// Overrides the advice in `overview` if the cluster must be recovered or restored from a backup.
 pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview) {
     let Ok(Some(state)) = cluster.state() else { return };
-    if seen.failure.is_some() || seen.blockers.iter().any(|blocker| blocker.stops_everything()) {
+    let is_blocked = seen.blockers.iter().any(|blocker| blocker.stops_everything());
+    if seen.failure.is_some() || is_blocked || !seen.elsewhere.is_empty() {
         return;
     }
     if state.recoveries.iter().any(|recovery| !recovery.done) {

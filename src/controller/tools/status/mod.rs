@@ -19,8 +19,9 @@ use crate::facts::observe::differences;
 use crate::facts::observe::differences::Difference;
 use crate::facts::observe::membership::Membership;
 use crate::facts::observe::starting::{LINES, progress};
-use crate::facts::placement::homes::elsewhere;
+use crate::facts::placement::homes::{Location, elsewhere};
 use crate::facts::placement::locate::recorded_members;
+use crate::facts::placement::mismatch::Mismatch;
 use crate::facts::state::KnownMember;
 use crate::facts::trust::{IF_KEYS_ARE_LOST, must_be_one_cluster};
 use crate::host::wait::in_parallel;
@@ -103,6 +104,8 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         }
         Err(failure) => seen.failure = Some(failure),
     }
+    // A node whose files the login account cannot read still reports its own health.
+    seen.elsewhere.retain(|it| !matches!(it.place, Location::Mismatch(Mismatch::NoAccess(_))));
     let mut overview = overview(&cluster.topology, &seen);
     if !seen.has_quorum() && has_moved(cluster, &seen) {
         overview.next = ctl_hint!("{} moves the nodes to the addresses in the inventory", "deploy");

@@ -50,7 +50,11 @@ impl<B: Backend> Api<B> {
 
     /// Serves one session until it ends.
     pub async fn serve(&self, session: ExecSession) {
-        self.serve_as(Access::of(&session.principal), session).await;
+        let access = Access::of(&session.principal);
+        if let Some(period) = session.output.login_period() {
+            access.caller().set_login_period(period);
+        }
+        self.serve_as(access, session).await;
     }
 
     /// Spawns a task that serves a local client's session with the permissions in `access`.

@@ -36,8 +36,9 @@ use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPubl
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Sig};
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::SetOnce;
 
 pub(crate) struct SshHandler {
@@ -50,6 +51,8 @@ pub(crate) struct SshHandler {
     principal: Option<Principal>,
     /// The accepted login. It is moved to `known` when russh completes the authentication.
     login: Option<ClientLogin>,
+    /// The time from accepting the connection to the end of its authentication.
+    login_period: Range<Instant>,
     refusals: u32,
     channels: HashMap<ChannelId, ServerChannel>,
     channels_opened: u64,
@@ -72,6 +75,7 @@ impl SshHandler {
             known,
             principal: None,
             login: None,
+            login_period: Instant::now()..Instant::now(),
             refusals: 0,
             channels: HashMap::new(),
             channels_opened: 0,
@@ -153,6 +157,7 @@ impl SshHandler {
         let (mut opened, far) =
             ExecSession::open(principal, self.source, request, pty, self.control.holder());
         opened.output.variables = channel.variables;
+        opened.output.login_period = Some(self.login_period.clone());
         opened.output.set_shortcut(shortcut.clone());
         opened.output.set_probe(Probe(session.handle()));
         let TransportEnds { stdin, output, life } = far;
@@ -319,6 +324,7 @@ impl Handler for SshHandler {
             // This cannot fail, because a connection authenticates only once.
             let _known = self.known.set(login);
         }
+        self.login_period.end = Instant::now();
         self.context.counters.authenticated.increment();
         Ok(())
     }

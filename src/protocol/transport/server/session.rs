@@ -18,7 +18,9 @@ use crate::transport::pki::identity::Principal;
 use crate::transport::shortcut::Shortcut;
 use bytes::Bytes;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -95,6 +97,7 @@ pub struct Output {
     /// Checks that the SSH client is responsive. `None` for the local socket.
     probe: Option<Probe>,
     pub(super) variables: Variables,
+    pub(super) login_period: Option<Range<Instant>>,
 }
 
 /// The environment variables that a client has set to a non-empty value.
@@ -178,6 +181,11 @@ impl Output {
     /// resumes a failed stream on another node.
     pub fn can_fail_over(&self) -> bool {
         self.variables.failover
+    }
+
+    /// Returns when the client's SSH login began and ended, or `None` for the local socket.
+    pub fn login_period(&self) -> Option<Range<Instant>> {
+        self.login_period.clone()
     }
 
     pub(super) fn set_probe(&mut self, probe: Probe) {
@@ -309,6 +317,7 @@ impl ExecSession {
             shortcut: None,
             probe: None,
             variables: Variables::default(),
+            login_period: None,
         };
         let session = ExecSession { principal, source, request, pty, stdin, output: near };
         (session, TransportEnds { stdin: feed, output, life })

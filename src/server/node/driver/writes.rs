@@ -22,7 +22,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn on_write(&mut self, mut write: Write, now: Duration) {
         if write.request_id.as_deref().is_some_and(is_stored_id) {
             let own_date = self.proposals.arrivals.date(&write.caller);
-            write.sent_after = write.sent_after.into_iter().chain(own_date).min();
+            write.sent_after = Some(write.sent_after.map_or(own_date, |date| date.min(own_date)));
         }
         let version = self.node.applied.writable_version();
         // Below `BUDGET_VERSION`, the state machine enforces neither transaction costs nor lease

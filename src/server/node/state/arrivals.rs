@@ -8,6 +8,8 @@
 //!
 //! The node therefore uses the replicated time that it knew some *ticks* ago. Ticks pass only while
 //! the node runs, so a write that is read shortly after a pause gets a time from before the pause.
+//! A write can also wait in its client until the SSH login has ended. A write that follows a login
+//! therefore counts as having arrived with the connection.
 
 use super::caller::{Burst, Caller};
 use super::network::Network;
@@ -28,6 +30,9 @@ const READ_TICKS: u64 = ticks(Duration::from_secs(2));
 /// A running node works through all requests that wait on one connection within this many ticks.
 const DRAIN_TICKS: u64 = ticks(Duration::from_secs(6));
 
+/// The longest login for which the time at its beginning is still known.
+const LOGIN_TICKS_MAX: u64 = ticks(Duration::from_secs(120));
+
 /// A write may be a retry of an attempt that was applied this long before, in nanoseconds. The rest
 /// of the retention period is left for the age of the node's knowledge, and for committing the
 /// write. A write that takes longer is refused only if the store drops ids at their minimum age.
@@ -47,8 +52,10 @@ const fn ticks(duration: Duration) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
     ticks: u64,
-    /// The known time at each of the last `DRAIN_TICKS` ticks, oldest first.
+    /// The known time at each of the last ticks, oldest first. It is zero while none is known.
     known: VecDeque<ClusterTime>,
+    /// The highest known time.
+    latest: Option<ClusterTime>,
     /// The highest time that a learner has reported.
     reported: Option<ClusterTime>,
     /// The tick at which to ask a learner for the time.
@@ -70,8 +77,9 @@ impl Arrivals {
 
     fn record(&mut self, time: Option<ClusterTime>) {
         self.ticks += 1;
-        self.known.extend(time.max(self.latest()));
-        if self.known.len() as u64 > DRAIN_TICKS {
+        self.latest = self.latest.max(time);
+        self.known.push_back(self.latest.unwrap_or(ClusterTime(0)));
+        if self.known.len() as u64 > READ_TICKS + LOGIN_TICKS_MAX {
             self.known.pop_front();
         }
     }
@@ -100,32 +108,48 @@ impl Arrivals {
 
     /// Returns the highest replicated time that this node knew at its last tick.
     pub(crate) fn latest(&self) -> Option<ClusterTime> {
-        self.known.back().copied()
+        self.latest
     }
 
-    /// Returns the time that this node knew `ticks` ago, or else the first time that it knew.
-    fn known_before(&self, ticks: u64) -> Option<ClusterTime> {
-        self.known.get(self.known.len().saturating_sub(ticks as usize)).copied()
+    /// Returns the time that this node knew `ticks` ago, or else at the oldest recorded tick.
+    fn known_before(&self, ticks: u64) -> ClusterTime {
+        let index = self.known.len().saturating_sub(ticks as usize);
+        self.known.get(index).copied().unwrap_or(ClusterTime(0))
+    }
+
+    /// Returns a replicated time before which the client had not begun the write that opens a
+    /// burst.
+    fn start_of_burst(&self, caller: &Caller) -> ClusterTime {
+        let recent = self.known_before(READ_TICKS);
+        let Some(login) = caller.login_period() else { return recent };
+        if ticks(login.end.elapsed()) > READ_TICKS {
+            return recent;
+        }
+        // Add the duration of the login, so that a slow login alone does not make a write late.
+        let login_ticks = ticks(login.end - login.start).min(LOGIN_TICKS_MAX);
+        let at_start = self.known_before(READ_TICKS + login_ticks);
+        recent.min(ClusterTime(at_start.0.saturating_add(login_ticks * TICK.as_nanos() as u64)))
     }
 
     /// Returns a replicated time before which no copy of a write was sent, given that the write
-    /// arrives now from `caller`. Returns `None` if this node has not learned any time yet.
-    pub(crate) fn date(&self, caller: &Caller) -> Option<ClusterTime> {
+    /// arrives now from `caller`.
+    pub(crate) fn date(&self, caller: &Caller) -> ClusterTime {
         let mut burst = caller.burst();
         let sent_after = match *burst {
             Some(Burst { sent_after, latest }) if self.ticks <= latest + READ_TICKS => {
-                sent_after.max(self.known_before(DRAIN_TICKS)?)
+                sent_after.max(self.known_before(DRAIN_TICKS))
             }
-            _ => self.known_before(READ_TICKS)?,
+            _ => self.start_of_burst(caller),
         };
         *burst = Some(Burst { sent_after, latest: self.ticks });
-        Some(ClusterTime(sent_after.0.saturating_sub(RETRY_AGE_MAX)))
+        ClusterTime(sent_after.0.saturating_sub(RETRY_AGE_MAX))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Instant;
 
     const BEFORE_PAUSE: ClusterTime = ClusterTime(1_000 * 1_000_000_000);
     const AFTER_PAUSE: ClusterTime = ClusterTime(2_000 * 1_000_000_000);
@@ -135,14 +159,13 @@ mod tests {
     }
 
     fn is_fresh(arrivals: &Arrivals, caller: &Caller) -> bool {
-        arrivals.date(caller).expect("a time is known") > BEFORE_PAUSE
+        arrivals.date(caller) > BEFORE_PAUSE
     }
 
     #[test]
     fn only_the_writes_that_may_have_waited_get_a_time_from_before_a_pause() {
         let mut arrivals = Arrivals::default();
         let [busy, quiet, new] = [(); 3].map(|()| Caller::new("app", None));
-        assert_eq!(arrivals.date(&busy), None);
         run(&mut arrivals, DRAIN_TICKS, BEFORE_PAUSE);
         run(&mut arrivals, 1, AFTER_PAUSE);
         assert!(!is_fresh(&arrivals, &quiet));
@@ -155,5 +178,46 @@ mod tests {
         assert!(!is_fresh(&arrivals, &busy));
         run(&mut arrivals, 1, AFTER_PAUSE);
         assert!(is_fresh(&arrivals, &busy));
+    }
+
+    /// Returns a caller whose login took `login`, and ended `ago`.
+    fn logged_in(login: Duration, ago: Duration) -> Caller {
+        let caller = Caller::new("app", None);
+        let end = Instant::now() - ago;
+        caller.set_login_period(end - login..end);
+        caller
+    }
+
+    #[test]
+    fn a_write_that_waited_for_its_login_gets_a_time_from_before_a_pause() {
+        let mut arrivals = Arrivals::default();
+        run(&mut arrivals, DRAIN_TICKS, BEFORE_PAUSE);
+        let since_pause = Duration::from_secs(10);
+        run(&mut arrivals, ticks(since_pause), AFTER_PAUSE);
+        assert!(!is_fresh(&arrivals, &logged_in(since_pause, Duration::ZERO)));
+        // These clients connected after the pause, or had no write waiting.
+        assert!(is_fresh(&arrivals, &logged_in(since_pause / 2, Duration::ZERO)));
+        assert!(is_fresh(&arrivals, &logged_in(since_pause / 2, since_pause / 2)));
+    }
+
+    #[test]
+    fn a_slow_login_alone_does_not_age_a_write() {
+        let mut arrivals = Arrivals::default();
+        for tick in 0..LOGIN_TICKS_MAX {
+            arrivals.record(Some(ClusterTime(BEFORE_PAUSE.0 + tick * TICK.as_nanos() as u64)));
+        }
+        let slow = logged_in(Duration::from_secs(25), Duration::ZERO);
+        assert_eq!(arrivals.date(&slow), arrivals.date(&Caller::new("app", None)));
+    }
+
+    #[test]
+    fn a_write_that_may_have_arrived_before_the_first_known_time_is_not_fresh() {
+        let mut arrivals = Arrivals::default();
+        arrivals.record(None);
+        assert!(!is_fresh(&arrivals, &Caller::new("app", None)));
+        run(&mut arrivals, READ_TICKS - 1, AFTER_PAUSE);
+        assert!(!is_fresh(&arrivals, &Caller::new("app", None)));
+        run(&mut arrivals, 1, AFTER_PAUSE);
+        assert!(is_fresh(&arrivals, &Caller::new("app", None)));
     }
 }

@@ -9,8 +9,10 @@ use crate::store::range::KeyRange;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::tenants::fair_queue::ConnectionKey;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 /// The next connection number.
 ///
@@ -35,6 +37,8 @@ struct State {
     is_gone: AtomicBool,
     renewals: AtomicUsize,
     burst: Mutex<Option<Burst>>,
+    /// When the SSH login began and ended, if there was one.
+    login_period: OnceLock<Range<Instant>>,
 }
 
 /// A series of writes that arrive on one connection in quick succession, and so may all have been
@@ -89,6 +93,7 @@ impl Caller {
             is_gone: AtomicBool::new(false),
             renewals: AtomicUsize::new(0),
             burst: Mutex::new(None),
+            login_period: OnceLock::new(),
         }))
     }
 
@@ -130,6 +135,14 @@ impl Caller {
 
     pub(crate) fn is_gone(&self) -> bool {
         self.0.is_gone.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_login_period(&self, period: Range<Instant>) {
+        self.0.login_period.get_or_init(|| period);
+    }
+
+    pub(super) fn login_period(&self) -> Option<&Range<Instant>> {
+        self.0.login_period.get()
     }
 
     /// Returns the connection's latest burst of writes.

@@ -155,7 +155,6 @@ pub(crate) async fn run_until(
     tokio::select! {
         () = stopped => {}
         () = cluster.keep() => {}
-        () = Box::pin(locks::pending::sweep(&cluster)) => {}
         () = hangup::handle(hangups, &cluster, (token_file.as_deref(), token_cache)) => {}
     }
     let close_listeners = || {

@@ -8,6 +8,8 @@
 //! * If its outcome is unknown, the sidecar sends a write that changes no key, with the delete's
 //!   request id. The cluster applies only the first write with an id. Once that write has a
 //!   response, the delete has either been applied, or never will be.
+//!
+//! Only a request whose client is waiting settles a write. Nothing is sent in the background.
 
 use super::replaced_ids::ReplacedIds;
 use super::steps::Step;
@@ -21,12 +23,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long after its timeout a write with an unknown outcome is left alone, unless a request
-/// depends on it. Its client may retry it under the same request id for two minutes.
-const OVERDUE_AFTER: Duration = Duration::from_secs(120);
-
-/// How often the overdue writes are settled, and for how long at most.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How long after its timeout a write with an unknown outcome counts as lost, if it has no request
+/// id by which it could be settled.
+const LOST_AFTER: Duration = Duration::from_secs(120);
 
 /// The memory for writes with an unknown outcome. Beyond it, a delete first settles the oldest.
 const UNKNOWN_BYTES_MAX: usize = 4 << 20;
@@ -44,8 +43,7 @@ const COMPARISONS_MAX: usize = 1 << 16;
 #[derive(Clone)]
 enum State {
     InProgress,
-    /// The write is overdue at `until`. Without a request id it cannot be settled, and counts as
-    /// lost from then on.
+    /// Without a request id the write cannot be settled, and counts as lost from `until` on.
     Unknown {
         request_id: Option<String>,
         until: Instant,
@@ -78,8 +76,8 @@ pub(in crate::sidecar) struct PendingWrites(Mutex<Table>);
 struct Table {
     last_number: u64,
     in_progress: BTreeMap<u64, Arc<Write>>,
-    /// The writes with an unknown outcome, and the time at which each is overdue.
-    unknown: BTreeMap<u64, (Arc<Write>, Instant)>,
+    /// The writes with an unknown outcome, and the time from which each counts as lost, if ever.
+    unknown: BTreeMap<u64, (Arc<Write>, Option<Instant>)>,
     unknown_bytes: usize,
     replaced: ReplacedIds,
 }
@@ -93,6 +91,12 @@ impl Table {
         write.state.send_replace(State::Settled);
     }
 
+    fn remove_lost(&mut self, now: Instant) {
+        let lost = self.unknown.values().filter(|(_, until)| until.is_some_and(|it| it <= now));
+        let lost: Vec<Arc<Write>> = lost.map(|(write, _)| Arc::clone(write)).collect();
+        lost.iter().for_each(|write| self.remove(write));
+    }
+
     fn all(&self) -> impl Iterator<Item = &Arc<Write>> {
         self.in_progress.values().chain(self.unknown.values().map(|(write, _)| write))
     }
@@ -100,9 +104,8 @@ impl Table {
     /// Returns the oldest writes that must be settled to get below `UNKNOWN_BYTES_MAX`.
     fn surplus(&self) -> Result<Vec<Arc<Write>>, Failure> {
         let mut excess = self.unknown_bytes.saturating_sub(UNKNOWN_BYTES_MAX);
-        let mut oldest = self.unknown.values().map(|(write, _)| write).filter(|write| {
-            matches!(*write.state.borrow(), State::Unknown { request_id: Some(_), .. })
-        });
+        let with_id = self.unknown.values().filter(|(_, until)| until.is_none());
+        let mut oldest = with_id.map(|(write, _)| write);
         let mut surplus = Vec::new();
         while excess > 0 {
             let write = oldest.next().ok_or_else(|| {
@@ -131,15 +134,17 @@ impl Ticket<'_> {
     /// Records that the write was sent with `timeout`, and that its outcome is unknown.
     pub(super) fn leave_unknown(mut self, request_id: Option<String>, timeout: Duration) {
         let mut table = self.pending.lock();
-        // Only a delete can give a lock a second holder, so other writes may go untracked.
-        let is_full = table.unknown_bytes > UNKNOWN_BYTES_MAX;
+        // Only a delete can give a lock a second holder, so other writes may go untracked. Deletes
+        // keep the table at its limit, which leaves as much again for the next outage.
+        let is_full = table.unknown_bytes > 2 * UNKNOWN_BYTES_MAX;
         let tracked = self.write.take_if(|it| !is_full || it.steps.iter().any(Step::removes));
         if let Some(write) = tracked {
-            let until = Instant::now() + timeout + OVERDUE_AFTER;
+            let until = Instant::now() + timeout + LOST_AFTER;
+            let lost_at = request_id.is_none().then_some(until);
             write.state.send_replace(State::Unknown { request_id, until });
             table.in_progress.remove(&write.number);
             table.unknown_bytes += write.bytes;
-            table.unknown.insert(write.number, (write, until));
+            table.unknown.insert(write.number, (write, lost_at));
         }
     }
 }
@@ -178,6 +183,7 @@ impl PendingWrites {
         let tracked: Vec<Step> = steps.iter().filter(is_tracked).map(Step::unshared).collect();
         let removes = tracked.iter().any(Step::removes);
         let mut table = self.lock();
+        table.remove_lost(Instant::now());
         let mut earlier = if removes { table.surplus()? } else { Vec::new() };
         let mut suspects = Vec::new();
         // A plain delete depends only on joins, which are tracked once their outcome is unknown.
@@ -275,26 +281,6 @@ async fn send_tracked(
     }
     settle(cluster, suspects, None, deadline).await?;
     cluster.send(user, sending.call, left()).await
-}
-
-/// Settles the overdue writes, which every later request would otherwise have to check. Runs until
-/// the future is dropped.
-pub(in crate::sidecar) async fn sweep(cluster: &Cluster) {
-    loop {
-        tokio::time::sleep(SWEEP_INTERVAL).await;
-        let now = Instant::now();
-        let overdue: Vec<Arc<Write>> = {
-            let table = cluster.pending.lock();
-            let overdue = table.unknown.values().filter(|(_, until)| *until <= now);
-            overdue.map(|(write, _)| Arc::clone(write)).collect()
-        };
-        let deadline = now + SWEEP_INTERVAL;
-        let each = |write| async move {
-            let _tried_again_later = settle_one(cluster, write, None, deadline).await;
-        };
-        let settling = stream::iter(overdue).for_each_concurrent(SETTLING_MAX, each);
-        let _tried_again_later = tokio::time::timeout_at(deadline.into(), settling).await;
-    }
 }
 
 /// Returns once none of `writes` can be applied any more. Skips a write with the request id

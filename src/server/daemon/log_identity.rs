@@ -4,7 +4,7 @@
 use crate::disk::Log;
 use crate::node::driver::Driver;
 use crate::node::rollback::LogDoubts;
-use crate::node::rollback::identity::LogIdentity;
+use crate::node::rollback::identity::Recorder;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::telemetry::log::warn;
@@ -30,14 +30,17 @@ pub(super) fn check_and_record(
 /// Records the identity of the log in `directory`, except while its acceptor has to check it.
 /// Returns when the node's thread exits.
 async fn keep_recorded(directory: PathBuf, mut doubts: watch::Receiver<LogDoubts>) {
+    let mut recorder = Recorder::new(directory);
     let mut has_failed = false;
     loop {
         let LogDoubts { risk, diverged_at } = *doubts.borrow_and_update();
         // A node that has diverged never votes again, so its check no longer matters.
         if risk.is_none() || diverged_at.is_some() {
-            let directory = directory.clone();
-            let record = move || LogIdentity::of(&directory, diverged_at)?.record(&directory);
-            let Ok(recorded) = tokio::task::spawn_blocking(record).await else { return };
+            let record = move || (recorder.record(diverged_at), recorder);
+            let Ok((recorded, returned)) = tokio::task::spawn_blocking(record).await else {
+                return;
+            };
+            recorder = returned;
             if let Err(error) = &recorded
                 && !has_failed
             {

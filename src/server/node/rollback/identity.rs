@@ -4,7 +4,7 @@
 //! the directory and of its newest segment. No tool can copy a birth time on Linux, whereas a
 //! rename keeps it. The segment is included because some tools restore files into the existing
 //! directory. Inode and device numbers are not used: a copy may reuse the former, and a remount may
-//! change both. Without birth times, only a boot is recognised.
+//! change both. Without stable birth times, only a boot is recognised.
 //!
 //! The file must not be updated while the log is in doubt, or a restart would end that doubt.
 
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const NAME: &str = "identity";
@@ -27,9 +27,16 @@ const WRITTEN: &str = "identity-written";
 /// A random ID that Linux draws at each boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
+/// A file system may store a birth time more coarsely than it first reports it, by up to this many
+/// nanoseconds. A copy is always born later than its original.
+const ROUNDING_MAX: u64 = 2_000_000_000;
+
+/// A function that returns the birth time of a file.
+type Birth = fn(&Path) -> io::Result<Option<u64>>;
+
 /// The contents of the file, as JSON. Birth times are in nanoseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogIdentity {
+struct LogIdentity {
     boot: Option<String>,
     directory_birth: Option<u64>,
     segment: u64,
@@ -64,17 +71,44 @@ fn birth_since_epoch(path: &Path) -> io::Result<Option<Duration>> {
     Ok(fs::metadata(path)?.created()?.duration_since(std::time::UNIX_EPOCH).ok())
 }
 
-/// Returns whether both values are known, and differ.
-fn differ<T: PartialEq>(recorded: Option<T>, found: Option<T>) -> bool {
-    recorded.zip(found).is_some_and(|(recorded, found)| recorded != found)
+/// Returns whether both birth times are known, and belong to different files.
+fn is_reborn(recorded: Option<u64>, found: Option<u64>) -> bool {
+    recorded.zip(found).is_some_and(|(recorded, found)| {
+        !(recorded.saturating_sub(ROUNDING_MAX)..=recorded).contains(&found)
+    })
+}
+
+/// Records the identity of a running node's log.
+#[derive(Debug)]
+pub struct Recorder {
+    directory: PathBuf,
+    birth: Birth,
+}
+
+impl Recorder {
+    pub fn new(directory: PathBuf) -> Recorder {
+        Recorder { directory, birth }
+    }
+
+    /// Brings the record up to date. If that changes the directory's birth time, the file system has
+    /// no stable birth times, and none are recorded from then on.
+    ///
+    /// # Errors
+    /// Any I/O error. The previous record then stays.
+    pub fn record(&mut self, diverged_at: Option<Slot>) -> io::Result<()> {
+        let identity = LogIdentity::of(&self.directory, diverged_at, self.birth)?;
+        identity.record(&self.directory)?;
+        if is_reborn(identity.directory_birth, (self.birth)(&self.directory)?) {
+            self.birth = |_| Ok(None);
+            return self.record(diverged_at);
+        }
+        Ok(())
+    }
 }
 
 impl LogIdentity {
     /// Returns the current identity of the log in `directory`.
-    ///
-    /// # Errors
-    /// Fails if the directory cannot be read.
-    pub fn of(directory: &Path, diverged_at: Option<Slot>) -> io::Result<LogIdentity> {
+    fn of(directory: &Path, diverged_at: Option<Slot>, birth: Birth) -> io::Result<LogIdentity> {
         let mut segment = 0;
         for entry in fs::read_dir(directory)? {
             segment = segment.max(segment_number(&entry?.file_name()).unwrap_or(0));
@@ -94,10 +128,7 @@ impl LogIdentity {
     }
 
     /// Records this identity in `directory`, unless it is already recorded there.
-    ///
-    /// # Errors
-    /// Any I/O error. The previous record then stays.
-    pub fn record(&self, directory: &Path) -> io::Result<()> {
+    fn record(&self, directory: &Path) -> io::Result<()> {
         let json = serde_json::to_vec(self)?;
         if fs::read(directory.join(NAME)).is_ok_and(|recorded| recorded == json) {
             return Ok(());
@@ -119,6 +150,10 @@ impl LogIdentity {
 /// # Errors
 /// Fails if the directory or the record cannot be read.
 pub fn doubts(directory: &Path) -> io::Result<LogDoubts> {
+    compare(directory, birth)
+}
+
+fn compare(directory: &Path, birth: Birth) -> io::Result<LogDoubts> {
     let json = match fs::read(directory.join(NAME)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(LogDoubts::default()),
         read => read?,
@@ -127,14 +162,15 @@ pub fn doubts(directory: &Path) -> io::Result<LogDoubts> {
         // A damaged record cannot show that the log is the original.
         return Ok(LogDoubts { risk: Some(RollbackRisk::Copy), diverged_at: None });
     };
-    let found = LogIdentity::of(directory, None)?;
-    let is_copy = differ(recorded.directory_birth, found.directory_birth)
-        || differ(recorded.segment_birth, birth(&segment_path(directory, recorded.segment))?)
+    let found = LogIdentity::of(directory, None, birth)?;
+    let is_copy = is_reborn(recorded.directory_birth, found.directory_birth)
+        || is_reborn(recorded.segment_birth, birth(&segment_path(directory, recorded.segment))?)
         || found.segment < recorded.segment;
     let risk = if is_copy {
         Some(RollbackRisk::Copy)
     } else {
-        differ(recorded.boot, found.boot).then_some(RollbackRisk::Boot)
+        let has_booted = recorded.boot.zip(found.boot).is_some_and(|(then, now)| then != now);
+        has_booted.then_some(RollbackRisk::Boot)
     };
     Ok(LogDoubts { risk, diverged_at: recorded.diverged_at.map(Slot) })
 }
@@ -153,20 +189,24 @@ pub fn forget(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::PathBuf;
+    use std::os::unix::fs::MetadataExt;
+
+    /// The kernel's clock for files advances in steps of up to 10 ms.
+    #[expect(clippy::disallowed_methods, reason = "a later file must get a later birth time")]
+    fn wait_for_file_clock() {
+        std::thread::sleep(Duration::from_millis(20));
+    }
 
     /// Creates a log with two segments and a record, or returns `None` without birth times.
-    #[expect(clippy::disallowed_methods, reason = "a later file must get a later birth time")]
     fn recorded_log(parent: &Path) -> Option<PathBuf> {
         let log = parent.join("log");
         fs::create_dir(&log).unwrap();
         for number in [1, 2] {
             fs::write(segment_path(&log, number), "records").unwrap();
         }
-        let identity = LogIdentity::of(&log, None).unwrap();
+        let identity = LogIdentity::of(&log, None, birth).unwrap();
         identity.record(&log).unwrap();
-        // The kernel's clock for files advances in steps of up to 10 ms.
-        std::thread::sleep(Duration::from_millis(20));
+        wait_for_file_clock();
         identity.directory_birth.map(|_| log)
     }
 
@@ -221,6 +261,26 @@ mod tests {
             let moved = parent.path().join("moved");
             fs::rename(log, &moved).unwrap();
             assert_eq!(doubts(&moved).unwrap().risk, expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn unstable_birth_times_do_not_make_a_restart_a_copy() {
+        let time_of_change: Birth = |path| {
+            let found = fs::metadata(path)?;
+            Ok(Some(found.ctime() as u64 * 1_000_000_000 + found.ctime_nsec() as u64))
+        };
+        let after_remount: Birth = |path| Ok(birth(path)?.map(|it| it - it % ROUNDING_MAX));
+        for (running, restarted) in [(time_of_change, time_of_change), (birth, after_remount)] {
+            let parent = tempfile::tempdir().unwrap();
+            let Some(log) = recorded_log(parent.path()) else { return };
+            forget(&log).unwrap();
+            let mut recorder = Recorder { birth: running, ..Recorder::new(log.clone()) };
+            wait_for_file_clock();
+            recorder.record(None).unwrap();
+            wait_for_file_clock();
+            fs::write(segment_path(&log, 2), "more records").unwrap();
+            assert_eq!(compare(&log, restarted).unwrap().risk, None);
         }
     }
 

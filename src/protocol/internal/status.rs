@@ -8,18 +8,6 @@ use crate::wire::show::report::{
 /// only the tests that call it compile it.
 #[inline]
 pub fn sample() -> StatusReport {
-    let member = |name: &str, id: u64, state: &str| MemberReport {
-        name: name.to_owned(),
-        id: JsonId(id),
-        roles: vec!["proposer".into(), "acceptor".into(), "learner".into()],
-        address: format!("127.0.0.1:710{id}"),
-        state: state.to_owned(),
-        rtt_seconds: (id == 2).then_some(0.000_180),
-        chosen_slot: Some(121),
-        applied_slot: (id == 1).then_some(120),
-        last_heard_seconds: Some(if state == "up" { 0.02 } else { 73.0 }),
-        gossip: None,
-    };
     StatusReport {
         cluster: "local".into(),
         cluster_id: Some("00000000000000000000000000abcdef".into()),
@@ -76,5 +64,21 @@ pub fn sample() -> StatusReport {
         coordination: None,
         vote_wait: None,
         differing_history_slot: None,
+    }
+}
+
+#[inline]
+fn member(name: &str, id: u64, state: &str) -> MemberReport {
+    MemberReport {
+        name: name.to_owned(),
+        id: JsonId(id),
+        roles: vec!["proposer".into(), "acceptor".into(), "learner".into()],
+        address: format!("127.0.0.1:710{id}"),
+        state: state.to_owned(),
+        rtt_seconds: (id == 2).then_some(0.000_180),
+        chosen_slot: Some(121),
+        applied_slot: (id == 1).then_some(120),
+        last_heard_seconds: Some(if state == "up" { 0.02 } else { 73.0 }),
+        gossip: None,
     }
 }

@@ -19,14 +19,13 @@ use super::probe::Probe;
 use super::session::{ExecRequest, ExecSession, TransportEnds};
 use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
-use crate::paxos::ballot::NodeId;
 use crate::telemetry::log::{debug, warn};
 use crate::telemetry::throttle::throttled;
 use crate::tenants::person_name;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
 use crate::transport::peers::inbound::{Link, loggable};
 use crate::transport::pki::delegation::Delegation;
-use crate::transport::pki::identity::{Principal, Refusal, Trust};
+use crate::transport::pki::identity::{Principal, Refusal};
 use crate::transport::pki::live::{ClientLogin, Credential};
 use crate::transport::settings::WINDOW_BYTES;
 use crate::transport::socket::SocketControl;
@@ -107,14 +106,6 @@ impl SshHandler {
                 throttled!(warn, source = %self.source, user, %presented, %reason, "refused");
                 Auth::reject()
             }
-        }
-    }
-
-    /// Warns if member `id`, which has logged in with its plain key, has an expired certificate.
-    fn warn_if_overdue(&self, trust: &Trust, id: NodeId, now: SystemTime) {
-        if let Some(since) = trust.overdue(id, now) {
-            self.context.counters.overdue_members.increment();
-            warn!(source = %self.source, node = id.0, ?since, "accepted an expired certificate");
         }
     }
 
@@ -280,7 +271,7 @@ impl Handler for SshHandler {
         let proof = Credential::Key(key.public_key.clone());
         let decision = proof.verify(&trust, self.source.ip(), now);
         if let Ok(Principal::Node { id }) = decision {
-            self.warn_if_overdue(&trust, id, now);
+            self.context.warn_if_overdue(&trust, id, self.source, now);
         }
         let presented = format!("key {}", key.public_key.fingerprint(HashAlg::Sha256));
         Ok(self.decide(user, proof, decision, &presented, now))

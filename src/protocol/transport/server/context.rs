@@ -1,15 +1,20 @@
 //! The state shared by all accepted connections of a node.
 
 use super::{PeerEvents, Sessions};
+use crate::paxos::ballot::NodeId;
+use crate::telemetry::log::warn;
 use crate::tenants::buffers::BufferBudget;
 use crate::transport::LocalNode;
 use crate::transport::call_backs::CallBacks;
 use crate::transport::counters::Counters;
+use crate::transport::pki::identity::Trust;
 use crate::transport::pki::live::LiveTrust;
 use crate::transport::processes::Processes;
 use crate::transport::settings::Settings;
 use arc_swap::ArcSwap;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 pub(crate) struct ServerContext {
     pub(crate) local: LocalNode,
@@ -27,4 +32,20 @@ pub(crate) struct ServerContext {
     /// detect two processes that claim to be the same node, as happens when a machine is cloned. If
     /// this field is not set, the server sends no ID to its peers.
     pub(in crate::transport) processes: OnceLock<Arc<Processes>>,
+}
+
+impl ServerContext {
+    /// Warns if member `id`, which has logged in with its plain key, has an expired certificate.
+    pub(super) fn warn_if_overdue(
+        &self,
+        trust: &Trust,
+        id: NodeId,
+        source: SocketAddr,
+        now: SystemTime,
+    ) {
+        if let Some(since) = trust.overdue(id, now) {
+            self.counters.overdue_members.increment();
+            warn!(%source, node = id.0, ?since, "accepted an expired certificate");
+        }
+    }
 }

@@ -396,18 +396,7 @@ impl StatusReport {
                 ),
             ),
         ];
-        let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
-        let more = [
-            keyed.map(|(bundle, certificates)| ("certs", credentials(bundle, certificates))),
-            self.snapshot.as_ref().map(|snapshot| ("snapshot", self.snapshot_row(snapshot))),
-            self.store.map(|store| ("store", store.to_text())),
-        ];
-        rows.extend(more.into_iter().flatten());
-        rows.extend(self.coordination.iter().flat_map(CoordinationReport::rows));
-        rows.extend(self.last_backup.map(|backup| ("backup", backup.to_string())));
-        rows.extend(self.placement.as_ref().map(|placement| ("placed", placement.to_string())));
-        rows.extend(self.relay.clone().map(|name| ("relay", name)));
-        rows.extend(self.margin.as_ref().and_then(MarginReport::row));
+        rows.extend(self.optional_rows());
         let uptime = short_duration(self.uptime_seconds);
         rows.push(("uptime", format!("{uptime}, version {}", self.version)));
         rows.push(("health", self.health.clone()));
@@ -435,6 +424,22 @@ impl StatusReport {
         text.push('\n');
         text.push_str(&members_table(&self.members));
         text
+    }
+
+    fn optional_rows(&self) -> Vec<(&'static str, String)> {
+        let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
+        let more = [
+            keyed.map(|(bundle, certificates)| ("certs", credentials(bundle, certificates))),
+            self.snapshot.as_ref().map(|snapshot| ("snapshot", self.snapshot_row(snapshot))),
+            self.store.map(|store| ("store", store.to_text())),
+        ];
+        let mut rows: Vec<_> = more.into_iter().flatten().collect();
+        rows.extend(self.coordination.iter().flat_map(CoordinationReport::rows));
+        rows.extend(self.last_backup.map(|backup| ("backup", backup.to_string())));
+        rows.extend(self.placement.as_ref().map(|placement| ("placed", placement.to_string())));
+        rows.extend(self.relay.clone().map(|name| ("relay", name)));
+        rows.extend(self.margin.as_ref().and_then(MarginReport::row));
+        rows
     }
 
     fn age_row(&self) -> Option<(&'static str, String)> {

@@ -117,8 +117,6 @@ pub(crate) fn status(
         store: admission.store(node).map(|(bytes, bytes_max)| StoreStatus { bytes, bytes_max }),
         no_space: admission.problem(node, &network.peers),
         health,
-        vote_wait: None,
-        differing_history: None,
         is_ailing: problems.len() > of_others + assessment.problems.len(),
         why,
         next,

@@ -90,8 +90,8 @@ impl Recorder {
         Recorder { directory, birth }
     }
 
-    /// Brings the record up to date. If that changes the directory's birth time, the file system has
-    /// no stable birth times, and none are recorded from then on.
+    /// Brings the record up to date. If that changes the directory's birth time, the file system
+    /// has no stable birth times, and none are recorded from then on.
     ///
     /// # Errors
     /// Any I/O error. The previous record then stays.

@@ -17,7 +17,6 @@ import contextlib
 import errno
 import fcntl
 import fnmatch
-import functools
 import glob
 import io
 import itertools
@@ -60,9 +59,6 @@ HINT_REWRITES = [
     (r"--from-revision\b", "from_revision"),
     (r"--(wait|ttl|holders|lease)\b", r"\1="),
 ]
-
-# Nodes up to 0.5.0 send no `reason`. These words in their message stand for "deploying".
-MAY_BE_DEPLOYING = "it is still being deployed, or was not fully upgraded"
 
 
 class Error(Exception):
@@ -197,8 +193,6 @@ def failure(code: str, *details: Any, reason: str | None = None) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
-    if not reason and code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
-        reason = "deploying"
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = Deploying(*details) if reason == "deploying" else kinds.get(code, Error)(*details)
     error.reason = reason
@@ -1740,11 +1734,6 @@ class BaseClient(ProcessBound):
         self.timeout = min(timeout, 60)
         self._bind()
 
-    @functools.cached_property
-    def sockets(self) -> tempfile.TemporaryDirectory[str]:
-        """A temporary directory, kept for backward compatibility. The client does not use it."""
-        return tempfile.TemporaryDirectory(prefix="paxos-")
-
     def __del__(self) -> None:
         for link in getattr(self, "_links", {}).values():
             link.retire()
@@ -2360,9 +2349,7 @@ class Calls(Requests):
                 put = Op.put(key, value, lease=lease, ttl=ttl)
                 return await self._put_by_txn(put, revision, request_id)
             except Error as error:
-                # A usage error means that the cluster has no transactions (before cluster version
-                # 4), or that another client used this request id for a plain put. In both cases,
-                # fall back to a plain put.
+                # A usage error means that another client used this request id for a plain put.
                 if error.code != "usage":
                     raise
         return int((await self.write("put", [key], request_id, flags, value))["revision"])
@@ -2755,10 +2742,6 @@ class SortedEntries(Mapping[bytes, Entry]):
 #
 # All changes of one revision become visible together.
 
-# Older nodes do not mark the last event of a revision. If no further event arrives within this
-# time, the view lists all keys to get a consistent state.
-UNMARKED_SECONDS = 0.05
-
 
 class Snapshot(NamedTuple):
     """The entries of a view at one revision, in key order.
@@ -2816,10 +2799,9 @@ class ViewCursor(Cursor[None]):
         self.reached = state.revision  # None while a full load is in progress.
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
-        self._has_marks = False
 
     def request(self) -> Request:
-        self._held, self._has_marks = {}, False
+        self._held = {}
         start = "--initial" if self.reached is None else f"--from-revision={self.reached + 1}"
         return Request("watch", [self._prefix], ["--prefix", "--progress", start])
 
@@ -2839,17 +2821,8 @@ class ViewCursor(Cursor[None]):
             item, self._held_revision = entry(line), revision
             self._held[item.key] = item if line["type"] == "put" else None
             if line.get("whole") and self.reached is not None:
-                self._has_marks = True
                 self._complete(revision)
         return (None,)
-
-    def is_unsure(self) -> bool:
-        return bool(self._held) and self.reached is not None and not self._has_marks
-
-    def replace(self, listing: Fields) -> None:
-        self._held = {item.key: item for item in map(entry, listing["items"])}
-        self.reached = None
-        self._complete(listing["revision"])
 
     def _complete(self, revision: int) -> None:
         self._state.apply(self._held, revision, is_all=self.reached is None)
@@ -2963,12 +2936,7 @@ class BaseView(ProcessBound):
         self._watch = watch = BaseWatch(client, cursor, failover)
         with contextlib.closing(watch):
             while not self.closed and not watch.closed:
-                pause = UNMARKED_SECONDS if cursor.is_unsure() else 1
-                if run_blocking(watch._next(BLOCKING, pause)) or watch.closed:
-                    continue
-                if cursor.is_unsure():
-                    with contextlib.suppress(*RETRIED):
-                        cursor.replace(run_blocking(Calls(client, BLOCKING).listing(self._prefix)))
+                run_blocking(watch._next(BLOCKING, 1))
 
 
 # ---- _lease.py ----
@@ -3135,21 +3103,11 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
         flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
-        while True:
-            try:
-                return self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
-            except Error as error:
-                is_refused = error.code in ("usage", "condition_failed")
-                if not flags or not is_refused or isinstance(error, Deploying):
-                    raise
-                flags.pop()  # Older nodes reject --id, and still older ones also reject --note.
+        self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
-                       holders: int | None) -> Fields | None:
-        """Grants the lease and joins the lock's queue in a single write.
-
-        Returns None if the cluster does not support this, which is the case before version 6.
-        """
+                       holders: int | None) -> Fields:
+        """Grants the lease and joins the lock's queue in a single write."""
         self.id = random_lease_id()
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
@@ -3168,8 +3126,6 @@ class BaseLease(HasLeaseId, ProcessBound):
                 raise closed_in_wait() from None
             if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
                 await self._release(calls)  # The write may have added us to the lock's queue.
-            elif error.code in ("usage", "condition_failed"):
-                return None
             raise
 
     def _start(self, granted: Fields) -> None:
@@ -3226,18 +3182,12 @@ class BaseLease(HasLeaseId, ProcessBound):
         """Grants this lease and acquires a lock with it. Releases the lease on failure."""
         check_cancel(cancel)
         joined = await self._contend(calls, ttl, operands, holders)
-        if not joined:
-            self._sent = clocks()
-            await self._grant(calls, ttl)
         flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
         try:
             check_cancel(cancel)
-            if joined:
-                # After a slow response, the lease may already count as lost. Querying the lock
-                # again then gives the first renewal time to complete.
-                held = joined if "token" in joined and not self._has_lapsed() else None
-            else:
-                held = await take_free_lock(calls, verb, operands, flags, holders or 1)
+            # After a slow response, the lease may already count as lost. Querying the lock again
+            # then gives the first renewal time to complete.
+            held = joined if "token" in joined and not self._has_lapsed() else None
             held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
@@ -3369,19 +3319,6 @@ async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: st
         await calls.waiting.sleep(RETRY_SECONDS)
         if calls.client._closing:
             raise closed_in_wait()
-
-
-async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
-                         holders: int) -> Fields | None:
-    """Tries to acquire a lock without waiting, and returns None if that fails.
-
-    This attempt uses the shared connection, on which requests must not wait for a lock.
-    """
-    name = operands[0]
-    with contextlib.suppress(NotAcquired, *RETRIED):
-        if await calls.count(name + "/" if isinstance(name, str) else name + b"/") < holders:
-            return await calls.call(Request(verb, operands, [*flags, "--wait=0"]))
-    return None
 
 
 async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
@@ -3946,7 +3883,6 @@ class Lease(BaseLease):
 __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
     "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
-    "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
-    "Op", "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes",
-    "clocks", "entry", "failure", "field", "quoted", "with_base64",
+    "LocalError", "LockInfo", "Lost", "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op",
+    "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "entry",
 ]

@@ -6,21 +6,16 @@
 `paxos.aio` provides the same API for asyncio. The manual is docs/use/python.md.
 """
 
-from ._channel import NOT_SENT
 from ._client import Client, Lease, Registration, View, Watch
 from ._errors import (Busy, Cancelled, Closed, Compacted, ConditionFailed, Denied, Error,
-                      LocalError, Lost, NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome,
-                      failure)
-from ._lease import clocks
+                      LocalError, Lost, NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome)
 from ._txn import Compare, Op
-from ._values import (Change, Claim, Entry, Event, Fields, History, LockInfo, Text, as_bytes,
-                      entry, field, quoted, with_base64)
+from ._values import Change, Claim, Entry, Event, Fields, History, LockInfo, Text, entry
 from ._view import Snapshot
 
 __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
     "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
-    "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
-    "Op", "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes",
-    "clocks", "entry", "failure", "field", "quoted", "with_base64",
+    "LocalError", "LockInfo", "Lost", "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op",
+    "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "entry",
 ]

@@ -48,9 +48,7 @@ class Calls(Requests):
                 put = Op.put(key, value, lease=lease, ttl=ttl)
                 return await self._put_by_txn(put, revision, request_id)
             except Error as error:
-                # A usage error means that the cluster has no transactions (before cluster version
-                # 4), or that another client used this request id for a plain put. In both cases,
-                # fall back to a plain put.
+                # A usage error means that another client used this request id for a plain put.
                 if error.code != "usage":
                     raise
         return int((await self.write("put", [key], request_id, flags, value))["revision"])

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import functools
 import math
 import os
-import tempfile
 import threading
 import time
 import weakref
@@ -73,11 +71,6 @@ class BaseClient(ProcessBound):
         # Retries must finish within the two minutes for which the cluster remembers request ids.
         self.timeout = min(timeout, 60)
         self._bind()
-
-    @functools.cached_property
-    def sockets(self) -> tempfile.TemporaryDirectory[str]:
-        """A temporary directory, kept for backward compatibility. The client does not use it."""
-        return tempfile.TemporaryDirectory(prefix="paxos-")
 
     def __del__(self) -> None:
         for link in getattr(self, "_links", {}).values():

@@ -20,9 +20,6 @@ HINT_REWRITES = [
     (r"--(wait|ttl|holders|lease)\b", r"\1="),
 ]
 
-# Nodes up to 0.5.0 send no `reason`. These words in their message stand for "deploying".
-MAY_BE_DEPLOYING = "it is still being deployed, or was not fully upgraded"
-
 
 class Error(Exception):
     """The base class of the client's exceptions.
@@ -156,8 +153,6 @@ def failure(code: str, *details: Any, reason: str | None = None) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
-    if not reason and code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
-        reason = "deploying"
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = Deploying(*details) if reason == "deploying" else kinds.get(code, Error)(*details)
     error.reason = reason

@@ -183,21 +183,11 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
         flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
-        while True:
-            try:
-                return self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
-            except Error as error:
-                is_refused = error.code in ("usage", "condition_failed")
-                if not flags or not is_refused or isinstance(error, Deploying):
-                    raise
-                flags.pop()  # Older nodes reject --id, and still older ones also reject --note.
+        self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
-                       holders: int | None) -> Fields | None:
-        """Grants the lease and joins the lock's queue in a single write.
-
-        Returns None if the cluster does not support this, which is the case before version 6.
-        """
+                       holders: int | None) -> Fields:
+        """Grants the lease and joins the lock's queue in a single write."""
         self.id = random_lease_id()
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
@@ -216,8 +206,6 @@ class BaseLease(HasLeaseId, ProcessBound):
                 raise closed_in_wait() from None
             if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
                 await self._release(calls)  # The write may have added us to the lock's queue.
-            elif error.code in ("usage", "condition_failed"):
-                return None
             raise
 
     def _start(self, granted: Fields) -> None:
@@ -274,18 +262,12 @@ class BaseLease(HasLeaseId, ProcessBound):
         """Grants this lease and acquires a lock with it. Releases the lease on failure."""
         check_cancel(cancel)
         joined = await self._contend(calls, ttl, operands, holders)
-        if not joined:
-            self._sent = clocks()
-            await self._grant(calls, ttl)
         flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
         try:
             check_cancel(cancel)
-            if joined:
-                # After a slow response, the lease may already count as lost. Querying the lock
-                # again then gives the first renewal time to complete.
-                held = joined if "token" in joined and not self._has_lapsed() else None
-            else:
-                held = await take_free_lock(calls, verb, operands, flags, holders or 1)
+            # After a slow response, the lease may already count as lost. Querying the lock again
+            # then gives the first renewal time to complete.
+            held = joined if "token" in joined and not self._has_lapsed() else None
             held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
@@ -417,19 +399,6 @@ async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: st
         await calls.waiting.sleep(RETRY_SECONDS)
         if calls.client._closing:
             raise closed_in_wait()
-
-
-async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
-                         holders: int) -> Fields | None:
-    """Tries to acquire a lock without waiting, and returns None if that fails.
-
-    This attempt uses the shared connection, on which requests must not wait for a lock.
-    """
-    name = operands[0]
-    with contextlib.suppress(NotAcquired, *RETRIED):
-        if await calls.count(name + "/" if isinstance(name, str) else name + b"/") < holders:
-            return await calls.call(Request(verb, operands, [*flags, "--wait=0"]))
-    return None
 
 
 async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],

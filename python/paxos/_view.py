@@ -11,19 +11,14 @@ import time
 import types
 from typing import Mapping, NamedTuple
 
-from ._calls import Calls
 from ._cluster import BaseClient
 from ._errors import Error, LocalError
 from ._process import FORK_LOCK, ProcessBound
-from ._requests import RECONNECT_SECONDS, RETRIED, Request, StreamFailover
+from ._requests import RECONNECT_SECONDS, Request, StreamFailover
 from ._sorted import SortedEntries
 from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
 from ._watch import BaseWatch, Cursor
-
-# Older nodes do not mark the last event of a revision. If no further event arrives within this
-# time, the view lists all keys to get a consistent state.
-UNMARKED_SECONDS = 0.05
 
 
 class Snapshot(NamedTuple):
@@ -82,10 +77,9 @@ class ViewCursor(Cursor[None]):
         self.reached = state.revision  # None while a full load is in progress.
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
-        self._has_marks = False
 
     def request(self) -> Request:
-        self._held, self._has_marks = {}, False
+        self._held = {}
         start = "--initial" if self.reached is None else f"--from-revision={self.reached + 1}"
         return Request("watch", [self._prefix], ["--prefix", "--progress", start])
 
@@ -105,17 +99,8 @@ class ViewCursor(Cursor[None]):
             item, self._held_revision = entry(line), revision
             self._held[item.key] = item if line["type"] == "put" else None
             if line.get("whole") and self.reached is not None:
-                self._has_marks = True
                 self._complete(revision)
         return (None,)
-
-    def is_unsure(self) -> bool:
-        return bool(self._held) and self.reached is not None and not self._has_marks
-
-    def replace(self, listing: Fields) -> None:
-        self._held = {item.key: item for item in map(entry, listing["items"])}
-        self.reached = None
-        self._complete(listing["revision"])
 
     def _complete(self, revision: int) -> None:
         self._state.apply(self._held, revision, is_all=self.reached is None)
@@ -229,9 +214,4 @@ class BaseView(ProcessBound):
         self._watch = watch = BaseWatch(client, cursor, failover)
         with contextlib.closing(watch):
             while not self.closed and not watch.closed:
-                pause = UNMARKED_SECONDS if cursor.is_unsure() else 1
-                if run_blocking(watch._next(BLOCKING, pause)) or watch.closed:
-                    continue
-                if cursor.is_unsure():
-                    with contextlib.suppress(*RETRIED):
-                        cursor.replace(run_blocking(Calls(client, BLOCKING).listing(self._prefix)))
+                run_blocking(watch._next(BLOCKING, 1))

@@ -5,7 +5,8 @@ Each file in released/ lists the public interface of one release. Each line is a
 function signature or a base class. Every fact must still hold for both the package and
 examples/paxos.py. Additions to the interface are allowed. No cluster is needed.
 
-Never edit the list of a past release. Generate the list for a new release with --print.
+Remove a fact only together with an upgrade step in the changelog. Generate the list for a new
+release with --print.
 """
 
 from __future__ import annotations

@@ -16,7 +16,6 @@ from harness import PATIENCE, Cluster, until
 import paxos
 from paxos import Client, Op
 from paxos._lease import holder_note
-from paxos._values import enclosed
 
 
 def test_a_watch_has_every_change_from_its_call_on(either: Client, key: str) -> None:
@@ -125,14 +124,6 @@ def test_only_a_leased_key_holds_a_lock(either: Client, key: str) -> None:
     until(lock.is_lost)
     lock.release()
     either.lock(key, wait=0).release()
-
-
-def test_a_node_without_notes_grants_a_lease(monkeypatch: pytest.MonkeyPatch,
-                                             either: Client, key: str) -> None:
-    monkeypatch.setattr("paxos._requests.enclosed",
-                        lambda word: enclosed(word).replace(b"--note=", b"--unknown="))
-    with either.lock(key) as lock:
-        assert either.txn([lock.is_held()])["succeeded"]
 
 
 @pytest.mark.parametrize("program", ["/opt/app/serve.py", "", "é" * 300, "a\nb\udcff"])

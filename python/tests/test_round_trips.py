@@ -31,23 +31,6 @@ def test_a_free_lock_is_one_request_and_so_is_its_release(
     assert verbs == [b"lease", b"get", b"lease"]
 
 
-@pytest.mark.parametrize("flag", [b"--unknown=", b"--id="])
-def test_a_lock_is_taken_in_steps_if_the_single_write_is_refused(
-        client: paxos.Client, key: str, flag: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An unknown flag simulates an older node. A duplicate lease id simulates an older cluster."""
-    write, used = Requests.write, client.lease(600).id
-
-    def spoiled(self: Requests, verb: str, operands: Any, request_id: Any, flags: Any = (),
-                **options: Any) -> Any:
-        flags = [flag + used.encode() if str(it).startswith("--id=") else it for it in flags]
-        return write(self, verb, operands, request_id, flags, **options)
-
-    monkeypatch.setattr(Requests, "write", spoiled)
-    with client.lock(key, ttl=600) as lock:
-        assert lock.token and lock.id != used and client.count(key) == 1
-    assert client.count(key) == 0
-
-
 def test_a_host_that_drops_packets_costs_no_attempt(cluster: Cluster, tmp_path: Path) -> None:
     # Linux drops incoming connection attempts when a listener's backlog is full.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full:

@@ -40,12 +40,13 @@ def test_an_empty_prefix_is_loaded(either: Client, key: str) -> None:
         assert rest.result(PATIENCE) == [] and not empty.items
 
 
-def test_a_change_needs_no_list(either: Client, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("paxos._view.UNMARKED_SECONDS", PATIENCE)
+def test_a_revision_is_shown_when_its_last_event_arrives(either: Client, key: str) -> None:
     with either.view(key) as view:
         next(view)
         either.txn([], [Op.put(key + name, "v") for name in "ab"])
-        assert len(next(view).items) == 2 and view._cursor and view._cursor._has_marks
+        # A progress message would complete the revision too, but only after ten seconds.
+        state = view.changed(8)
+        assert state and len(state.items) == 2
 
 
 def test_each_thread_gets_every_update(client: Client, key: str) -> None:

@@ -20,7 +20,7 @@ use super::rpc_error::RpcError;
 use crate::transport::client::Connection;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Consistency, Effect, Response};
 use crate::wire::error::{Code, Failure, Reason};
-use crate::wire::rpc::{self, ClusterId, ClusterTime};
+use crate::wire::rpc::{ClusterId, ClusterTime};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
@@ -405,13 +405,6 @@ impl Results {
             Err(RpcError::Lost(reason)) => (reason, true),
             Err(RpcError::NotSent(reason)) => (reason, false),
         };
-        if is_too_old(call, &reason) {
-            let message = "this request needs cluster version 4, but a node runs an older binary";
-            let hint =
-                ctl_hint!("upgrade the nodes, then raise the version: see {}", "upgrade --help");
-            self.refusal = Some(Failure::because(Reason::Version, message.into(), hint));
-            return None;
-        }
         cluster.fail_over(generation);
         if is_lost && task.class == Class::Unrepeatable {
             return Some(Err(out_of_time(&reason, true)));
@@ -460,13 +453,6 @@ impl Results {
         }
         None
     }
-}
-
-/// Returns whether a node running an older release closed the channel because it does not know the
-/// request type. Such requests need cluster version 4, which cannot be enabled until that node is
-/// upgraded.
-fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
-    call.request.properties().cluster_version > 1 && rpc::is_unknown_to_node(reason)
 }
 
 fn is_in_session(call: &ClientRequest) -> bool {
@@ -523,7 +509,7 @@ mod tests {
     use crate::rpc::{Receives, Sends};
     use crate::transport::client::ChannelEvent;
     use crate::wire::client_request::{LeaseId, LeaseInfo, Request};
-    use crate::wire::rpc::{Dialect, put_response};
+    use crate::wire::rpc::put_response;
     use bytes::Bytes;
     use tokio::sync::watch;
 
@@ -552,7 +538,7 @@ mod tests {
             self.requests.subscribe().wait_for(is_due).await.unwrap();
             self.responds = false;
             let mut reply = Vec::new();
-            put_response(1, Ok(&lease()), Dialect::Second, &mut reply);
+            put_response(1, Ok(&lease()), &mut reply);
             ChannelEvent::Stdout(reply.into())
         }
     }
@@ -603,16 +589,6 @@ mod tests {
         let renewal = Request::RenewLease(LeaseId(7)).into();
         let response = Cluster::new(nodes.into()).send(&renewal, Duration::from_secs(5)).await;
         assert_eq!(response, Ok(lease()));
-    }
-
-    #[test]
-    fn a_released_node_is_recognised_by_how_it_refuses_a_newer_request() {
-        use crate::wire::client_request::Scan;
-        let stderr = "the node ended it with 65 paxos: the stream of requests cannot be read any \
-                    further: reading a rpc request failed: there is no kind 5; upgrade this node";
-        assert!(is_too_old(&Request::ListLeases.into(), stderr));
-        assert!(!is_too_old(&Request::ListLeases.into(), "the connection was reset"));
-        assert!(!is_too_old(&Request::List(Scan::default()).into(), stderr));
     }
 
     /// If the nodes were only overloaded, the error must tell the caller to retry later. It must

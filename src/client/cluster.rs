@@ -15,7 +15,7 @@ use super::node_errors;
 use super::rpc::RpcClient;
 use super::ssh_config::Node;
 use crate::advice::rounded;
-use crate::transport::client::{self, Connection};
+use crate::transport::client::Connection;
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::Failure;
@@ -79,14 +79,9 @@ pub(super) async fn connect(
     let (name, node) = (&node.name, node.reread());
     settings.dial_timeout = (settings.dial_timeout + node.endpoint.start_time()).min(limit);
     let connection = dial(&node, &settings).await?;
-    let is_delegated = delegation.is_some();
     let opened = tokio::time::timeout(limit, RpcClient::open_for(&connection, delegation)).await;
     let client = match opened {
         Ok(Ok(client)) => client,
-        Ok(Err(client::ChannelError::Refused { .. })) if is_delegated => {
-            let message = format!("{name} is too old to support sidecar users; upgrade the nodes");
-            return Err(AskError::Denied(message).into());
-        }
         Ok(Err(error)) => return Err(AskError::Unreachable(error.to_string()).into()),
         Err(_elapsed) => {
             connection.cut();

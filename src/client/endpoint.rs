@@ -233,13 +233,14 @@ async fn open_socket(path: &Path) -> Result<UnixStream, AskError> {
     let Some(name) = LOGIN.get().map(|login| login.as_str().as_bytes()) else { return Ok(stream) };
     let claim = [&claim_header(u8::try_from(name.len()).expect("login names are short")), name];
     let mut response = [0; HEADER_BYTES];
-    if stream.write_all(&claim.concat()).await.is_ok()
-        && stream.read_exact(&mut response).await.is_ok()
-    {
-        return Ok(stream);
-    }
-    // Older servers close the connection when they receive a login name, so reconnect without it.
-    connect(path).await
+    let claiming = async {
+        stream.write_all(&claim.concat()).await?;
+        stream.read_exact(&mut response).await
+    };
+    claiming.await.map_err(|error| {
+        AskError::Unreachable(format!("cannot use the socket {}: {error}", path.display()))
+    })?;
+    Ok(stream)
 }
 
 async fn connect(path: &Path) -> Result<UnixStream, AskError> {

@@ -4,13 +4,12 @@
 
 use super::cluster::{Open, Opens, connect};
 use super::dialling::LoginError;
-use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
+use super::endpoint::{AskError, ChannelEvent, NodeEndpoint};
 use super::group::{self, ConnectionGroup};
 use super::rpc::RpcClient;
 use super::ssh_config::Node;
 use crate::advice::rounded;
-use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
-use crate::wire::error::Code;
+use crate::transport::RPC_SUBSYSTEM;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -105,25 +104,22 @@ impl NodeConnector {
     }
 }
 
-/// Opens an RPC channel on a local socket. It tries version 2 of the RPC protocol, and falls back
-/// to version 1 if the server sends no greeting.
+/// Opens an RPC channel on a local socket, and waits for the server's greeting.
 async fn open_local_rpc(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, AskError> {
-    let start = |stream: CommandStream| RpcClient::start(stream.input, stream.output);
     let opening = async {
-        let mut stream = socket.ask(SECOND_RPC_SUBSYSTEM.as_bytes(), limit).await?;
-        let mut stderr = String::new();
+        let mut stream = socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await?;
+        let mut refusal = "it sent no greeting".to_owned();
         loop {
             match stream.output.next().await {
                 ChannelEvent::Stdout(greeting) => {
-                    return Ok(start(stream).greeted_by(&greeting));
+                    return Ok(RpcClient::start(stream.input, stream.output).greeted_by(&greeting));
                 }
-                ChannelEvent::Stderr(text) => stderr = String::from_utf8_lossy(&text).into_owned(),
-                ChannelEvent::Exit(exit) if exit == u32::from(Code::Busy.exit()) => {
-                    return Err(AskError::Unreachable(
-                        stderr.lines().next().unwrap_or("busy").into(),
-                    ));
+                ChannelEvent::Stderr(text) => {
+                    let text = String::from_utf8_lossy(&text);
+                    refusal = text.lines().next().map_or(refusal, str::to_owned);
                 }
-                _ => return socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await.map(start),
+                ChannelEvent::Exit(_) => return Err(AskError::Unreachable(refusal)),
+                ChannelEvent::Closed(why) => return Err(AskError::Unreachable(why)),
             }
         }
     };

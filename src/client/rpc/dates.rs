@@ -45,7 +45,7 @@ mod tests {
     use crate::transport::client::ChannelEvent;
     use crate::wire::client_request::{Condition, Request};
     use crate::wire::frame::{FrameDecoder, HEADER_BYTES};
-    use crate::wire::rpc::{self, ClusterId, Dialect};
+    use crate::wire::rpc::{self, ClusterId};
     use bytes::Bytes;
     use tokio::sync::mpsc;
 
@@ -74,8 +74,8 @@ mod tests {
     impl Opens for Node {
         async fn open(&self, _limit: Duration) -> Result<Open, String> {
             let time = Some(ClusterTime(self.time));
-            let greeting = Dialect::Second.greeting_with(Some(ClusterId(1)), Some(0), time);
-            let mut greeting = greeting.unwrap().to_vec();
+            let greeting = rpc::greeting(Some(ClusterId(1)), Some(0), time);
+            let mut greeting = greeting.to_vec();
             greeting[HEADER_BYTES..][..2].copy_from_slice(&self.version.to_be_bytes());
             let client = RpcClient::start(self.clone(), self.clone()).greeted_by(&greeting.into());
             Ok(Open { client, connection: None })

@@ -1,4 +1,4 @@
-//! The client side of one `paxos-rpc` channel. It runs many calls concurrently, and matches
+//! The client side of one RPC channel. It runs many calls concurrently, and matches
 //! responses to calls by id.
 //!
 //! To keep calls cheap, no task, queue or timer is created per call:
@@ -24,16 +24,14 @@ use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
 use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut};
-use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, client::ChannelError};
+use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Request, Response};
-use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
-use crate::wire::rpc::Dialect;
 use crate::wire::rpc::{self, ClusterId, ClusterTime, Credit, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use pushed::{BusyWatches, Source, UNUSED_MAX};
-use std::borrow::{Borrow, Cow};
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -324,8 +322,6 @@ impl Shared {
 pub struct RpcClient {
     shared: Arc<Shared>,
     queue: mpsc::Sender<RequestFrame>,
-    /// The version of the RPC protocol that the server speaks.
-    dialect: Dialect,
     delegation: Option<Arc<str>>,
     _open: Arc<DropGuard>,
 }
@@ -356,14 +352,8 @@ impl RpcClient {
         connection: &Connection,
         delegation: Option<Arc<str>>,
     ) -> Result<RpcClient, ChannelError> {
-        let name = delegation.as_deref().unwrap_or(SECOND_RPC_SUBSYSTEM);
-        let (opened, dialect) = match connection.direct_subsystem(name).await {
-            Err(ChannelError::Refused { .. }) if delegation.is_none() => {
-                (connection.direct_subsystem(RPC_SUBSYSTEM).await, Dialect::First)
-            }
-            opened => (opened, Dialect::Second),
-        };
-        let mut channel = opened?;
+        let name = delegation.as_deref().unwrap_or(RPC_SUBSYSTEM);
+        let mut channel = connection.direct_subsystem(name).await?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
         client.shared.lock().traffic.upload = connection.upload();
         // The closure below must hold `shared` weakly, to avoid a reference cycle: the connection's
@@ -384,7 +374,7 @@ impl RpcClient {
             write(&mut channel, queue, &shared).await;
             channel.close().await;
         });
-        Ok(RpcClient { dialect, delegation, ..client })
+        Ok(RpcClient { delegation, ..client })
     }
 
     /// Creates a client on an arbitrary pair of streams.
@@ -397,21 +387,17 @@ impl RpcClient {
         client
     }
 
-    /// Switches to version 2 of the RPC protocol, given the server greeting that the caller has
-    /// already read.
+    /// Processes the server's greeting, which the caller has already read.
     pub(super) fn greeted_by(self, greeting: &Bytes) -> RpcClient {
         if let Err(reason) = dispatch_responses(&mut FrameDecoder::new(), greeting, &self.shared) {
             self.shared.finish(&reason);
         }
-        RpcClient { dialect: Dialect::Second, ..self }
+        self
     }
 
     /// Returns whether the server supports the requests of cluster version `version`, waiting up to
     /// `limit` for its greeting.
     async fn supports_version(&self, version: u16, limit: Duration) -> Result<bool, RpcError> {
-        if self.dialect == Dialect::First {
-            return Ok(false);
-        }
         let mut greeted = self.shared.greeted.subscribe();
         let waiting = async { *greeted.wait_for(Option::is_some).await.ok()? };
         match tokio::time::timeout(limit, self.shared.closed.run_until_cancelled(waiting)).await {
@@ -424,16 +410,7 @@ impl RpcClient {
         let shared = Arc::new(Shared { shortcut, ..Shared::default() });
         let (queue, requests) = mpsc::channel(QUEUED_CALLS_MAX);
         let open = shared.closed.clone().drop_guard();
-        (
-            RpcClient {
-                shared,
-                queue,
-                dialect: Dialect::First,
-                delegation: None,
-                _open: Arc::new(open),
-            },
-            requests,
-        )
+        (RpcClient { shared, queue, delegation: None, _open: Arc::new(open) }, requests)
     }
 
     /// Returns the ID of the cluster that the server has announced, if any.
@@ -472,36 +449,17 @@ impl<C: Borrow<RpcClient>> InFlight<C> {
         timeout: Duration,
         late_after: Option<Duration>,
     ) -> Result<InFlight<C>, RpcError> {
-        let (client, request, mut call) = (owner.borrow(), &call.request, Cow::Borrowed(call));
-        // A server that speaks only version 1 of the RPC protocol cannot decode a lease's note.
-        if client.dialect == Dialect::First && !call.request.note().is_empty() {
-            call.to_mut().request.drop_note();
-        }
-        let mut unknown = too_new(&call.request).filter(|_| client.dialect == Dialect::First);
-        let version = call.request.properties().cluster_version;
-        // `version` is the cluster version that the request needs. Every server that sends a
-        // greeting supports `EMPTY_GREETING_VERSION`, so only newer requests wait for the greeting.
-        if version > rpc::EMPTY_GREETING_VERSION
-            && !Box::pin(client.supports_version(version, late_after.unwrap_or(timeout))).await?
-        {
-            unknown.get_or_insert("such requests");
-        }
-        if let Some(what) = unknown {
-            let message = format!("{what} need a newer version than this node or sidecar runs");
-            let hint = ctl_hint!("upgrade the nodes: see {}", "upgrade --help");
-            return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
-        }
-        let (id, is_alone) = client.shared.enter(timeout, late_after)?;
+        let (id, is_alone) = owner.borrow().shared.enter(timeout, late_after)?;
         let in_flight = InFlight { client: owner, id };
         let RpcClient { shared, queue, .. } = in_flight.client();
         // A watch poll needs no request if the node already pushes that watch's pages.
-        let Source::Request(credit) = shared.source(id, request, timeout) else {
+        let Source::Request(credit) = shared.source(id, &call.request, timeout) else {
             return Ok(in_flight);
         };
-        if is_alone && shared.send_directly(id, timeout, &call, credit) {
+        if is_alone && shared.send_directly(id, timeout, call, credit) {
             return Ok(in_flight);
         }
-        let client_request = call.into_owned();
+        let client_request = call.clone();
         match queue.try_send(RequestFrame { id, timeout, client_request, credit }) {
             Ok(()) => {}
             Err(TrySendError::Closed(_)) => {
@@ -546,17 +504,6 @@ impl<C: Borrow<RpcClient>> Drop for InFlight<C> {
         let mut state = self.client().shared.lock();
         state.waiting.remove(&self.id);
         state.overflow.remove(&self.id);
-    }
-}
-
-/// If `request` uses a feature that version 1 of the RPC protocol lacks, returns the name of that
-/// feature for the error message.
-fn too_new(request: &Request) -> Option<&'static str> {
-    match request {
-        Request::History(_) => Some("history and undo"),
-        Request::FindLeases(..) => Some("lease queries by user"),
-        Request::ImportStep(_) => Some("--add and --etcd-await-import"),
-        _ => None,
     }
 }
 

@@ -34,9 +34,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// and rows.
 const REPORT_BYTES_MAX: usize = 16 << 20;
 
-/// The error code used when a node's version is too old to understand the query.
-const TOO_OLD: Code = Code::ConditionFailed;
-
 /// The available nodes and the current connection.
 struct Nodes {
     endpoints: Vec<NodeEndpoint>,
@@ -69,18 +66,7 @@ impl Nodes {
                 (*index, *open) = (at, Some(opened));
             }
             let name = self.endpoints[*index].name();
-            let mut report = report_of(&name, open, query).await;
-            if query.key.is_some() && report.as_ref().is_err_and(|it| it.code == TOO_OLD) {
-                // The user has selected a key, but the node's version is too old to report details
-                // about a single key. Request the report again without those details.
-                let without_key = TopQuery { key: None, ..query.clone() };
-                if open.is_none() {
-                    (*index, *open) =
-                        self.open_from(*index).await.map(|(at, it)| (at, Some(it)))?;
-                }
-                report = report_of(&name, open, &without_key).await;
-            }
-            match report {
+            match report_of(&name, open, query).await {
                 Ok(report) => return Ok(report),
                 Err(failure) => last = failure,
             }
@@ -159,10 +145,6 @@ fn read(node: &str, response: &[u8]) -> Result<Report, Failure> {
         error: Failure,
     }
     serde_json::from_slice(response).map_err(|error| match serde_json::from_slice(response) {
-        Ok(Failed { error }) if error.code == Code::Usage => {
-            let message = format!("{node} runs a version that does not support the live view");
-            Failure::new(TOO_OLD, message, ctl_hint!("upgrade it: see {}", "upgrade --help"))
-        }
         Ok(Failed { error }) => error.received(),
         Err(_) => no_response(format!("{node} sent no report: {error}")),
     })

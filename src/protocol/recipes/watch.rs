@@ -3,7 +3,7 @@
 //! A watch is a series of long polls. Its only state is a position in the change history, which is
 //! the same on every node, so the watch can continue on any node.
 
-use super::deployment::{Origin, replaced};
+use super::deployment::Origin;
 use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
 use crate::wire::client_request::{
     ClientRequest, Detail, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
@@ -13,16 +13,11 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::words::recipe::WatchPlan;
 use bytes::Bytes;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a node holds a poll open if there are no events. During this time, the client cannot
 /// tell an idle node from a hung node. Failover from a hung node therefore takes about this long.
 const POLL_WAIT: Duration = Duration::from_secs(10);
-
-/// How often an idle watch checks whether it now talks to a different cluster, such as one restored
-/// from a backup. The check is needed only with older nodes, whose responses do not include the
-/// cluster ID.
-const VERIFY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// The number of keys per page. A node can read this many without offloading the work to another
 /// thread.
@@ -33,8 +28,6 @@ const PAGE_KEYS: u64 = 1024;
 pub(crate) struct WatchCursor {
     poll: Poll,
     origin: Origin,
-    /// When the cursor's position was last set or checked against the cluster's revision.
-    verified: Instant,
 }
 
 impl WatchCursor {
@@ -43,7 +36,7 @@ impl WatchCursor {
     pub(crate) fn new(keys: KeyRange, previous: bool) -> WatchCursor {
         let (watcher, from) = (rand::random(), Position::at(0));
         let poll = Poll { watcher, keys, from, previous, wait_millis: 0 };
-        WatchCursor { poll, origin: Origin::default(), verified: Instant::now() }
+        WatchCursor { poll, origin: Origin::default() }
     }
 
     /// Switches to another key range. The watcher ID stays the same, so the node reuses the state
@@ -55,7 +48,7 @@ impl WatchCursor {
     /// Moves the cursor to `revision`. `origin` identifies the cluster that the revision came from.
     pub(crate) fn skip_to(&mut self, revision: u64, origin: Origin) {
         self.poll.from = Position::at(revision);
-        (self.origin, self.verified) = (origin, Instant::now());
+        self.origin = origin;
     }
 
     /// Returns the revision up to which all events have been delivered.
@@ -76,30 +69,8 @@ impl WatchCursor {
         let Response::Events(page) = self.origin.check(cluster, response)? else {
             return Err(mismatch());
         };
-        if page.events.is_empty()
-            && self.origin.is_replaced(cluster).is_none()
-            && self.verified.elapsed() >= VERIFY_INTERVAL
-        {
-            Box::pin(self.verify_position(cluster)).await?;
-        }
         self.poll.from = page.next;
         Ok(page.events)
-    }
-
-    /// Checks whether the cluster was replaced, for nodes that report no cluster ID. A cluster's
-    /// revision never decreases, so a current revision below the cursor's position must come from a
-    /// different cluster. A failure to read the revision is ignored, because the check is repeated
-    /// periodically.
-    async fn verify_position(&mut self, cluster: &dyn KvClient) -> Result<(), Failure> {
-        self.verified = Instant::now();
-        let result = txn(cluster, Txn::default()).await;
-        if let Some(result) = self.origin.check(cluster, Ok(result.ok()))? {
-            if result.revision < self.reached() {
-                return Err(replaced(None));
-            }
-            self.origin = Origin::of(cluster);
-        }
-        Ok(())
     }
 }
 

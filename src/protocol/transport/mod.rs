@@ -83,11 +83,7 @@ impl Lane {
 }
 
 /// The subsystem on which clients send binary frames instead of text commands.
-pub const RPC_SUBSYSTEM: &str = "paxos-rpc";
-
-/// The subsystem for version 2 of the binary RPC protocol. Clients that support cluster version 5
-/// prefer it to `RPC_SUBSYSTEM`.
-pub const SECOND_RPC_SUBSYSTEM: &str = "paxos-rpc-2";
+pub const RPC_SUBSYSTEM: &str = "paxos-rpc-2";
 
 /// The subsystem on which a node reports its statistics to a peer, for `paxos top`.
 pub const SAMPLE_SUBSYSTEM: &str = "paxos-sample";

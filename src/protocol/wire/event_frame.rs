@@ -1,4 +1,4 @@
-//! The encoding of a page of watch events in the binary client protocol (`paxos-rpc`).
+//! The encoding of a page of watch events in the binary client protocol.
 //!
 //! Each event is encoded separately for every client that watches the key, so this encoding is
 //! optimised for speed. The key is not repeated in the event's new and previous state, and both the

@@ -9,8 +9,7 @@
 //! ```
 //!
 //! Before the command, the client may send a *claim* frame with its user's login name. It then
-//! waits for the node to acknowledge with an empty claim. An older node closes the connection
-//! instead, and the client reconnects without sending a claim.
+//! waits for the node to acknowledge with an empty claim.
 //!
 //! A claim does not affect permissions. They depend only on the socket's file mode and the client's
 //! user id, never on anything that the client sends.

@@ -1,4 +1,4 @@
-//! The binary client protocol, which runs on the SSH subsystems `paxos-rpc` and `paxos-rpc-2`.
+//! The binary client protocol, which runs on the SSH subsystem `paxos-rpc-2`.
 //!
 //! Each request and each response is one frame (see `wire/frame.rs`). Many requests can be in
 //! flight, and responses may arrive in any order. To match them up, each request starts with a
@@ -12,12 +12,10 @@
 //! The protocol covers only frequent operations, such as reading and writing keys. For anything
 //! else, a client runs a text command on an exec channel of the same connection.
 //!
-//! Each subsystem has its own variant of the protocol, called a [`Dialect`]. On `paxos-rpc-2`, the
-//! server first sends a `Hello` frame, called the *greeting*. Clients try `paxos-rpc-2` first, and
-//! fall back to `paxos-rpc`.
+//! The server first sends a `Hello` frame, called the [`greeting`].
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
-use super::error::{Code, Failure, general};
+use super::error::{Code, Failure};
 use super::event_frame::EventsFields;
 use super::flat::{self, flat_struct};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
@@ -50,75 +48,42 @@ const POLL_WITH_CREDIT: u8 = 6;
 /// Only for a server whose greeting announces cluster version 8 or later.
 pub(crate) const DATED_REQUEST: u8 = 7;
 
-// The kinds of responses. `FAILED_EXACTLY` has the specific error codes of `Dialect::Second`.
+// The kinds of responses. Kind 4 is retired.
 const WRITTEN: u8 = 1;
 const VALUE: u8 = 2;
 const LISTED: u8 = 3;
-const FAILED: u8 = 4;
 const ANY_RESPONSE: u8 = 5;
 const EVENTS: u8 = 6;
-const FAILED_EXACTLY: u8 = 7;
+const FAILED: u8 = 7;
 const CONTINUED_EVENTS: u8 = 8;
 
 /// The flag in a greeting by which a server offers to push watch events; see [`Credit`].
 pub const OFFERS_PUSH: u8 = 1;
 
-/// The variant of the protocol that a channel uses.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Dialect {
-    /// The original protocol on `paxos-rpc`, used up to cluster version 4. It has only a few broad
-    /// error codes; see [`general`].
-    #[default]
-    First,
-    /// The protocol on `paxos-rpc-2`. It has more specific error codes. Its responses about a lease
-    /// also include who holds the lease, and the holder's note.
-    Second,
+/// Returns the frame that a server sends first. It holds:
+///
+/// * the newest *cluster version* (feature level) that the server supports. The server closes the
+///   channel if it receives a request type of a newer version;
+/// * the cluster's ID, if the server knows it. If the cluster behind a sidecar is replaced, the
+///   sidecar sends another greeting with the new ID;
+/// * a byte of `flags`, if given;
+/// * the replicated time, but only together with the ID and the flags.
+pub fn greeting(cluster: Option<ClusterId>, flags: Option<u8>, time: Option<ClusterTime>) -> Bytes {
+    let mut out = Vec::new();
+    put_frame(FrameKind::Hello, &mut out, |out| {
+        out.extend(NEWEST.to_be_bytes());
+        out.extend(cluster.iter().flat_map(|id| id.0.to_be_bytes()));
+        out.extend(flags);
+        if let (Some(_), Some(_), Some(time)) = (cluster, flags, time) {
+            out.extend(time.0.to_be_bytes());
+        }
+    });
+    out.into()
 }
 
-impl Dialect {
-    /// Returns the greeting frame that the server sends first, if this dialect has one.
-    ///
-    /// The greeting holds the newest *cluster version* (feature level) that the server supports.
-    /// The client may only send request types that exist in that version. The server closes the
-    /// channel if it receives a newer request type.
-    ///
-    /// The greeting also holds the cluster's ID, if the server knows it. The server may be a
-    /// sidecar, which is a proxy for a cluster. If the cluster behind a sidecar is replaced, the
-    /// sidecar sends another greeting with the new ID. Older clients ignore both the ID and any
-    /// further greeting.
-    pub fn greeting(self, cluster: Option<ClusterId>) -> Option<Bytes> {
-        self.greeting_with(cluster, None, None)
-    }
-
-    /// Like `greeting`, but adds a byte of `flags` and then the replicated time, both of which
-    /// older clients ignore. The time is sent only together with the ID and the flags.
-    pub fn greeting_with(
-        self,
-        cluster: Option<ClusterId>,
-        flags: Option<u8>,
-        time: Option<ClusterTime>,
-    ) -> Option<Bytes> {
-        (self == Dialect::Second).then(|| {
-            let mut out = Vec::new();
-            put_frame(FrameKind::Hello, &mut out, |out| {
-                out.extend(NEWEST.to_be_bytes());
-                out.extend(cluster.iter().flat_map(|id| id.0.to_be_bytes()));
-                out.extend(flags);
-                if let (Some(_), Some(_), Some(time)) = (cluster, flags, time) {
-                    out.extend(time.0.to_be_bytes());
-                }
-            });
-            out.into()
-        })
-    }
-}
-
-/// The cluster version to assume if the greeting is empty, as it is in release 0.3.0.
-pub const EMPTY_GREETING_VERSION: u16 = 5;
-
-/// Returns the cluster version that the body of a greeting announces.
-pub fn greeted_version(body: &[u8]) -> u16 {
-    body.first_chunk().map_or(EMPTY_GREETING_VERSION, |bytes| u16::from_be_bytes(*bytes))
+/// Returns the cluster version in the body of a greeting, or `None` if the body is too short.
+pub fn greeted_version(body: &[u8]) -> Option<u16> {
+    body.first_chunk().map(|bytes| u16::from_be_bytes(*bytes))
 }
 
 /// Returns the cluster ID in the body of a greeting, if there is one.
@@ -302,13 +267,8 @@ pub fn response_id(start: &[u8]) -> Option<u64> {
 }
 
 /// Appends a complete response frame to `out`.
-pub fn put_response(
-    id: u64,
-    result: Result<&Response, &Failure>,
-    dialect: Dialect,
-    out: &mut Vec<u8>,
-) {
-    put_frame(FrameKind::Answer, out, |out| encode_response(id, result, dialect, out));
+pub fn put_response(id: u64, result: Result<&Response, &Failure>, out: &mut Vec<u8>) {
+    put_frame(FrameKind::Answer, out, |out| encode_response(id, result, out));
 }
 
 fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
@@ -317,15 +277,6 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
     body(out);
     let header = frame_header(kind, out.len() - start - HEADER_BYTES);
     out[start..start + HEADER_BYTES].copy_from_slice(&header);
-}
-
-/// Returns whether a node closed the channel because the node is too old to support the request.
-/// `error_text` is the node's error message. This function searches it for the wording used by old
-/// releases, which support at most cluster version 3.
-pub fn is_unknown_to_node(error_text: &str) -> bool {
-    const MESSAGES: [&str; 2] =
-        ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
-    MESSAGES.iter().any(|message| error_text.contains(message))
 }
 
 /// Returns the failure for a response whose type does not match the request.
@@ -442,12 +393,7 @@ fn consistency(local: bool) -> Consistency {
 }
 
 /// Appends a response's body.
-pub fn encode_response(
-    id: u64,
-    result: Result<&Response, &Failure>,
-    dialect: Dialect,
-    out: &mut Vec<u8>,
-) {
+pub fn encode_response(id: u64, result: Result<&Response, &Failure>, out: &mut Vec<u8>) {
     match result {
         Ok(Response::Written { revision }) => {
             flat::encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
@@ -463,25 +409,19 @@ pub fn encode_response(
         Ok(Response::Events(page)) => {
             flat::encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
         }
-        Err(Failure { code, message, hint, revision, .. }) if dialect == Dialect::Second => {
+        Err(Failure { code, message, hint, revision, .. }) => {
             let fields = FailedFields(id, code.exact_name(), message, hint, *revision);
-            encode(RPC_VERSION, FAILED_EXACTLY, &fields, out);
-        }
-        Err(failure @ Failure { code, hint, revision, .. }) => {
-            let message = general::message(failure);
-            let fields = FailedFields(id, code.general().name(), &message, hint, *revision);
             encode(RPC_VERSION, FAILED, &fields, out);
         }
-        Ok(newer) => {
-            let mut response = newer.clone();
+        Ok(other) => {
+            let mut response = other.clone();
             let leases = match &mut response {
                 Response::Lease(lease) => std::slice::from_mut(lease),
                 Response::Leases { leases, .. } => &mut leases[..],
                 _ => &mut [],
             };
-            // Remove the newer fields, because older clients fail to decode unknown fields.
+            // A holder's login name is not part of this protocol.
             for lease in leases {
-                lease.holder.take_if(|_| dialect == Dialect::First);
                 lease.holder.iter_mut().for_each(|holder| holder.login = None);
             }
             encode(RPC_VERSION, ANY_RESPONSE, &AnyResponseFields(id, response), out);
@@ -523,12 +463,10 @@ pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>),
             let items = items.into_iter().map(item).collect();
             Ok((id, Ok(Response::Listed(Page { revision, items, more }))))
         }
-        FAILED | FAILED_EXACTLY => {
+        FAILED => {
             let FailedFields(id, code, message, hint, revision) = decode(RESPONSE, fields)?;
             // A newer node may send an unknown error code, which must still count as a failure.
             let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
-            // In the first dialect, the start of the message identifies the specific code.
-            let code = if kind == FAILED { general::exact(code, message) } else { code };
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure::decoded(code, message, hint, revision))))
         }
@@ -549,37 +487,31 @@ mod tests {
     use crate::store::command::Condition;
 
     #[test]
-    fn a_failure_arrives_unchanged_at_a_client_that_knows_all_codes() {
+    fn a_failure_arrives_unchanged() {
         let codes = [Code::Compacted, Code::FutureRevision, Code::Lost, Code::NoLease, Code::Busy];
         for code in codes {
             let failure = Failure::new(code, "the lease or lock is lost, says a key", "go on");
             let mut body = Vec::new();
-            encode_response(7, Err(&failure), Dialect::Second, &mut body);
+            encode_response(7, Err(&failure), &mut body);
             assert_eq!(decode_response(&body.into()), Ok((7, Err(failure))));
         }
     }
 
-    /// The byte string below is the greeting that release 0.4.0 sends. The greeting of release
-    /// 0.3.0 has an empty body.
     #[test]
-    fn greetings_of_releases_are_understood() {
-        let (header, body) = b"\0\0\0\x04\x01\x01\0\x06".split_at(HEADER_BYTES);
-        assert_eq!((greeted_version(body), greeted_version(b"")), (6, 5));
-        assert_eq!(
-            Dialect::Second.greeting(None).unwrap(),
-            [header, &NEWEST.to_be_bytes()].concat()
-        );
+    fn a_greeting_has_a_fixed_layout() {
+        let header = b"\0\0\0\x04\x01\x01";
+        assert_eq!(greeting(None, None, None), [&header[..], &NEWEST.to_be_bytes()].concat());
+        assert_eq!(greeted_version(b""), None);
         for cluster in [None, Some(ClusterId(7))] {
-            let body = Dialect::Second.greeting(cluster).unwrap().slice(HEADER_BYTES..);
-            assert_eq!((greeted_version(&body), greeted_cluster(&body)), (NEWEST, cluster));
+            let body = greeting(cluster, None, None).slice(HEADER_BYTES..);
+            assert_eq!((greeted_version(&body), greeted_cluster(&body)), (Some(NEWEST), cluster));
             assert!(!offers_push(&body));
             assert_eq!(greeted_time(&body), None);
             let time = Some(ClusterTime(9));
-            let greeting = Dialect::Second.greeting_with(cluster, Some(OFFERS_PUSH), time).unwrap();
-            let body = &greeting[HEADER_BYTES..];
-            assert_eq!((greeted_version(body), greeted_cluster(body)), (NEWEST, cluster));
-            assert!(offers_push(body));
-            assert_eq!(greeted_time(body), cluster.and(time));
+            let body = greeting(cluster, Some(OFFERS_PUSH), time).slice(HEADER_BYTES..);
+            assert_eq!((greeted_version(&body), greeted_cluster(&body)), (Some(NEWEST), cluster));
+            assert!(offers_push(&body));
+            assert_eq!(greeted_time(&body), cluster.and(time));
         }
     }
 

@@ -15,10 +15,9 @@ use crate::tenants::memory::{Account, Charge, RequestBuffer};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
-use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
+use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use crate::wire::client_request::{ClientRequest, Request};
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::Dialect;
 use crate::wire::show::answer::CommandResult;
 use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::help;
@@ -63,17 +62,17 @@ pub(super) async fn serve<B: Backend>(
     {
         let access = Access::for_user(&session.principal, user);
         output.holder().charge_to(access.tenant());
-        return rpc::serve(Arc::clone(executor), access, Dialect::Second, stdin, output).await;
+        return rpc::serve(Arc::clone(executor), access, stdin, output).await;
     }
-    let frames = match &request {
+    let is_rpc = match &request {
         // A client on the node's Unix socket does not use SSH, so it cannot request a subsystem. It
         // sends the subsystem's name as its command instead.
-        ExecRequest::Exec(line) if access.is_local() => dialect_of(line),
-        ExecRequest::Subsystem(name) => dialect_of(name.as_bytes()),
-        _ => None,
+        ExecRequest::Exec(line) if access.is_local() => line == RPC_SUBSYSTEM.as_bytes(),
+        ExecRequest::Subsystem(name) => name == RPC_SUBSYSTEM,
+        _ => false,
     };
-    if let Some(dialect) = frames {
-        return rpc::serve(Arc::clone(executor), access, dialect, stdin, output).await;
+    if is_rpc {
+        return rpc::serve(Arc::clone(executor), access, stdin, output).await;
     }
     match request {
         ExecRequest::Exec(line) if pty.is_some() && is_backup(&line) => {
@@ -99,13 +98,6 @@ pub(super) async fn serve<B: Backend>(
             fail(output, &Failure::usage(message, hint), Format::Table).await;
         }
     }
-}
-
-/// Returns the protocol version of the RPC subsystem `name`, or `None` if `name` is not an RPC
-/// subsystem.
-pub(crate) fn dialect_of(name: &[u8]) -> Option<Dialect> {
-    let all = [(RPC_SUBSYSTEM, Dialect::First), (SECOND_RPC_SUBSYSTEM, Dialect::Second)];
-    all.into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, dialect)| dialect)
 }
 
 fn is_backup(line: &[u8]) -> bool {

@@ -10,7 +10,7 @@ use crate::store::request::Response;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::log::{command, marks};
-use crate::wire::rpc::{self, Dialect, RequestFrame};
+use crate::wire::rpc::{self, RequestFrame};
 use crate::wire::words::line::{ParsedCommand, parse_args, parse_batch_entry, parse_command_line};
 use crate::wire::words::request::TIMEOUT_DEFAULT;
 use crate::wire::words::verb::{Format, Verb};
@@ -56,7 +56,7 @@ pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), De
 /// Appends the body of a response frame to `out`, encoded for a client of the current version.
 #[inline]
 pub fn encode_response(id: u64, response: Result<&Response, &Failure>, out: &mut Vec<u8>) {
-    rpc::encode_response(id, response, Dialect::Second, out);
+    rpc::encode_response(id, response, out);
 }
 
 /// A valid `paxos` command.

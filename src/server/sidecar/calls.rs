@@ -19,7 +19,7 @@ use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
-use crate::wire::rpc::{self, Dialect, RequestFrame};
+use crate::wire::rpc::{self, RequestFrame};
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -74,16 +74,14 @@ impl Requests<'_> {
 pub(super) async fn serve(
     (cluster, limiter, metrics): (&Cluster, &RequestLimiter, &Metrics),
     permit: Result<RevocablePermit, Failure>,
-    dialect: Dialect,
     stdin: Stdin,
     output: &Output,
     unread: &Arc<Account>,
 ) -> u8 {
-    // The greeting tells the client the cluster's ID. Not every protocol dialect has one.
+    // The greeting tells the client the cluster's ID.
     let announced = cluster.id();
-    if let Some(greeting) = dialect.greeting(announced) {
-        let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
-    }
+    let greeting = rpc::greeting(announced, None, None);
+    let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
     // The mutex `writer` ensures that responses are written one at a time. It also stores the
     // cluster ID that was last sent to the client, so that a new greeting can be sent when the ID
     // changes. A response that is waiting for the mutex already counts against `unread`.
@@ -112,13 +110,12 @@ pub(super) async fn serve(
             metrics.count_response(Interface::Socket, result.as_ref().err(), started.elapsed());
         }
         let (origin, mut out) = (cluster.id(), Vec::new());
-        rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
+        rpc::put_response(id, result.as_ref().map(|(response, _)| response), &mut out);
         let chunks = unread.hold_in_chunks(&out.into());
         drop((result, call, body));
         let mut announced = writer.lock().await;
-        if std::mem::replace(&mut *announced, origin) != origin
-            && let Some(greeting) = dialect.greeting(origin)
-        {
+        if std::mem::replace(&mut *announced, origin) != origin {
+            let greeting = rpc::greeting(origin, None, None);
             let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
         }
         send_all(output, chunks).await.map_err(|_gone| Code::Interrupted.exit())

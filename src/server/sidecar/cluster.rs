@@ -200,7 +200,6 @@ impl Login {
                 match query_node(&self.client, Verb::Users, QUERY_TIMEOUT).await {
                     Ok(reply) => reply.json["caller"].as_str().map(str::to_owned),
                     Err(failure) if matches!(failure.code, Code::NoQuorum | Code::Busy) => return,
-                    // The node is too old for this command.
                     Err(_) => None,
                 }
             }

@@ -21,7 +21,6 @@ use super::metrics::{Interface, Metrics};
 use super::streams::LockOutcome;
 use super::waits::WaitPermits;
 use super::{calls, keys, streams};
-use crate::api::exec::dialect_of;
 use crate::api::exec::read_value;
 use crate::api::send_failure;
 use crate::api::{finish, send, send_all, send_stderr};
@@ -34,6 +33,7 @@ use crate::telemetry::log::{debug, warn};
 use crate::tenants::Tenant;
 use crate::tenants::memory::{Account, CHUNK_OVERHEAD_BYTES, SMALL_BYTES};
 use crate::tenants::revocable::RevocablePermit;
+use crate::transport::RPC_SUBSYSTEM;
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -129,12 +129,12 @@ impl Verbs {
             return finish(session.output, Code::Usage.exit()).await;
         };
         // The command line either requests a binary RPC channel, or is an ordinary command.
-        let Some(dialect) = dialect_of(&line) else {
+        if line != RPC_SUBSYSTEM.as_bytes() {
             return self.serve_command(&line, stdin, output, unread).await;
-        };
+        }
         let parts = (&*self.cluster, &*self.limiter, &*self.metrics);
         let permit = self.waits.try_enter(&Tenant::default());
-        let exit = calls::serve(parts, permit, dialect, stdin, &output, unread).await;
+        let exit = calls::serve(parts, permit, stdin, &output, unread).await;
         finish(output, exit).await;
     }
 

@@ -82,8 +82,7 @@ impl Page {
             return self.key_detail(detail);
         }
         // There are no details for this key, so show the summary from the list of keys. Details
-        // normally arrive with the next refresh, but a node that runs an older release never sends
-        // them.
+        // arrive with the next refresh.
         let Some(row) = view.key_rows().into_iter().find(|row| row.whole_key() == key) else {
             return self.remark("There is no such key.");
         };

@@ -161,13 +161,12 @@ fn health_line(view: &View) -> Line<'static> {
     let needed = quorum.phase1.max(quorum.phase2);
     spans.push(format!("  {votes} of {} acceptors, ", quorum.acceptors).into());
     let sample = view.report.samples().find(|sample| sample.status.node == status.node);
-    // The margin is how many more nodes can fail. Older nodes do not report it, so estimate it.
-    let margin = sample.and_then(|it| it.margin).unwrap_or(votes.saturating_sub(needed) as i64);
-    spans.push(match margin {
+    spans.push(match sample.and_then(|it| it.margin) {
         _ if votes < needed => format!("{needed} needed").red(),
-        ..0 => format!("margin {margin}").red(),
-        0 => "margin 0".yellow(),
-        _ => format!("margin {margin}").into(),
+        None => "margin unknown".into(),
+        Some(margin @ ..0) => format!("margin {margin}").red(),
+        Some(0) => "margin 0".yellow(),
+        Some(margin) => format!("margin {margin}").into(),
     });
     spans.push(format!("  slot {}", grouped(status.chosen_slot)).into());
     Line::from(spans)

@@ -53,7 +53,7 @@ pub(crate) struct Sample {
     pub(crate) watchers_lagging: u64,
     #[serde(default)]
     pub(crate) last_backup: Option<LastBackupReport>,
-    /// How many more nodes can fail without an outage. Older nodes do not report this.
+    /// How many more nodes can fail without an outage.
     #[serde(default)]
     pub(crate) margin: Option<i64>,
 }

@@ -57,7 +57,7 @@ fn sample(id: u64, second: u64) -> Sample {
         syncs: latencies(second * 10),
         watchers: id,
         watchers_lagging: id / 3,
-        margin: None,
+        margin: Some(1),
         last_backup: Some(LastBackupReport { age_seconds: (id > 1).then_some(id * 5_000) }),
     }
 }

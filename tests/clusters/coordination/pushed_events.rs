@@ -36,14 +36,14 @@ const POLL_WITH_CREDIT: usize = 6;
 const LAST_PAGE: usize = 6;
 const CONTINUED_PAGE: usize = 8;
 
-/// The greeting (first frame) of release 0.4.0, which does not offer to push events.
-const OLD_GREETING: &[u8] = b"\0\x06";
+/// A greeting (first frame) that does not offer to push events, as a sidecar sends it.
+const PLAIN_GREETING: &[u8] = b"\0\x07";
 
-/// The release that the greetings announce. For `Old`, the test rewrites them in both directions.
+/// What the greetings offer. For `Plain`, the test rewrites them.
 #[derive(Clone, Copy, PartialEq)]
-enum Release {
-    Old,
-    Current,
+enum Greeting {
+    Plain,
+    Unchanged,
 }
 
 /// The number of frames of each kind.
@@ -54,12 +54,12 @@ struct FrameCounter<T> {
     stream: T,
     decoder: FrameDecoder,
     counts: Counts,
-    release: Release,
+    greeting: Greeting,
 }
 
 impl<T> FrameCounter<T> {
-    fn new(stream: T, release: Release) -> FrameCounter<T> {
-        FrameCounter { stream, decoder: FrameDecoder::new(), counts: Counts::default(), release }
+    fn new(stream: T, greeting: Greeting) -> FrameCounter<T> {
+        FrameCounter { stream, decoder: FrameDecoder::new(), counts: Counts::default(), greeting }
     }
 
     /// Counts the complete frames in `bytes`, and returns the bytes to forward.
@@ -69,8 +69,8 @@ impl<T> FrameCounter<T> {
             if frame.kind != FrameKind::Hello {
                 // The second byte of the body is the kind.
                 self.counts[usize::from(frame.body[1])].fetch_add(1, Relaxed);
-            } else if self.release == Release::Old {
-                frame.body = Bytes::from_static(OLD_GREETING);
+            } else if self.greeting == Greeting::Plain {
+                frame.body = Bytes::from_static(PLAIN_GREETING);
             }
             put_frame(&mut out, frame.kind, &frame.body);
         }
@@ -108,12 +108,12 @@ struct Watcher {
 
 impl Watcher {
     /// Connects to `node`, and prepares a watch of the prefix `a` that starts at a new revision.
-    async fn open(cluster: &Cluster, node: &str, release: Release) -> Watcher {
+    async fn open(cluster: &Cluster, node: &str, greeting: Greeting) -> Watcher {
         let node = SshConfig::load(&cluster.ssh_config()).unwrap().node(node, None).unwrap();
         let connection = dial(&node.endpoint, &node.identity, &Settings::default()).await.unwrap();
         let channel = connection.subsystem("paxos-rpc-2").await.unwrap();
-        let to = FrameCounter::new(channel.sender, release);
-        let from = FrameCounter::new(channel.receiver, release);
+        let to = FrameCounter::new(channel.sender, greeting);
+        let from = FrameCounter::new(channel.receiver, greeting);
         let (sent, received) = (to.counts.clone(), from.counts.clone());
         let (client, written) = (RpcClient::start(to, from), Vec::new());
         let (watcher, keys, from) = (rand::random(), KeyRange::prefix("a"), Position::at(0));
@@ -190,7 +190,7 @@ fn no_event_is_lost_repeated_or_reordered() {
     block_on(async {
         // node2 stores data, and `edge` does not.
         for node in ["node2", "edge"] {
-            let mut watcher = Watcher::open(&cluster, node, Release::Current).await;
+            let mut watcher = Watcher::open(&cluster, node, Greeting::Unchanged).await;
             for _ in 0..600 {
                 let key = ["a", "b"][random.random_range(0..2)];
                 let (earlier, _) = watcher.written[random.random_range(0..watcher.written.len())];
@@ -217,15 +217,15 @@ fn no_event_is_lost_repeated_or_reordered() {
 }
 
 #[test]
-fn pages_are_pushed_only_to_a_busy_watch_and_only_by_a_current_release() {
+fn pages_are_pushed_only_to_a_busy_watch_and_only_if_the_greeting_offers_it() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
-        let mut old = Watcher::open(&cluster, "node1", Release::Old).await;
+        let mut old = Watcher::open(&cluster, "node1", Greeting::Plain).await;
         old.write_and_read(10).await;
         assert_eq!(old.poll_counts(), [old.pages(), 0]);
 
-        let mut new = Watcher::open(&cluster, "node1", Release::Current).await;
+        let mut new = Watcher::open(&cluster, "node1", Greeting::Unchanged).await;
         new.write_and_read(1).await;
         assert_eq!(new.poll_counts(), [new.pages(), 0]);
         new.write_and_read(99).await;
@@ -241,7 +241,7 @@ fn a_stalled_client_gets_no_more_than_its_credit() {
     block_on(async {
         // The credit limits both pages and bytes, so larger values allow fewer pages.
         for (bytes, pages_max) in [(1, 32), (100 << 10, 4), (300 << 10, 2)] {
-            let mut watcher = Watcher::open(&cluster, "node1", Release::Current).await;
+            let mut watcher = Watcher::open(&cluster, "node1", Greeting::Unchanged).await;
             watcher.write_and_read(1).await;
             let before = watcher.pages();
             // The second poll carries credit. After it, the client writes without reading.
@@ -262,7 +262,7 @@ fn a_poll_that_waits_for_a_pushed_page_detects_a_hung_node() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     block_on(async {
-        let mut watcher = Watcher::open(&cluster, "node1", Release::Current).await;
+        let mut watcher = Watcher::open(&cluster, "node1", Greeting::Unchanged).await;
         watcher.poll.wait_millis = 500;
         watcher.write_and_read(3).await;
         cluster.signal("node1", Signal::STOP);

@@ -107,7 +107,7 @@ async fn a_forced_command_replaces_any_request() {
     let node = FakeNode::new();
     node.set(b"k", b"v");
     for request in
-        [exec("paxos put k w"), ExecRequest::Shell, ExecRequest::Subsystem("paxos-rpc".into())]
+        [exec("paxos put k w"), ExecRequest::Shell, ExecRequest::Subsystem("paxos-rpc-2".into())]
     {
         let user = user_with_forced_command(&["admin"], Some("paxos get k"));
         assert_eq!(run_as(&node, user, request, b"").await, success("v\n"));

@@ -1,4 +1,4 @@
-//! Tests the SSH subsystem `paxos-rpc`, the binary protocol of the Rust client. Requests and
+//! Tests the SSH subsystem `paxos-rpc-2`, the binary protocol of the Rust client. Requests and
 //! responses are frames, and responses may arrive in any order.
 
 use super::{EXIT_CORRUPT, admin, open_session, run_as, user, wait_for_exit};
@@ -43,6 +43,9 @@ fn decode_responses(
     let mut input = bytes;
     let mut responses = Vec::new();
     while let Some(frame) = decoder.next(&mut input).unwrap() {
+        if frame.kind == FrameKind::Hello {
+            continue;
+        }
         assert_eq!(frame.kind, FrameKind::Answer);
         responses.push(decode_response(&frame.body).unwrap());
     }
@@ -50,7 +53,7 @@ fn decode_responses(
 }
 
 fn rpc_subsystem() -> ExecRequest {
-    ExecRequest::Subsystem("paxos-rpc".into())
+    ExecRequest::Subsystem("paxos-rpc-2".into())
 }
 
 #[tokio::test]

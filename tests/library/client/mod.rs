@@ -50,7 +50,7 @@ fn connect(fake: &FakeNode, disconnect: CancellationToken) -> RpcClient {
 /// Like `connect`, for any implementation of the client API.
 pub(crate) fn connect_to(api: &impl Sessions, disconnect: CancellationToken) -> RpcClient {
     let source = SocketAddr::from(([0, 0, 0, 0], 0));
-    let request = ExecRequest::Subsystem("paxos-rpc".to_owned());
+    let request = ExecRequest::Subsystem("paxos-rpc-2".to_owned());
     let (session, mut attachment) = ExecSession::detached(Principal::Local, source, request);
     api.start(session);
     let (to, mut input) = mpsc::channel::<Bytes>(4);

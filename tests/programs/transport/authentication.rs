@@ -70,7 +70,7 @@ async fn users_cannot_open_peer_links_and_peers_cannot_run_commands() {
     assert!(alice.subsystem("paxos-bulk").await.is_err());
     let peer = node.dial_as(&pki.peer(2)).await.unwrap();
     assert!(peer.exec(&print_and_exit(0)).await.is_err());
-    assert!(peer.subsystem("paxos-rpc").await.is_err());
+    assert!(peer.subsystem("paxos-rpc-2").await.is_err());
     assert_eq!(node.counters.refused_requests.value(), 4);
     assert!(node.commands.events().is_empty());
 }

@@ -19,7 +19,7 @@ async fn unknown_subsystems_and_too_many_channels_are_refused() {
     let connection = node.dial_as(&pki.user("alice")).await.unwrap();
     let refused = connection.subsystem("sftp").await.err().unwrap();
     assert!(refused.to_string().contains("sftp"), "{refused}");
-    drop(connection.subsystem("paxos-rpc").await.unwrap());
+    drop(connection.subsystem("paxos-rpc-2").await.unwrap());
 
     // With two channels open, a third fits within `channels_max` and a fourth does not.
     let open_channels = [

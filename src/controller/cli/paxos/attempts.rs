@@ -8,18 +8,12 @@
 use crate::advice::{self, rounded};
 use crate::cli::output::{self, Written};
 use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, OpenEndpoint, StreamOutput};
-use crate::transport::client::Connection;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::line::{HAS_QUORUM, IF_QUORUM, ParsedCommand};
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::time::Duration;
-
-/// The timeout for `paxos health`, with which the client checks whether an older node has a quorum.
-/// The timeout can be short because a node responds from memory. If the check times out, the user's
-/// command is sent to the node anyway.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum amount of output to buffer. An error message is only a few lines long.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
@@ -66,32 +60,15 @@ pub(super) async fn send_command(
             ChannelEvent::Closed(reason) => return Err(broken(reason)),
         }
     };
-    // The node did not run the command: either it has no quorum, or it is too old to understand the
-    // `IF_QUORUM` prefix. For an old node, check the quorum with a health request, then resend the
-    // command without the prefix.
-    let no_quorum = u32::from(Code::NoQuorum.exit());
+    if status == u32::from(Code::NoQuorum.exit()) {
+        return Err(SkipReason::NoQuorum);
+    }
+    // The node refused the session before it read the command, for example because it is busy. Send
+    // the command again without the prefix, so that the caller gets the node's own error.
     let StreamOutput::Ssh(_, connection) = stream.output else {
         unreachable!("sockets are handled above")
     };
-    if status == no_quorum
-        || tokio::time::timeout(HEALTH_TIMEOUT.min(limit / 4), health(&connection)).await
-            == Ok(Some(no_quorum))
-    {
-        return Err(SkipReason::NoQuorum);
-    }
     OpenEndpoint::Node(connection).ask(command, limit).await.map_err(SkipReason::Closed)
-}
-
-/// Runs `paxos health` on the node and returns the exit status.
-async fn health(connection: &Connection) -> Option<u32> {
-    let mut channel = connection.exec("paxos health").await.ok()?;
-    loop {
-        match channel.next().await {
-            ChannelEvent::Exit(status) => return Some(status),
-            ChannelEvent::Closed(_) => return None,
-            ChannelEvent::Stdout(_) | ChannelEvent::Stderr(_) => {}
-        }
-    }
 }
 
 /// Inserts the user's connection flags into the hint in a node's error message.

@@ -3,7 +3,7 @@
 //! The client opens an SSH subsystem for RPCs, and encodes the user's permissions and name in the
 //! subsystem name. For example, `paxos-rpc-2-for read alice` requests read access for the user
 //! `alice`. The node grants the requested permissions only as far as the client's own certificate
-//! has them. An older node does not recognize the subsystem name, and rejects the request.
+//! has them.
 
 use super::rights::Rights;
 use crate::wire::client_request::LoginName;

@@ -29,7 +29,7 @@ use crate::transport::pki::identity::{Principal, Refusal};
 use crate::transport::pki::live::{ClientLogin, Credential};
 use crate::transport::settings::WINDOW_BYTES;
 use crate::transport::socket::SocketControl;
-use crate::transport::{Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
+use crate::transport::{Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Sig};
@@ -457,7 +457,7 @@ impl Handler for SshHandler {
         if lane.is_some() || name == GOSSIP_SUBSYSTEM {
             return self.start_link(id, lane, session);
         }
-        if [RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM].contains(&name)
+        if [RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM].contains(&name)
             || Delegation::of_subsystem(name).is_some()
         {
             return self.start_session(id, ExecRequest::Subsystem(name.to_string()), session);

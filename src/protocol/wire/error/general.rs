@@ -1,9 +1,8 @@
-//! Converts error codes for old clients and nodes (releases up to cluster version 4).
+//! Converts between specific error codes and broad ones.
 //!
-//! Newer releases have specific error codes, called *exact* codes, such as `Compacted`. Old
-//! releases know only the broader *general* codes, such as `ConditionFailed`. They tell the
-//! specific cases apart by how the error message starts. The message prefixes in this file must
-//! therefore never change, even if the rest of a message is reworded.
+//! Some formats carry only the *general* code, such as `ConditionFailed`, and not the *exact* code,
+//! such as `Compacted`. The start of the message then tells the cases apart. Clients of 0.6.0 do
+//! the same, so these prefixes must not change, even if the rest of a message is reworded.
 
 use super::{Code, Failure};
 use std::borrow::Cow;
@@ -15,7 +14,7 @@ const PREFIXES: [(Code, &str); 4] = [
     (Code::NoLease, "there is no lease"),
 ];
 
-/// Returns the failure's message in the form that an old release expects. If the failure has an
+/// Returns the failure's message for a format that has only general codes. If the failure has an
 /// exact code, the returned message always starts with that code's prefix from `PREFIXES`.
 pub fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
     match PREFIXES.iter().find(|(exact, _)| exact == code) {
@@ -36,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_survives_the_way_through_an_older_program_whatever_its_message() {
+    fn every_code_survives_a_format_with_general_codes_whatever_its_message() {
         for code in Code::GENERAL.into_iter().chain(Code::EXACT) {
             let failure = Failure::new(code, "some other words", "go on");
             assert_eq!(exact(code.general(), &message(&failure)), code);

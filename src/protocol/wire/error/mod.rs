@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn a_reason_survives_every_format() {
-        use crate::wire::rpc::{Dialect, decode_response, encode_response};
+        use crate::wire::rpc::{decode_response, encode_response};
         for reason in Reason::ALL {
             let failure = Failure::because(reason, format!("so {}", reason.words()), "wait");
             let mut json = serde_json::to_value(&failure).unwrap();
@@ -370,14 +370,12 @@ mod tests {
             reworded["message"] = "other words".into();
             assert_eq!(read(&reworded), Some(reason));
             json.as_object_mut().unwrap().remove("reason");
-            assert_eq!(read(&json), Some(reason), "as 0.5.0 sends it");
+            assert_eq!(read(&json), Some(reason), "without the field");
             assert_eq!(Failure::from_text(&failure.to_text()).unwrap().reason, Some(reason));
-            for dialect in [Dialect::First, Dialect::Second] {
-                let mut body = Vec::new();
-                encode_response(1, Err(&failure), dialect, &mut body);
-                let (_, result) = decode_response(&body.into()).unwrap();
-                assert_eq!(result.unwrap_err().reason, Some(reason));
-            }
+            let mut body = Vec::new();
+            encode_response(1, Err(&failure), &mut body);
+            let (_, result) = decode_response(&body.into()).unwrap();
+            assert_eq!(result.unwrap_err().reason, Some(reason));
         }
     }
 

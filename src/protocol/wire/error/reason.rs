@@ -1,9 +1,8 @@
 //! The cases of an error code to which a program reacts in a special way.
 //!
-//! In JSON, a failure names its reason in the field `reason`. Releases up to 0.5.0 do not send that
-//! field, and their clients reject an RPC frame with a further field. In those cases, and in text
-//! output, fixed words in the message stand for the reason. Only this file reads or defines those
-//! words, and they must never change.
+//! In JSON, a failure names its reason in the field `reason`. RPC frames and text output have no
+//! such field, so there, fixed words in the message stand for the reason. Only this file reads or
+//! defines those words. They must not change, because clients of 0.6.0 search for them too.
 
 use super::Code;
 

@@ -99,13 +99,9 @@ fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     seeds.add(REQUEST, "request", |RequestFrame { id, timeout, client_request: asked, .. }| {
         Some(written(|out| encode_framed(id, timeout, &asked, out)))
     });
-    seeds.add(
-        RESPONSE,
-        "response",
-        |(id, response, dialect): (_, Result<Response, Failure>, _)| {
-            Some(written(|out| encode_response(id, response.as_ref(), dialect, out)))
-        },
-    );
+    seeds.add(RESPONSE, "response", |(id, response): (_, Result<Response, Failure>)| {
+        Some(written(|out| encode_response(id, response.as_ref(), out)))
+    });
     seeds.add(PEER, "peer", |message| Some(encode_peer(&message, PROTOCOL_VERSIONS.1)));
     seeds.add(("gossip", &[]), "gossip", |message| Some(encode_gossip(&message)));
     seeds.add(("call_back", &[]), "offer", |offer| Some(encode_offer(&offer)));

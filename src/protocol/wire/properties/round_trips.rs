@@ -17,7 +17,7 @@ use crate::store::range::{Item, Items, KeyRange, RangeRead};
 use crate::store::request::{Request, Response};
 use crate::store::txn::{Attach, Op, OpResult, TXN_DEPTH_MAX, Txn, TxnResult};
 use crate::store::versions::{NEWEST, TENANTS_VERSION};
-use crate::wire::error::{Failure, general};
+use crate::wire::error::Failure;
 use crate::wire::frame::{
     HEADER_BYTES, HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUERIES_PROTOCOL, TENANTS_PROTOCOL,
 };
@@ -36,7 +36,7 @@ use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use crate::wire::peer::store_claim::StoreClaim;
 use crate::wire::rpc::{
-    Credit, Dialect, RequestFrame, decode_framed, decode_response, encode_framed, encode_response,
+    Credit, RequestFrame, decode_framed, decode_response, encode_framed, encode_response,
     is_continued, put_continued, put_request,
 };
 use crate::wire::{DecodeError, rpc_size};
@@ -103,27 +103,21 @@ fn check_credit(id: u64, poll: Poll, credit: Option<Credit>) {
 fn check_continued(id: u64, page: Events) {
     let continued = written(|out| put_continued(id, &page, out)).slice(HEADER_BYTES..);
     let response = Response::Events(page);
-    let last = written(|out| encode_response(id, Ok(&response), Dialect::Second, out));
+    let last = written(|out| encode_response(id, Ok(&response), out));
     assert!(is_continued(&continued) && !is_continued(&last));
     check_decoding(&continued, decode_response, &decode_response(&last).expect("a page decodes"));
 }
 
-fn check_response(id: u64, mut response: Result<Response, Failure>, dialect: Dialect) {
-    let bytes = written(|out| encode_response(id, response.as_ref(), dialect, out));
-    if let (Err(failure), Dialect::First) = (&mut response, dialect) {
-        failure.message = general::message(failure).into_owned();
-    }
-    // The encoding drops a lease holder's login name. For old clients, it drops the whole holder.
+fn check_response(id: u64, mut response: Result<Response, Failure>) {
+    let bytes = written(|out| encode_response(id, response.as_ref(), out));
+    // The encoding drops a lease holder's login name.
     let leases = match &mut response {
         Ok(Response::Lease(lease)) => std::slice::from_mut(lease),
         Ok(Response::Leases { leases, .. }) => &mut leases[..],
         _ => &mut [],
     };
-    for lease in leases {
-        match (&mut lease.holder, dialect) {
-            (Some(holder), Dialect::Second) => holder.login = None,
-            (holder, _) => *holder = None,
-        }
+    for holder in leases.iter_mut().filter_map(|lease| lease.holder.as_mut()) {
+        holder.login = None;
     }
     check_decoding(&bytes, decode_response, &(id, response));
 }
@@ -230,7 +224,7 @@ proptest! {
 
     #[test]
     fn responses(seed: u64) {
-        for_all(seed, |(id, response, dialect), _| check_response(id, response, dialect));
+        for_all(seed, |(id, response), _| check_response(id, response));
     }
 
     #[test]
@@ -317,7 +311,7 @@ fn the_deepest_transaction_and_its_results() {
     check_everywhere(Request::txn(txn));
     let response =
         Response::Txn(TxnResult { succeeded: true, revision: 1, results: Some(results) });
-    check_response(1, Ok(response.clone()), Dialect::Second);
+    check_response(1, Ok(response.clone()));
     let answer = Answer::Response(response);
     check_peer_message(&PeerMessage::Answer(StoreAnswer::Answered { token: 1, answer }));
 }

@@ -19,7 +19,7 @@ use crate::store::usage::{Usage, UsagePart};
 use crate::store::view::KeyValue;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure, Reason};
-use crate::wire::rpc::{Credit, Dialect, RequestFrame};
+use crate::wire::rpc::{Credit, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -38,7 +38,6 @@ fn no_reason(_: &mut Source) -> Option<Reason> {
 
 // Requests. Each type lists its variants and fields. `field = function` selects a custom generator.
 generators! {
-    enum Dialect { First, Second }
     struct RequestFrame { id, timeout = timeout, client_request, credit = no_credit }
     struct Credit { pages, bytes }
     struct ClientRequest { request, request_id, sent_after }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A summary of who may use a node. Older releases do not report it.
+/// A summary of who may use a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessReport {
     /// A digest of the revocations in the active trust bundle.

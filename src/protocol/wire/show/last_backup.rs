@@ -4,7 +4,7 @@ use super::coordination::age;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A node's record of the last backup. Older versions do not send this report.
+/// A node's record of the last backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastBackupReport {
     /// The time since the last backup, or `None` if the node knows of no backup. The client that

@@ -38,8 +38,7 @@ pub struct UserRow {
     pub refusals: u64,
     /// The reason for the user's most recent rejected request, as reported by one of the nodes.
     pub refused_by: Option<String>,
-    /// The number of rejected requests for each cause. Older nodes do not report causes, so the sum
-    /// can be less than `refusals`.
+    /// The number of rejected requests for each cause.
     #[serde(default)]
     pub refusals_by_cause: BTreeMap<String, u64>,
     /// The user's own rate limit.

@@ -26,7 +26,7 @@ use crate::transport::server::Sessions;
 use crate::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
-use crate::wire::frame::FrameDecoder;
+use crate::wire::frame::{FrameDecoder, FrameKind};
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::Found;
 use crate::wire::rpc;
@@ -219,7 +219,8 @@ fn frames(requests: impl IntoIterator<Item = Request>) -> Vec<u8> {
 fn responses(mut bytes: &[u8]) -> Vec<Response> {
     let mut decoder = FrameDecoder::new();
     let frames = std::iter::from_fn(|| decoder.next(&mut bytes).unwrap());
-    frames.map(|frame| rpc::decode_response(&frame.body).unwrap().1.unwrap()).collect()
+    let responses = frames.filter(|frame| frame.kind != FrameKind::Hello);
+    responses.map(|frame| rpc::decode_response(&frame.body).unwrap().1.unwrap()).collect()
 }
 
 fn put(value: &[u8]) -> Request {

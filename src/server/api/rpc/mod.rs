@@ -29,7 +29,7 @@ use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{self, Dialect, RequestFrame};
+use crate::wire::rpc::{self, RequestFrame};
 use crate::wire::words::request::Format;
 use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
@@ -83,8 +83,6 @@ struct Replies {
 struct Calls<B> {
     executor: Arc<Executor<B>>,
     access: Access,
-    /// The version of the RPC protocol that the client uses.
-    dialect: Dialect,
     output: Output,
     state: Mutex<State>,
     /// Wakes the channel's task.
@@ -373,7 +371,7 @@ impl<B: Backend> Calls<B> {
     fn send_direct(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
         bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);
-            call.put_response(result, self.dialect, &mut out);
+            call.put_response(result, &mut out);
             self.output.try_stdout(out.into())
         }
     }
@@ -396,7 +394,7 @@ impl<B: Backend> Calls<B> {
                 *large = Some(Box::pin(Arc::clone(self).encode_large(*call, result)));
             } else {
                 out.reserve(RESPONSE_BYTES + call.size.shared);
-                call.put_response(&result, self.dialect, &mut out);
+                call.put_response(&result, &mut out);
                 pushes.extend(call.take_push().map(|push| *push));
             }
         }
@@ -421,10 +419,9 @@ impl<B: Backend> Calls<B> {
     ) -> Replies {
         let (size, holder) = (call.size, self.output.holder());
         let _held = (holder.hold(size.own), holder.reserve(size.shared).await);
-        let dialect = self.dialect;
         let mut encode = move || {
             let mut out = Vec::with_capacity(RESPONSE_BYTES + size.shared);
-            call.put_response(&result, dialect, &mut out);
+            call.put_response(&result, &mut out);
             Replies {
                 frames: out,
                 pushes: call.take_push().map(|push| *push).into_iter().collect(),
@@ -462,28 +459,23 @@ impl<B: Backend> Calls<B> {
     }
 }
 
-/// Sends a greeting, if the dialect has one.
-async fn greet(node: &impl Backend, dialect: Dialect, output: &Output) {
-    let (cluster, time) = (node.cluster_id(), node.replicated_time());
-    if let Some(greeting) = dialect.greeting_with(cluster, Some(rpc::OFFERS_PUSH), time) {
-        let _gone = send(output, greeting).await;
-    }
+async fn greet(node: &impl Backend, output: &Output) {
+    let greeting = rpc::greeting(node.cluster_id(), Some(rpc::OFFERS_PUSH), node.replicated_time());
+    let _gone = send(output, greeting).await;
 }
 
 /// Serves a channel until its input ends and all responses have been sent.
 pub(super) async fn serve<B: Backend>(
     executor: Arc<Executor<B>>,
     access: Access,
-    dialect: Dialect,
     stdin: Stdin,
     output: Output,
 ) {
-    greet(executor.backend(), dialect, &output).await;
+    greet(executor.backend(), &output).await;
     let mut next_greeting = std::pin::pin!(tokio::time::sleep(GREETING_INTERVAL));
     let state = Mutex::new(State::new(&output));
     let (wake_task, mailbox) = (Notify::new(), Mailbox::own());
-    let calls =
-        Calls { executor, access, dialect, output: output.clone(), state, wake_task, mailbox };
+    let calls = Calls { executor, access, output: output.clone(), state, wake_task, mailbox };
     let calls = &Arc::new(calls);
     let (consumer, mut reader) = (Arc::clone(calls), Reader::new(output.holder()));
     stdin.divert(move |bytes| consumer.take(&mut reader, bytes));
@@ -532,7 +524,7 @@ pub(super) async fn serve<B: Backend>(
             }
             Some(()) = lists.next(), if !lists.is_empty() => {}
             () = &mut next_greeting => {
-                greet(calls.executor.backend(), dialect, &output).await;
+                greet(calls.executor.backend(), &output).await;
                 next_greeting.set(tokio::time::sleep(GREETING_INTERVAL));
             }
             () = calls.wake_task.notified() => {}

@@ -9,7 +9,7 @@ use crate::tenants::buffers::Reservation;
 use crate::transport::server::session::Output;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
-use crate::wire::rpc::{self, Dialect};
+use crate::wire::rpc;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -45,17 +45,12 @@ pub(super) struct Call {
 impl Call {
     /// Appends the frame of this request's response to `out`.
     #[inline]
-    pub(super) fn put_response(
-        &self,
-        result: &Result<Response, Failure>,
-        dialect: Dialect,
-        out: &mut Vec<u8>,
-    ) {
+    pub(super) fn put_response(&self, result: &Result<Response, Failure>, out: &mut Vec<u8>) {
         match (&self.role, result) {
             (Handling::Poll(_, Some(_)), Ok(Response::Events(page))) => {
                 rpc::put_continued(self.id, page, out);
             }
-            _ => rpc::put_response(self.id, result.as_ref(), dialect, out),
+            _ => rpc::put_response(self.id, result.as_ref(), out),
         }
     }
 

@@ -41,9 +41,7 @@ type Causes = BTreeMap<String, u64>;
 pub(super) struct NodeTenants {
     tenants: Vec<Entry>,
     more_tenants: bool,
-    /// Each tenant's counts of rejected requests by cause, in the same order as `tenants`. Nodes
-    /// that run an older release neither send nor read this field.
-    #[serde(default)]
+    /// Each tenant's counts of rejected requests by cause, in the same order as `tenants`.
     refusal_causes: Vec<Causes>,
 }
 
@@ -213,17 +211,16 @@ mod tests {
     }
 
     #[test]
-    fn refusals_at_an_older_node_count_only_in_the_total() {
-        let old = r#"{"tenants":[["sidecar","a",[0,0,0,0,0,0,5],"rate"]],"more_tenants":false}"#;
+    fn refusals_are_added_up_by_cause() {
         let new = || {
             let refused =
                 TenantStats { refusals: BTreeMap::from([("quota", 2)]), ..figures("a", 9.0, 0.0) };
             NodeTenants::new(vec![figures("b", 0.0, 0.0), refused])
         };
-        let nodes = [new(), new(), serde_json::from_str::<NodeTenants>(old).unwrap()];
+        let nodes = [new(), new()];
         let nodes = nodes.into_iter().map(|node| (String::new(), Some(node)));
         let report = Census::new(nodes, None, &BTreeMap::new()).report(None, 1);
-        assert_eq!(report.users[0].refusals, 9);
+        assert_eq!(report.users[0].refusals, 4);
         assert_eq!(report.users[0].refusals_by_cause, Causes::from([("quota".to_owned(), 4)]));
     }
 

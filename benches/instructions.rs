@@ -68,8 +68,8 @@ const TICKS: [&str; 3] = [
     "disk::log::reader::Reader::scrub",
 ];
 
-/// The crate that holds `TICKS`: today, and up to version 0.5.0.
-const SERVER_CRATES: [&str; 2] = ["paxos_ssh_server", "paxos_ssh"];
+/// The crate that holds `TICKS`.
+const SERVER_CRATE: &str = "paxos_ssh_server";
 
 /// The work of one process during a measurement.
 struct Work {
@@ -149,9 +149,7 @@ fn under_callgrind(cluster: &Cluster, name: &str, profile: &Path) -> Command {
     let _made_by_the_first_call = std::os::unix::fs::symlink(program, &link);
     let mut command = Command::new("valgrind");
     command.args(["--quiet", "--tool=callgrind"]);
-    for prefix in SERVER_CRATES {
-        command.args(TICKS.map(|function| format!("--toggle-collect={prefix}::{function}")));
-    }
+    command.args(TICKS.map(|function| format!("--toggle-collect={SERVER_CRATE}::{function}")));
     command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
     command.arg(format!("--callgrind-out-file={}", profile.display())).arg(link);
     command

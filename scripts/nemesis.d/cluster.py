@@ -85,19 +85,12 @@ class Cluster:
             network.ip(f"address add {address(node)}/32 dev lo")
         ctl("deploy")
         self._publish_ssh_config()
-        self._raise_version()
         ctl("stop")
         for node in self.members:
             network.ip(f"address del {address(node)}/32 dev lo")
             network.add_host(node)
         for node in self.members:
             self.start(node)
-
-    def _raise_version(self) -> None:
-        """Raises the cluster version, which `deploy` leaves at 1 if paxos_binary is set."""
-        status = run_paxos("status")[0]
-        for _ in range(status["cluster_version"], max(status["cluster_versions"])):
-            ctl("upgrade", "--raise")
 
     def start(self, node: str) -> None:
         """Starts a node with the same paths as paxos-ctl, so that paxos-ctl recognises it."""

@@ -39,20 +39,6 @@ class PlannedCluster(Paxos):
     def host_name(self, node: str) -> str:
         return network.address(node)
 
-    def _raise_version(self) -> None:
-        """Raises the cluster version to the plan's. A node's socket is cheaper than paxos-ctl."""
-        def raise_by_one() -> bool:
-            version = call(node, "status").get("cluster_version")
-            if version and version < self.plan.version:
-                response = call(node, f"version raise {version + 1}")
-                errors.append(response.get("error"))
-            return version == self.plan.version
-
-        node = self.with_role("learner")[0]
-        errors: list[object] = [None]
-        if not poll_until(SETTLED_WITHIN, raise_by_one):
-            raise Failure(f"the cluster version could not be raised: {errors[-1]}")
-
     def start(self, node: str) -> None:
         """Starts a node under the fault injector. The first call also starts the router."""
         is_first_node = not self.processes

@@ -216,7 +216,7 @@ def upgrade(cluster: NatCluster) -> None:
 
 def rotate(cluster: NatCluster) -> None:
     for role in ("host", "peer", "operator"):
-        ctl("keys", "rotate", "--authority", role)
+        ctl("keys", "rotate", "--ca", role)
     for node in cluster.one_node_per_side():
         ctl("keys", "rotate", "--node", node)
 

@@ -26,7 +26,7 @@ from pathlib import Path
 from cluster import Bundle, Cluster, fingerprint_of, key_file, sidecar_directory
 from model import (ABSENT, MAYBE, NO, NOTHING, YES, Bounds, Certificate, Model, Plan, narrows,
                    steps_begun)
-from sequence import CERTIFIED_PEOPLE, FIRST_NODE, REMOTE_NODES, SIDECARS, Command
+from sequence import CERTIFIED_PEOPLE, FIRST_NODE, SIDECARS, Command
 
 # How long a certificate certainly stays valid, with a margin for the duration of a check.
 VALID_SECONDS = {"2m": 90.0, "30d": float("inf")}
@@ -378,8 +378,6 @@ class Revoke(Operation):
     def expected_failures(self) -> set[int]:
         by, name = self.command.arguments
         is_unknown = by == "serial" and name not in self.keys.people
-        # If no node is reachable, paxos-ctl can revoke only the names that this copy knows.
-        is_unknown |= by != "key" and len(self.command.unreachable) == len(REMOTE_NODES)
         return super().expected_failures() | ({NOT_FOUND} if is_unknown else set())
 
     def start(self) -> list[str]:
@@ -427,10 +425,6 @@ class Revoke(Operation):
     def failed(self, output: str) -> None:
         """Remembers a revocation that was signed but not delivered, for a later `keys resume`."""
         if "is signed, but not active" in output:
-            if len(self.command.unreachable) == len(REMOTE_NODES):
-                # If no node is reachable, only the certificate that this copy has is revoked.
-                recorded = self.keys.people.get(self.name)
-                self.covered = [covered for covered in self.covered if covered is recorded]
             self.world.undelivered.append(self)
 
     def succeeded(self, output: str) -> None:

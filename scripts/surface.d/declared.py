@@ -22,7 +22,6 @@ UNLISTED_FLAGS = {
     "paxos --version": "--version",
     "paxos -V": "-V",
     "paxos node --config": "node --config missing",
-    "paxos-ctl keys rotate --authority": "keys rotate --authority host --help",
 }
 
 

@@ -164,7 +164,7 @@ last_run() {
 rotates() {
     local role
     for role in host peer operator; do
-        expect 0 ctl keys rotate --authority "$role" --until switched
+        expect 0 ctl keys rotate --ca "$role" --until switched
         clients_get known_hosts people/operator-cert.pub
         expect 0 ctl keys resume
         expect 3 ctl keys rollback

@@ -1,8 +1,4 @@
-//! A node that is alone in its cluster, over a data directory that an earlier program wrote, and
-//! how segments of a log are stored as samples.
-//!
-//! A segment's file is full of a pattern behind its last block. The pattern follows from a seed in
-//! the header, so samples leave it out.
+//! A node that is alone in its cluster, over a data directory that an earlier program wrote.
 
 use crate::fakes::{FakePeers, FakeWorld};
 use paxos_ssh_protocol::paxos::ballot::{ClusterTime, NodeId};
@@ -28,52 +24,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use support::disk::SMALL;
+pub(crate) use support::samples::{with_pattern, without_pattern};
 
 /// The directories of a node's log and of its snapshots.
 pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOTS: &str = "store";
 
-/// Where a segment's header holds the pattern's seed and the segment's length.
-const SEED_AT: usize = 28;
-const LENGTH_AT: usize = 36;
-
-/// The pattern has words of so many bytes.
-const WORD_BYTES: usize = 8;
-
 /// Ticks until something that works has happened: ten seconds.
 const TICKS_MAX: u32 = 1_000;
-
-fn number(segment: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(segment[at..at + 8].try_into().unwrap())
-}
-
-/// The pattern's word at an offset, written down again so that a change of the format shows.
-fn pattern(seed: u64, offset: usize) -> [u8; WORD_BYTES] {
-    let mut word = seed.wrapping_add((offset as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (word ^ (word >> 31)).to_le_bytes()
-}
-
-/// The segment without the pattern behind its last block.
-pub(crate) fn without_pattern(mut segment: Vec<u8>) -> Vec<u8> {
-    let seed = number(&segment, SEED_AT);
-    while segment.ends_with(&pattern(seed, segment.len() - WORD_BYTES)) {
-        segment.truncate(segment.len() - WORD_BYTES);
-    }
-    segment
-}
-
-/// The segment as it was written, with its pattern up to the end.
-pub(crate) fn with_pattern(sample: &[u8]) -> Vec<u8> {
-    let (seed, length) = (number(sample, SEED_AT), number(sample, LENGTH_AT));
-    let mut segment = sample.to_vec();
-    assert!(segment.len().is_multiple_of(WORD_BYTES));
-    while (segment.len() as u64) < length {
-        segment.extend(pattern(seed, segment.len()));
-    }
-    segment
-}
 
 /// `node1` of a cluster, in which it votes alone.
 pub(crate) struct StoredNode {

@@ -12,6 +12,7 @@ mod ports;
 mod process;
 pub mod random;
 pub mod relay;
+pub mod samples;
 pub mod skip;
 pub mod terminal;
 pub mod time_limits;

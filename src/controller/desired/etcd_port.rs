@@ -164,7 +164,6 @@ impl Checker {
             let ip = self.parsed(host, ADDRESS, "an IP address", |text| text.parse().ok());
             let address = number.map(|it| SocketAddr::new(ip.unwrap_or(default.into()), it));
             port.ports.extend(address.map(|address| Listen { address, is_tls }));
-            // Omit the URL scheme, because older sidecars do not accept it.
             port.listen = address.map(|it| it.to_string());
             return;
         };

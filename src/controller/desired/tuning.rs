@@ -93,7 +93,7 @@ fn zone_of(node: &NodeSpec) -> Option<String> {
 /// Adds the list of all nodes' zones to the settings of each node that sets `autopilot.mode` or
 /// `leader.zone`.
 ///
-/// Other nodes do not need the list, and may run older versions that would reject the setting.
+/// Other nodes do not need the list.
 pub(super) fn add_zones(nodes: &mut [NodeSpec]) {
     let zone = |node: &NodeSpec| Some(format!("{}={}", node.name, zone_of(node)?));
     let zones: Vec<String> = nodes.iter().filter_map(zone).collect();

@@ -15,7 +15,6 @@ use crate::host::found::{FileState, PortHolder};
 use crate::keys::newer::Newer;
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::certify::PublicKey;
-use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::error::Failure;
 use crate::wire::show::access::AccessReport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,17 +37,13 @@ pub(crate) struct NodeFacts {
     pub version: Option<String>,
     /// How the installed settings file compares with `settings_text`.
     pub settings: FileState,
-    /// The desired contents of the settings file, limited to the settings that the node's version
-    /// supports.
+    /// The desired contents of the settings file.
     pub settings_text: String,
     /// The contents of the installed settings file, unless Kubernetes manages that file.
     pub installed_settings: Option<String>,
     /// Whether the settings have changed, and the node can reload all the changes without a
     /// restart.
     pub settings_reload: bool,
-    /// Whether some desired settings are left out of `settings_text` for now, because the node's
-    /// binary, or the binary about to be installed, may not support them.
-    pub settings_deferred: bool,
     /// How the node's installed keys and certificates compare with the desired files.
     pub keys: FileState,
     /// Whether the node needs new certificates.
@@ -177,6 +172,8 @@ pub(crate) struct Facts {
     pub voteless: Vec<String>,
     /// The cluster version, if a node reported it.
     pub version: Option<u16>,
+    /// The newest cluster version that the desired binaries of all nodes support, if it is known.
+    pub newest_version: Option<u16>,
     /// Nodes that were found under a different directory, user or machine than the controller
     /// expects.
     pub elsewhere: Vec<Elsewhere>,
@@ -206,13 +203,6 @@ impl Facts {
             let is_recorded = || state.known().members.iter().any(|member| member.id == id.0);
             state.had_id(id) || (self.leader.is_some() && is_recorded())
         })
-    }
-
-    /// Returns whether the cluster version supports membership changes. Assumes that it does if the
-    /// version is unknown, or if an unfinished first deployment has yet to raise it.
-    pub(crate) fn can_change_members(&self) -> bool {
-        let will_be_raised = self.state.as_ref().is_some_and(|state| state.raise_to.is_some());
-        will_be_raised || self.version.is_none_or(|version| version >= SNAPSHOTS_VERSION)
     }
 
     /// Returns whether a node must first be added as a member, or be given a new log, before it can

@@ -4,15 +4,14 @@
 use super::access::{AccessLists, look_up};
 use super::cluster::Cluster;
 use super::found::{Facts, MemberOptions, NodeFacts};
-use super::node_settings::{
-    can_reload_to, lacks_call_backs, settings, supports_reload, without_deferred,
-};
 use super::observe::client::{NodeClient, QUERY_TIMEOUT, access_reports, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
+use super::old_releases::{must_be_supported, why_too_old};
 use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
+use super::settings_file::{can_reload_to, settings};
 use super::sidecar_files::inspect;
 use super::sidecars::warn_about_unknown;
 use super::state::ClusterState;
@@ -155,7 +154,7 @@ fn with_bundles_from_log(
     if let Some(keys) = keys.filter(|_| facts.operator) {
         query_running_nodes(cluster, &keys, &mut facts)?;
     }
-    find_without_call_backs(cluster, &mut facts);
+    check_binaries(cluster, &mut facts);
 
     Ok(facts)
 }
@@ -167,13 +166,10 @@ fn of_node(
     node: &NodeSpec,
     found: &HostState,
 ) -> Result<NodeFacts, Failure> {
-    // `accepted` is `node` without the settings that its binary may not support yet.
-    let accepted = without_deferred(cluster, state, node, found);
-    let settings = settings(cluster, state, &accepted)?;
+    let settings = settings(cluster, state, node)?;
     must_be_accepted(node, &settings)?;
     check_http_port(node, &cluster.topology.nodes)?;
     let mut of_node = with_keys(keys, node, found)?;
-    of_node.settings_deferred = accepted != *node;
     // The last of the files is the installed settings file.
     let there = found.files.last().and_then(Option::as_deref);
     of_node.occupant = SettingsOwner::other_than(&node.name, there);
@@ -184,8 +180,7 @@ fn of_node(
     }
     of_node.settings_reload = of_node.settings == FileState::Differs
         && can_reload_to(found, &settings)
-        && found.executable == FileState::Same
-        && supports_reload(cluster, &cluster.executable(state, node));
+        && found.executable == FileState::Same;
     leave_to_kubernetes(node, &mut of_node);
     Ok(NodeFacts { settings_text: settings, lists: AccessLists::of(found), ..of_node })
 }
@@ -195,7 +190,7 @@ fn of_node(
 fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
     if node.layout == Layout::Image {
         (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
-        (of_node.settings_outdated, of_node.settings_deferred) = (false, false);
+        of_node.settings_outdated = false;
         of_node.installed_settings = None;
     }
 }
@@ -341,6 +336,7 @@ fn query_running_nodes(
     let mut running = cluster.contacts();
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
     let responses = node_client.query_all(&running, QUERY_TIMEOUT);
+    must_be_supported(responses.values().flatten())?;
     facts.leader = leader(&responses);
     facts.reported = Membership::reported(&responses);
     if let Some(members) = facts.reported.clone() {
@@ -370,45 +366,29 @@ fn query_running_nodes(
     }
     let version = responses.values().flatten().filter_map(|status| status.cluster_version);
     facts.version = version.max();
-    if let Some(version) = facts.version {
-        mark_incompatible(cluster, facts, version);
-    }
     Ok(())
 }
 
-/// Marks the nodes whose desired binary does not support the current cluster version. An unreadable
+/// Reads the build marker of each node's desired binary. Marks the nodes whose binary cannot be
+/// installed, and finds the newest cluster version that all the binaries support. An unreadable
 /// binary is reported later, when it is uploaded.
-fn mark_incompatible(cluster: &Cluster, facts: &mut Facts, version: u16) {
-    let mut known: BTreeMap<PathBuf, Option<Build>> = BTreeMap::new();
+fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
+    let mut builds = BTreeMap::from([(cluster.own_binary.clone(), Some(Build::own().clone()))]);
+    let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_executable(path).ok()?);
+    let mut newest = Vec::new();
     for node in &cluster.topology.nodes {
         let executable = cluster.executable(facts.state.as_ref(), node);
+        let Some(build) = builds.entry(executable).or_insert_with_key(read) else { continue };
+        newest.push(build.cluster_versions.1);
         let Some(found) = facts.nodes.get_mut(&node.name) else { continue };
-        if found.executable == FileState::Same || found.unreachable.is_some() {
-            continue;
-        }
-        let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_executable(path).ok()?);
-        let build = known.entry(executable.clone()).or_insert_with(|| read(&executable));
-        found.incompatible = build.as_ref().filter(|build| !build.runs(version)).map(|build| {
-            let (oldest, newest) = build.cluster_versions;
-            format!(
-                "supports cluster versions {oldest} to {newest} ({}), but the cluster is at \
-                 version {version}",
-                build.version
-            )
-        });
+        let is_sent = found.executable != FileState::Same && found.unreachable.is_none();
+        found.incompatible = match facts.version {
+            Some(version) if is_sent && !build.runs(version) => Some(format!(
+                "supports cluster versions {} to {} ({}), but the cluster is at version {version}",
+                build.cluster_versions.0, build.cluster_versions.1, build.version
+            )),
+            _ => why_too_old(&build.version),
+        };
     }
-}
-
-/// If any node sets `paxos_dials_out`, marks every node whose desired binary does not support that
-/// feature. A node with this setting accepts no inbound connections, so its peers must ask it to
-/// connect to them. Older binaries cannot make that request.
-fn find_without_call_backs(cluster: &Cluster, facts: &mut Facts) {
-    let mut known = BTreeMap::new();
-    for node in cluster.topology.nodes.iter().filter(|node| node.layout != Layout::Image) {
-        let program = known.entry(cluster.executable(facts.state.as_ref(), node));
-        let why = program.or_insert_with_key(|program| lacks_call_backs(cluster, program));
-        if let Some(found) = facts.nodes.get_mut(&node.name) {
-            found.incompatible = found.incompatible.take().or_else(|| why.clone());
-        }
-    }
+    facts.newest_version = newest.into_iter().min();
 }

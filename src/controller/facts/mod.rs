@@ -5,19 +5,20 @@
 //! * [`trust`] checks that the hosts hold this cluster, and finds their newest trust bundle.
 //! * [`observe`] queries the running nodes.
 //! * [`placement`] detects nodes that are not at their inventory location.
-//! * [`node_settings`] and [`sidecar_files`] generate the desired files, and [`access`] reads the
+//! * [`settings_file`] and [`sidecar_files`] generate the desired files, and [`access`] reads the
 //!   installed access lists.
 //! * [`gather`] inspects the hosts without changing them, and compares them with the desired files.
 //!   [`found`] defines the result.
 //! * [`sidecar_ports`] determines from a sidecar's settings who can use its ports.
+//! * [`old_releases`] refuses nodes and binaries that are too old for this controller.
 
 pub(crate) mod access;
 pub mod cluster;
 pub(crate) mod found;
 pub mod gather;
 pub(crate) mod journal;
-pub(crate) mod node_settings;
 pub mod observe;
+pub(crate) mod old_releases;
 pub(crate) mod placement;
 pub mod settings_file;
 pub(crate) mod sidecar_files;

@@ -1,9 +1,12 @@
 //! Generates a node's settings file from the inventory.
 
+use super::cluster::Cluster;
 use super::state::{ClusterState, Founder};
+use crate::config::{Environment, Loaded};
 use crate::desired::tuning::put;
 use crate::desired::{NodeSpec, Topology};
-use crate::host::{NodePaths, names};
+use crate::host::{HostState, NodePaths, names};
+use crate::wire::error::{Code, Failure};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -35,8 +38,7 @@ struct SettingsText<'a> {
 /// adding or removing a node in the inventory does not change the other nodes' settings.
 ///
 /// Optional settings are omitted unless the inventory sets them, and the node then uses its
-/// defaults. This keeps the file readable by the first release of `paxos`, which rejects these
-/// settings.
+/// defaults.
 ///
 /// # Errors
 /// Returns the serialiser's message if a path is not valid UTF-8.
@@ -80,10 +82,33 @@ pub fn settings_text(
     Ok(format!("# Written by paxos-ctl from the inventory; deploy writes it anew.\n{text}"))
 }
 
+/// Like [`settings_text`], with an error for the operator.
+pub(crate) fn settings(
+    cluster: &Cluster,
+    state: Option<&ClusterState>,
+    node: &NodeSpec,
+) -> Result<String, Failure> {
+    settings_text(&cluster.topology, state, node).map_err(|error| {
+        let message = format!("cannot generate the settings of {}: {error}", node.name);
+        let hint = "use a data directory whose path is plain text";
+        Failure::new(Code::BadSettings, message, hint)
+    })
+}
+
+/// Returns whether the installed settings and the `wanted` settings agree on every value that
+/// requires a restart.
+pub(crate) fn can_reload_to(found: &HostState, wanted: &str) -> bool {
+    let fixed = |bytes: &[u8]| {
+        let loaded = Loaded::parse(bytes, &Environment::default());
+        loaded.ok().map(|loaded| loaded.fixed_values())
+    };
+    let there = found.files.last().and_then(Option::as_deref).and_then(fixed);
+    there.is_some() && there == fixed(wanted.as_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Environment, Loaded};
     use crate::plan::planner::tests::{state, three_nodes};
     use std::time::Duration;
 
@@ -108,6 +133,25 @@ mod tests {
     }
 
     #[test]
+    fn settings_that_differ_in_other_values_need_a_restart() {
+        let text = "cluster: c\nnode: n1\nid: 1\nlisten: ['h:1']\ndata_dir: /d\n";
+        let with = |more: &str| format!("{text}{more}");
+        let found = |file: Option<String>| HostState {
+            files: vec![None, file.map(String::into_bytes)],
+            ..HostState::default()
+        };
+        for (there, wanted, expected) in [
+            (Some(with("")), with("log_level: debug\n"), true),
+            (Some(with("connections_max: 99\n")), with("# comment\n"), true),
+            (Some(with("")), with("http: 0.0.0.0:80\n"), false),
+            (Some("cluster: c\n".to_owned()), with(""), false),
+            (None, with(""), false),
+        ] {
+            assert_eq!(can_reload_to(&found(there), &wanted), expected, "{wanted}");
+        }
+    }
+
+    #[test]
     fn peers_are_those_that_the_cluster_was_formed_with() {
         let all = three_nodes();
         let text = |topology: &Topology, state| {
@@ -125,7 +169,7 @@ mod tests {
         fewer.nodes.pop();
         assert_eq!(text(&fewer, Some(&state)), before);
         assert_ne!(text(&fewer, None), before);
-        assert!(!before.contains("http"), "the first release rejects this key: {before}");
+        assert!(!before.contains("http"), "it was not set: {before}");
         let mut other = all.clone();
         other.nodes[0].http = Some("0.0.0.0:80".to_owned());
         assert_eq!(text(&other, None), format!("{before}http: 0.0.0.0:80\n"));

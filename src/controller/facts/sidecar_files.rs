@@ -7,10 +7,8 @@ use crate::desired::etcd_port::EtcdPort;
 use crate::desired::sidecars::SidecarSpec;
 use crate::host::executable::hex;
 use crate::host::program::Program;
-use crate::host::reach::run::run;
 use crate::host::release::for_architecture;
-use crate::host::sidecar::call::{CaWarning, Files, GROUP_COMMENT, Setup, SidecarState, Task};
-use crate::host::sidecar::client_cas;
+use crate::host::sidecar::call::{Files, GROUP_COMMENT, Setup, SidecarState, Task};
 use crate::host::sidecar::copies;
 use crate::host::sidecar::copies::password_file;
 use crate::host::sidecar::paths::{
@@ -306,22 +304,6 @@ fn has_root_key(cluster: &Cluster, keys: &ClusterKeys) -> bool {
         .all(|root| signers.find(CaRole::Root, root).is_ok())
 }
 
-/// Fetches a sidecar's client CA file and checks it on the controller. Normally the agent (the
-/// `paxos` helper process on the host) does this check, but older agents cannot. Only the
-/// certificates leave the host, even if the file also contains a private key.
-fn fetch_ca_warnings(sidecar: &Sidecar, found: &SidecarState) -> Option<Vec<CaWarning>> {
-    const CERTIFICATES: &str = "/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p";
-    let (path, login) = (client_cas::source(found)?, sidecar.connection.login()?);
-    let command = shell_words::join(["sed", "-n", CERTIFICATES, path.to_str()?]);
-    Some(match run(&sidecar.connection, login.becomes_root, &command) {
-        Ok(output) if output.exit == Some(0) => client_cas::warnings(path, &output.stdout),
-        _ => {
-            let message = format!("cannot check the key usages of the CAs in {}", path.display());
-            vec![CaWarning { message, refuses_all: false }]
-        }
-    })
-}
-
 /// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`.
 ///
 /// The result contains an `Err` if a sidecar's installation record or certificate in the local keys
@@ -340,11 +322,7 @@ pub(crate) fn inspect(
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
     let states = in_parallel(&all, |sidecar| {
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
-        let mut found = sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))?;
-        if found.ca_warnings.is_none() {
-            found.ca_warnings = fetch_ca_warnings(sidecar, &found);
-        }
-        Ok::<_, Failure>(found)
+        sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))
     });
     // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();
@@ -382,7 +360,7 @@ pub(crate) fn inspect(
             has_lost_access: keys.iter().any(|keys| sidecar.has_lost_access(keys, &there.files)),
             needs_revocation: match valid {
                 Some(_) if keys.iter().any(|it| has_valid_certificate(it, &there.files)) => true,
-                None | Some(Err(KeysError::NotIssued(_) | KeysError::RanOut(_))) => false,
+                None | Some(Err(KeysError::NotIssued(_))) => false,
                 Some(valid) => valid?,
             },
             has_files: files == Some(there.files),

@@ -1,13 +1,8 @@
 //! The settings that control access to the ports on which a sidecar serves the etcd API.
 
 use crate::etcd::ports::Listen;
-use crate::host::program::Program;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-
-/// The cluster version that introduced multiple etcd ports and ports without TLS. A binary has
-/// these features if it supports this cluster version or a later version.
-const PORTS_VERSION: u16 = 6;
 
 /// Part of a sidecar's settings file. Each field has the name of its setting.
 #[derive(Debug, Default, Deserialize)]
@@ -19,7 +14,6 @@ pub(crate) struct PortSettings {
     pub(crate) etcd_client_crl: Option<String>,
     etcd_auth: Option<String>,
     etcd_cert: Option<String>,
-    etcd_members: Option<String>,
     etcd_trust_network: Option<String>,
 }
 
@@ -49,15 +43,6 @@ impl PortSettings {
         };
         let who = format!("open to {}, {proof}", self.etcd_trust_network.as_ref()?);
         Some((format!("unencrypted port {}", plain.join(",")), who))
-    }
-
-    /// Returns whether the binary `program` supports these settings.
-    pub(crate) fn are_supported_by(&self, program: &Program) -> bool {
-        let are_new = self.etcd_listen.as_ref().is_some_and(|ports| ports.contains("://"))
-            || self.etcd_members.as_ref().is_some_and(|urls| urls.contains("http://"))
-            || self.etcd_trust_network.is_some()
-            || self.etcd_client_cert_auth.is_some();
-        !are_new || program.cluster_versions.1 >= PORTS_VERSION
     }
 }
 

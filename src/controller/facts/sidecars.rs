@@ -9,7 +9,7 @@ use crate::desired::sidecars::{SidecarHost, key_name};
 use crate::host::connection::Connection;
 use crate::host::interface::unexpected;
 use crate::host::protocol::{Answer, Call};
-use crate::host::sidecar::call::{Setup, SidecarCall, SidecarState, Task};
+use crate::host::sidecar::call::{SidecarCall, SidecarState, Task};
 use crate::host::sidecar::paths::SidecarPaths;
 use crate::keys::ClusterKeys;
 use crate::keys::files::{list, make_directory};
@@ -189,14 +189,7 @@ impl Sidecar {
         cluster: &Cluster,
         keys: &ClusterKeys,
     ) -> Result<SidecarState, Failure> {
-        let found = self.execute(cluster, Some(keys), Task::Look(None))?;
-        if found.settings.is_some() || self.wanted.is_none() {
-            return Ok(found);
-        }
-        // The host may run an older `paxos` binary, which reports settings and users only if the
-        // request has a `Setup`. Retry with an empty `Setup`. This is slower than the first
-        // request, because it also makes the host hash the sidecar's binary.
-        self.execute(cluster, Some(keys), Task::Look(Some(Setup::default())))
+        self.execute(cluster, Some(keys), Task::Look(None))
     }
 
     pub(crate) fn record_path(&self, cluster: &Cluster) -> PathBuf {

@@ -21,6 +21,7 @@ use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, M
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::quorum::QuorumSystem;
 use crate::transport::pki::certify;
+use crate::wire::build::is_too_old;
 use crate::wire::error::{Code, Failure};
 use crate::wire::log::genesis::{GenesisFile, Restored, encode_genesis};
 use crate::wire::show::report::{MemberReport, StatusReport};
@@ -191,9 +192,6 @@ pub struct ClusterState {
     pub is_back: bool,
     /// The cluster version that the first deployment still has to set. The cluster version
     /// determines which data formats the nodes may write.
-    ///
-    /// Once that version is reached, this field is omitted from the file, so that older controllers
-    /// can read the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_to: Option<u16>,
     /// The backup that the cluster was restored from, if any.
@@ -203,16 +201,13 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryRecord>,
     /// The last reported membership, if it has changed since the cluster was created or recovered.
-    /// Older controllers reject a state file with this field. That is acceptable, because they do
-    /// not support membership changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<KnownMembers>,
-    /// The number of voters, if set with `paxos-ctl scale`. Older controllers reject a state file
-    /// with this field.
+    /// The number of voters, if set with `paxos-ctl scale`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<u16>,
     /// The revision at which a restored cluster starts, which is higher than the backup's revision.
-    /// `None` if the cluster was not restored, or if a node's binary was too old to skip revisions.
+    /// `None` if the cluster was not restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
     /// The ids of members that were removed; see [`REMOVED`].
@@ -287,6 +282,9 @@ impl ClusterState {
             )));
         }
         state.genesis().map_err(|error| malformed(error.to_string()))?;
+        // A binary that is too old to be installed does not count as selected, so that a deployment
+        // replaces it with the controller's own.
+        state.program.take_if(|program| is_too_old(&program.version));
         let removed = std::fs::read_to_string(directory.join(REMOVED)).unwrap_or_default();
         state.removed = removed.lines().filter_map(|line| line.parse().ok()).collect();
         let names = removed.lines().filter_map(|line| line.strip_prefix(LAST_REMOVED));

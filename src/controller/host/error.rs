@@ -39,16 +39,9 @@ impl HostError {
     }
 }
 
-/// Returns whether the error text `reason` describes a full disk. Agents up to version 0.4.0 do not
-/// send the flag `is_disk_full`, so the controller has to recognize the operating system's error
-/// message.
-pub(crate) fn older_agent_means_full_disk(reason: &str) -> bool {
-    ["No space left", "quota exceeded"].iter().any(|phrase| reason.contains(phrase))
-}
-
 impl From<HostError> for Answer {
     fn from(HostError { node: _, what, reason, hint, is_disk_full }: HostError) -> Answer {
-        Answer::Failed { what, reason, hint, is_disk_full: Some(is_disk_full) }
+        Answer::Failed { what, reason, hint, is_disk_full }
     }
 }
 
@@ -56,7 +49,6 @@ impl Answer {
     /// Converts [`Answer::Failed`] back into a `HostError`. Returns any other response unchanged.
     pub(crate) fn into_result(self, paths: &NodePaths) -> Result<Answer, HostError> {
         let Answer::Failed { what, reason, hint, is_disk_full } = self else { return Ok(self) };
-        let is_disk_full = is_disk_full.unwrap_or_else(|| older_agent_means_full_disk(&reason));
         let hint = crate::advice::decode(&hint);
         Err(HostError { is_disk_full, ..HostError::new(paths, what, reason, hint) })
     }
@@ -93,6 +85,6 @@ mod tests {
     fn the_report_of_a_full_disk_keeps_its_format() {
         let sample = r#"{"Failed":{"what":"w","reason":"r","hint":"h","is_disk_full":true}}"#;
         let answer: Answer = serde_json::from_str(sample).unwrap();
-        assert!(matches!(answer, Answer::Failed { is_disk_full: Some(true), .. }));
+        assert!(matches!(answer, Answer::Failed { is_disk_full: true, .. }));
     }
 }

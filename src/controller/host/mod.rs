@@ -132,9 +132,6 @@ pub mod names {
     /// The path prefix of virtual files that resolve a user or group name. These files do not exist
     /// on disk. When the controller asks to read one, the `paxos` binary on the host runs `getent`
     /// instead. `/getent/passwd/NAME` returns the UID, and `/getent/group/NAME` returns the GID.
-    ///
-    /// The lookup takes the form of a file read for backward compatibility. An older binary on the
-    /// host would fail on an unknown type of request, but it simply reports this file as missing.
     pub(crate) const NUMBER_OF: &str = "/getent/";
     /// The prefix of a virtual file that resolves a UID or GID to its name. It is the reverse of
     /// `NUMBER_OF`.

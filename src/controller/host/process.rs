@@ -261,8 +261,8 @@ fn args_of(pid: u32) -> Option<Vec<u8>> {
     poll_until(EXEC_TIMEOUT, EXEC_POLL_INTERVAL, poll).ok().flatten()
 }
 
-/// Returns whether a process has a SIGHUP handler. A node that is still starting, or that runs an
-/// older version, has no handler and would be killed by the signal.
+/// Returns whether a process has a SIGHUP handler. A node that is still starting has no
+/// handler, and would be killed by the signal.
 pub fn catches_hangup(pid: u32) -> bool {
     if ps::IS_NEEDED {
         // On macOS, there is no way to see another process's signal handlers. A node installs its

@@ -134,7 +134,7 @@ pub(crate) enum Call {
     /// Complete a key rotation by replacing the node's key with its next key.
     SettleNodeKey(NodePaths),
     /// Perform an operation on a sidecar, the proxy that runs on an application's host. The
-    /// variant's name is not serialised, for compatibility with version 0.3.0.
+    /// variant's name is not serialised, as the agent of 0.6.0 expects.
     #[serde(untagged)]
     Sidecar(Box<SidecarCall>),
 }
@@ -171,8 +171,9 @@ impl Call {
         (paths.clone(), what.into())
     }
 
-    /// Returns a copy of the call with `~/` expanded to `home`, because agents of the first release
-    /// do not expand it. Returns `None` if the node's directory does not start with `~/`.
+    /// Returns a copy of the call with `~/` expanded to `home`, because the agent of 0.1.0 does
+    /// not expand it. That agent inspects the stopped nodes of 0.1.0 before a deployment replaces
+    /// their binary. Returns `None` if the node's directory does not start with `~/`.
     pub(crate) fn resolved(&self, home: &Path) -> Option<Call> {
         let whole = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
         let directory = whole(&self.subject().0.directory)?;
@@ -289,9 +290,9 @@ pub(crate) enum Answer {
         what: String,
         reason: String,
         hint: String,
-        /// Whether a full disk caused the failure. Agents up to 0.4.0 do not send this field.
+        /// Whether a full disk caused the failure.
         #[serde(default)]
-        is_disk_full: Option<bool>,
+        is_disk_full: bool,
     },
 }
 
@@ -300,8 +301,7 @@ pub(crate) enum Answer {
 ///
 /// Protocol version 1 has no field for missing addresses, but it does have a list of the addresses
 /// that other processes are using. Each missing address is sent in that list, as if it were used by
-/// a process with pid 0 and the name "no such address". An older controller does not know this
-/// convention, and simply prints that name.
+/// a process with pid 0 and the name "no such address".
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Reply {
     pub(crate) response: Answer,
@@ -367,7 +367,7 @@ mod tests {
     /// Serialised field names must not change, because an older agent closes the connection if it
     /// does not find a field under the expected name.
     #[test]
-    fn an_agent_of_the_first_release_finds_all_fields_by_their_names() {
+    fn an_installed_agent_finds_all_fields_by_their_names() {
         let paths = NodePaths::in_test(Path::new("/d"));
         let place = json!({
             "node": "n1", "directory": "/d", "listen": [], "layout": "Own", "supervised": false,
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_address_is_sent_as_older_controllers_expect_it() {
+    fn a_missing_address_is_sent_as_a_process_with_pid_0() {
         let taken = PortHolder { address: "[::1]:1".to_owned(), process: None, node: None };
         let found = HostState { held: vec![taken], ..HostState::default() };
         let missing_addresses = vec!["192.0.2.1:1".to_owned()];

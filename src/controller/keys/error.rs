@@ -53,8 +53,6 @@ pub enum KeysError {
     Interrupted,
     #[error("{0} was not issued with these keys; {hint}", hint = self.hint())]
     NotIssued(String),
-    #[error("every certificate of {0} has already expired; {hint}", hint = self.hint())]
-    RanOut(String),
     /// This user's certificate must not be renewed, because it has been revoked or its CA has been
     /// replaced.
     #[error(
@@ -104,7 +102,6 @@ impl Advise for KeysError {
             }
             Self::Interrupted => "run the same command again",
             Self::NotIssued(_) => &ctl_hint!("{} shows the issued certificates", "keys list"),
-            Self::RanOut(_) => "there is nothing to revoke",
             Self::Rejected(name) => {
                 &ctl_hint!("issue a new one: {}", "keys issue {name} --role ROLE")
             }
@@ -140,7 +137,7 @@ impl KeysError {
             KeysError::Lifetime(_)
             | KeysError::Ambiguous(_)
             | KeysError::Issue(IssueError::Name(_) | IssueError::Source(_)) => Code::Usage,
-            KeysError::NotIssued(_) | KeysError::RanOut(_) => Code::NotFound,
+            KeysError::NotIssued(_) => Code::NotFound,
             KeysError::Issue(IssueError::Refused { .. }) => Code::Denied,
             KeysError::Interrupted => Code::Interrupted,
             KeysError::File { .. } | KeysError::Issue(_) => Code::Internal,

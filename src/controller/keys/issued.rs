@@ -86,16 +86,6 @@ impl Issued {
     }
 }
 
-/// Selects which certificates are revoked when a person is revoked by name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Coverage {
-    /// The certificates that this copy of the keys directory has recorded.
-    Recorded,
-    /// All of the person's certificates so far, including those issued from other copies of the
-    /// keys directory. This requires cluster version 7.
-    AllCopies,
-}
-
 /// The subject of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
@@ -122,9 +112,6 @@ pub(crate) struct Revoked {
     pub(crate) changed: bool,
     /// The bundle's epoch.
     pub(crate) epoch: u64,
-    /// True if a person was revoked, but only the certificates recorded in this copy of the keys
-    /// directory are covered. Certificates issued from other copies then stay valid.
-    pub(crate) misses_other_copies: bool,
 }
 
 impl Revoked {
@@ -252,7 +239,6 @@ impl ClusterKeys {
     /// `None` if there was no such attempt, or if the trust bundle lacks any of its revocations.
     pub(crate) fn signed_for(
         &self,
-        target: &Target,
         cause: RevocationCause<'_>,
     ) -> Result<Option<Revoked>, KeysError> {
         let entry =
@@ -261,10 +247,8 @@ impl ClusterKeys {
             .filter(|record| Some(record.request.as_str()) == cause.request)
             .find_map(|record| record.lines.iter().map(|line| entry(line).cloned()).collect());
         let Some(revocations) = signed else { return Ok(None) };
-        let misses_other_copies = self.person_in(target)?.is_some()
-            && revocations.iter().all(|line| line.as_name().is_none());
         let epoch = self.bundle.epoch;
-        Ok(Some(Revoked { revocations, changed: false, epoch, misses_other_copies }))
+        Ok(Some(Revoked { revocations, changed: false, epoch }))
     }
 
     fn issued_line(&self, line: &str) -> Option<Issued> {
@@ -295,13 +279,13 @@ impl ClusterKeys {
         })
     }
 
-    /// Returns whether revoking `target` with [`Coverage::Recorded`] would change the trust bundle.
+    /// Returns whether `target` has a recorded certificate or key that the bundle does not revoke.
     pub(crate) fn would_change_bundle(
         &self,
         target: &Target,
         now: SystemTime,
     ) -> Result<bool, KeysError> {
-        let wanted = self.revocations(target, Coverage::Recorded, now)?;
+        let wanted = self.revocations(target, now)?;
         Ok(wanted.iter().any(|line| !self.bundle.revocations.contains(line)))
     }
 
@@ -328,15 +312,10 @@ impl ClusterKeys {
         }
     }
 
-    /// Returns the trust bundle entries needed to revoke `target`.
-    fn revocations(
-        &self,
-        target: &Target,
-        coverage: Coverage,
-        now: SystemTime,
-    ) -> Result<Vec<Revocation>, KeysError> {
+    /// Returns the trust bundle entries that revoke the recorded certificates or keys of `target`.
+    fn revocations(&self, target: &Target, now: SystemTime) -> Result<Vec<Revocation>, KeysError> {
         if let Some(name) = self.person_in(target)? {
-            return self.revocations_of_person(name, coverage, now);
+            return self.revocations_of_person(name, now);
         }
         match target {
             Target::Serial(serial) => {
@@ -415,24 +394,13 @@ impl ClusterKeys {
     fn revocations_of_person(
         &self,
         name: &str,
-        coverage: Coverage,
         now: SystemTime,
     ) -> Result<Vec<Revocation>, KeysError> {
         let theirs = self.issued_to(name)?;
-        let mut lines: Vec<Revocation> = (theirs.iter())
+        let lines: Vec<Revocation> = (theirs.iter())
             .filter(|issued| issued.valid_before + EXPIRY_MARGIN > now)
             .map(|issued| self.revocation_of_one(issued.role, issued.serial, &issued.key_id))
             .collect();
-        if coverage == Coverage::AllCopies {
-            // Add an entry even if the name was revoked before. The earlier entry does not cover
-            // certificates issued since then from another copy of the keys directory.
-            let epoch = self.bundle.epoch.saturating_add(1);
-            lines.push(Revocation::Name(RevokedName::new(name, epoch)));
-        } else if theirs.is_empty() {
-            return Err(KeysError::NotIssued(name.to_owned()));
-        } else if lines.is_empty() {
-            return Err(KeysError::RanOut(name.to_owned()));
-        }
         Ok(lines)
     }
 
@@ -452,32 +420,27 @@ impl Issuer {
         reason: &str,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
-        self.revoke_covering(target, Coverage::Recorded, reason.into(), now)
+        self.revoke_for(target, reason.into(), now)
     }
 
-    /// Like [`Issuer::revoke`], but if the target is a person, `coverage` selects which
-    /// certificates are revoked. If an interrupted command has already signed its revocation,
+    /// Like [`Issuer::revoke`]. If an interrupted command has already signed its revocation,
     /// resuming the command does not revoke certificates that were issued in the meantime.
-    pub(crate) fn revoke_covering(
+    pub(crate) fn revoke_for(
         &mut self,
         target: &Target,
-        coverage: Coverage,
         cause: RevocationCause<'_>,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
-        if let Some(earlier) = self.keys.signed_for(target, cause)? {
-            // An earlier attempt of this command has signed a revocation, so normally return that.
-            // The exception is an attempt that fell back to `Coverage::Recorded`, because it could
-            // not read the cluster version. In that case revoke again with `AllCopies`, unless this
-            // would also revoke a certificate issued since that attempt.
-            let can_widen = earlier.misses_other_copies
-                && coverage == Coverage::AllCopies
-                && !matches!(self.keys.would_change_bundle(target, now), Ok(true));
-            if !can_widen {
-                return Ok(earlier);
-            }
+        if let Some(earlier) = self.keys.signed_for(cause)? {
+            return Ok(earlier);
         }
-        let mut wanted = self.keys.revocations(target, coverage, now)?;
+        let mut wanted = self.keys.revocations(target, now)?;
+        if let Some(name) = self.keys.person_in(target)? {
+            // This entry also covers certificates from other copies of the keys directory. Add it
+            // even if the name was revoked before, because they may have issued more since then.
+            let epoch = self.keys.bundle.epoch.saturating_add(1);
+            wanted.push(Revocation::Name(RevokedName::new(name, epoch)));
+        }
         // Also revoke the key that this directory has generated for the person. Otherwise the next
         // certificate would be for the same key, which may have leaked. A key that the inventory
         // lists as a plain key is exempt.
@@ -486,15 +449,13 @@ impl Issuer {
             |key: &PublicKey| self.plain_keys.iter().any(|it| it.key_data() == key.key_data());
         let generated = generated.filter(|key| !is_plain(key));
         wanted.extend(generated.map(|key| Revocation::Fingerprint(certify::print(&key))));
-        let misses_other_copies =
-            coverage == Coverage::Recorded && self.keys.person_in(target)?.is_some();
         let known = &self.keys.bundle.revocations;
         let new: Vec<_> = wanted.iter().filter(|line| !known.contains(line)).cloned().collect();
         let changed = !new.is_empty();
         let sign = || self.sign_next(|bundle| bundle.revocations.extend_from_slice(&new));
         let signed = changed.then(sign).transpose()?;
         let epoch = self.keys.bundle.epoch + u64::from(changed);
-        let revoked = Revoked { revocations: wanted, changed, epoch, misses_other_copies };
+        let revoked = Revoked { revocations: wanted, changed, epoch };
         // Write the records before saving the bundle, so that a crash cannot lose them.
         for line in &new {
             let at = humantime::format_rfc3339_seconds(now).to_string();
@@ -550,9 +511,11 @@ mod tests {
         let target = Target::Name("alice".to_owned());
         let revoked = issuer.revoke(&target, "laptop lost", now).unwrap();
         let key = format!("key {}", issued[3].key);
-        let lines = [format!("serial operator {one}"), format!("serial operator {two}"), key];
+        let name = revoked.lines()[2].clone();
+        assert!(name.starts_with("name alice before-epoch 2-"), "{name}");
+        let lines = [format!("serial operator {one}"), format!("serial operator {two}"), name, key];
         assert_eq!((revoked.lines(), revoked.changed, revoked.epoch), (lines.to_vec(), true, 2));
-        let again = issuer.revoke(&target, "", now).unwrap();
+        let again = issuer.revoke(&Target::Serial(one), "", now).unwrap();
         assert_eq!((again.changed, again.epoch), (false, 2), "twice is fine");
         let reopened = ClusterKeys::open_existing(folder.path(), "c").unwrap();
         assert_eq!(reopened.trust_bundle().epoch, 2);
@@ -562,7 +525,8 @@ mod tests {
             (issued.revoked_by, issued.reason)
         };
         assert_eq!(find(one), (Some(lines[0].clone()), Some("laptop lost".to_owned())));
-        assert_eq!((find(bob), find(old).0), ((None, None), Some(lines[2].clone())));
+        assert_eq!(find(bob), (None, None));
+        assert!(lines[2..].contains(&find(old).0.unwrap()));
 
         let by_serial = issuer.revoke(&Target::Serial(bob), "", now).unwrap();
         assert_eq!(
@@ -582,14 +546,12 @@ mod tests {
     fn what_was_never_issued_cannot_be_revoked_and_changes_nothing() {
         let (folder, mut issuer, now) = new_keys();
         issuer.ensure_node("n1", NodeId(1), &key_line(), now).unwrap();
-        issue(&issuer, "old", HOUR, now - 3 * DAY);
         let serial = issue(&issuer, "n1", HOUR, now);
         let name = |name: &str| Target::Name(name.to_owned());
         let mut refused = |target| issuer.revoke(&target, "", now).unwrap_err();
         assert!(matches!(refused(name("mallory")), KeysError::NotIssued(_)));
         assert!(matches!(refused(name("../..")), KeysError::NotIssued(_)));
         assert!(matches!(refused(Target::Serial(99)), KeysError::NotIssued(_)));
-        assert!(matches!(refused(name("old")), KeysError::RanOut(_)));
         assert!(matches!(refused(name("n1")), KeysError::Ambiguous(_)));
         let file = folder.path().join("nothing");
         assert!(matches!(refused(Target::File(file)), KeysError::Malformed { .. }));
@@ -653,7 +615,7 @@ mod tests {
             let (folder, mut issuer, now) = new_keys();
             append(&folder.path().join(ISSUED), "5 dave@c/5 SHA256:x 0 99999999999\n").unwrap();
             assert_eq!(issuer.keys().issued().unwrap()[0].state(now), IssuedState::Valid);
-            assert_eq!(issuer.revoke(&target, "", now).unwrap().lines(), ["key-id dave@c/5"]);
+            assert_eq!(issuer.revoke(&target, "", now).unwrap().lines()[0], "key-id dave@c/5");
             assert!(RANDOM_SERIALS.contains(&issue(&issuer, "carol", HOUR, now)));
         }
     }
@@ -673,7 +635,7 @@ mod tests {
                     std::fs::remove_file(folder.path().join(ISSUED)).unwrap();
                     certificates.push(issuer.keys().person("alice").unwrap().1);
                 } else {
-                    issuer.revoke_covering(&target, Coverage::AllCopies, "".into(), now).unwrap();
+                    issuer.revoke(&target, "", now).unwrap();
                     revoked = certificates.len();
                 }
                 for (index, certificate) in certificates.iter().enumerate() {

@@ -260,8 +260,8 @@ fn is_plain(text: &str) -> bool {
 /// The quick probes of all nodes come first. They are followed by slower probes that need only
 /// OpenSSH's tools and `grep`. If all probes fail, ssh tries the first node and reports its error.
 ///
-/// The keyword is written as `"Match"`, in quotes, for compatibility with older `paxos` clients.
-/// Their ssh_config parser rejects `Match`, but skips the quoted form. OpenSSH accepts both forms.
+/// The keyword is written as `"Match"`, in quotes, as release 0.6.0 writes it. OpenSSH accepts both
+/// forms.
 fn any_node(targets: &[SshTarget], all_options: &[String], common: &str, config: &str) -> String {
     let Some(first) = all_options.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");

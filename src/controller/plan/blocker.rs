@@ -4,7 +4,6 @@
 //! exclude one node. A cluster is "formed" once its first deployment has fixed its identity and
 //! initial members.
 
-use super::drift::changed;
 use crate::desired::NodeSpec;
 use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::placement::homes::Elsewhere;
@@ -17,15 +16,11 @@ use std::fmt;
 /// The hint for a formed cluster whose files are lost.
 const GIVE_UP: &str = "to discard the cluster and its data, destroy it first";
 
-/// A property of a member on which the inventory and the cluster can disagree.
+/// A property of a member that cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attribute {
     Id,
     ProposerId,
-    Address,
-    Proposer,
-    Acceptor,
-    Learner,
 }
 
 impl fmt::Display for Attribute {
@@ -33,10 +28,6 @@ impl fmt::Display for Attribute {
         f.write_str(match self {
             Attribute::Id => "paxos_id",
             Attribute::ProposerId => "paxos_proposer_id",
-            Attribute::Address => "address",
-            Attribute::Proposer => "proposer role",
-            Attribute::Acceptor => "acceptor role",
-            Attribute::Learner => "learner role",
         })
     }
 }
@@ -67,16 +58,13 @@ pub enum Blocker {
     NoAddress { node: String, address: String },
     /// A host has newer keys than the local keys directory.
     OldKeys(String, Newer),
-    /// The binary to install is incompatible with the cluster: it lacks support for the cluster
-    /// version or for outbound-only nodes (`paxos_dials_out`). Holds the node's name and the
-    /// reason.
+    /// The binary to install is too old, or does not support the cluster version. Holds the node's
+    /// name and the reason.
     Unfit(String, String),
     /// Nodes already have logs, but the controller has no state file for their cluster.
     FormedElsewhere(Vec<String>),
     /// The cluster was formed and its keys are gone.
     KeysGone,
-    /// The node is not a member, and the cluster version is too old to add members.
-    NotAMember(String),
     /// A new node has the id of a former member.
     IdUsed(String, u64),
     /// The inventory lists none of the current members, so no node can be asked to add the new
@@ -84,14 +72,6 @@ pub enum Blocker {
     OnlyNewNodes(Vec<String>),
     /// The inventory changes a node attribute that cannot be changed.
     Changed(String, Attribute),
-    /// The inventory's quorum sizes differ from the cluster's, and cannot be changed at this
-    /// cluster version.
-    Quorums {
-        /// The cluster's phase-1 and phase-2 quorum sizes.
-        formed: (u16, u16),
-        /// The inventory's phase-1 and phase-2 quorum sizes.
-        wanted: (u16, u16),
-    },
     /// A member has lost its log.
     LogLost(String),
     /// An acceptor cannot vote, because its log is outdated or was recreated.
@@ -100,8 +80,6 @@ pub enum Blocker {
     Occupied(String, String),
     /// A node whose key is revoked.
     KeyRevoked(String),
-    /// The running cluster's membership differs from the inventory.
-    Drift { node: String, what: String },
     /// A step that the cluster would refuse.
     Refused(Failure),
     /// An inventory entry, such as a sidecar, was skipped because of an error. Holds the affected
@@ -129,8 +107,6 @@ impl Blocker {
                 | Blocker::Occupied(..)
                 | Blocker::KeyRevoked(_)
                 | Blocker::GivenUp { .. }
-                | Blocker::Drift { .. }
-                | Blocker::NotAMember(_)
                 | Blocker::IdUsed(..)
                 | Blocker::OutOfReach { formed: true, .. }
         )
@@ -154,12 +130,10 @@ impl Blocker {
         match self {
             Blocker::OutOfReach { node, .. }
             | Blocker::GivenUp { node, .. }
-            | Blocker::Drift { node, .. }
             | Blocker::NoAddress { node, .. }
             | Blocker::PortHeld(node, _)
             | Blocker::OldKeys(node, _)
             | Blocker::Unfit(node, _)
-            | Blocker::NotAMember(node)
             | Blocker::IdUsed(node, _)
             | Blocker::Changed(node, _)
             | Blocker::Occupied(node, _)
@@ -172,8 +146,7 @@ impl Blocker {
             | Blocker::AllLogsLost { .. }
             | Blocker::KeysGone
             | Blocker::Refused(_)
-            | Blocker::OnlyNewNodes(_)
-            | Blocker::Quorums { .. } => None,
+            | Blocker::OnlyNewNodes(_) => None,
         }
     }
 
@@ -218,34 +191,18 @@ impl Blocker {
             ),
             Blocker::FormedElsewhere(nodes) => describe_formed_elsewhere(nodes),
             Blocker::KeysGone => describe_lost_credentials(),
-            Blocker::NotAMember(node) => (
-                format!("{node} is not a member of the cluster yet"),
-                format!(
-                    "{}, and deploy again; until then take {node} out of the inventory",
-                    raise_first()
-                ),
-            ),
             Blocker::IdUsed(node, id) => describe_used_id(node, *id),
             Blocker::OnlyNewNodes(members) => describe_new_nodes(members),
             Blocker::Changed(node, what) => (
                 format!("the {what} of {node} differs between the inventory and the cluster"),
-                format!("restore the {what} of {node}{}", when_it_changes(*what)),
+                format!("restore the {what} of {node}; it cannot be changed"),
             ),
-            Blocker::Quorums { formed, wanted } => describe_quorums(*formed, *wanted),
             Blocker::Occupied(node, by) => describe_occupied(node, by),
             Blocker::KeyRevoked(node) => (
                 format!("the key of {node} is revoked, so the other nodes reject it"),
                 ctl_hint!(
                     "to let {node} rejoin, create a new key for it: {}",
                     "keys rotate --node {node}"
-                ),
-            ),
-            Blocker::Drift { node, what } => (
-                format!("{node}: {what}"),
-                ctl_hint!(
-                    "another operator may have changed the cluster: {newest_copy}, and make the \
-                     inventory match {}",
-                    "status"
                 ),
             ),
             Blocker::GivenUp { node, at } => (
@@ -277,23 +234,6 @@ pub(super) fn merge_lost_log_blockers(blockers: &mut Vec<Blocker>, facts: &Facts
         blockers.retain(|blocker| !matches!(blocker, Blocker::LogLost(_)));
         let cluster = facts.state.iter().map(|state| state.cluster.clone()).collect();
         blockers.push(Blocker::AllLogsLost { cluster, nodes: all, running });
-    }
-}
-
-/// Returns the hint shown if the cluster version is too old to support membership changes.
-fn raise_first() -> String {
-    ctl_hint!("upgrade all nodes and raise the cluster version ({})", "upgrade --raise")
-}
-
-/// Returns the part of the [`Blocker::Changed`] hint that explains when the attribute can be
-/// changed.
-fn when_it_changes(what: Attribute) -> String {
-    match what {
-        Attribute::Id | Attribute::ProposerId => "; it cannot be changed".to_owned(),
-        Attribute::Address => "; changing it requires cluster version 3 or later".to_owned(),
-        Attribute::Proposer | Attribute::Acceptor | Attribute::Learner => {
-            format!("; or {}, and deploy again", raise_first())
-        }
     }
 }
 
@@ -391,21 +331,6 @@ pub(crate) fn from_backup_hint(cluster: &str, can_save: bool) -> String {
     }
 }
 
-fn describe_quorums(formed: (u16, u16), wanted: (u16, u16)) -> (String, String) {
-    let (phase1, phase2) = formed;
-    let message = format!(
-        "the inventory specifies quorums of {} (phase 1) and {} (phase 2), but the cluster was \
-         created with {phase1} and {phase2}",
-        wanted.0, wanted.1
-    );
-    let hint = format!(
-        "put paxos_quorum_phase1: {phase1} and paxos_quorum_phase2: {phase2} back; or {}, and \
-         deploy again",
-        raise_first()
-    );
-    (message, hint)
-}
-
 fn describe_new_nodes(members: &[String]) -> (String, String) {
     let (names, list) = (members.join(", "), members.join(","));
     let message = format!(
@@ -479,9 +404,6 @@ pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
     if let Some(other) = &found.occupant {
         return Some(Blocker::Occupied(name, other.clone()));
     }
-    if members.member(&node.name).is_none() && !facts.can_change_members() {
-        return Some(Blocker::NotAMember(name));
-    }
     if members.member(&node.name).is_none() && facts.had_id(node.id) {
         return Some(Blocker::IdUsed(name, node.id.0));
     }
@@ -493,4 +415,16 @@ pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
     }
     let is_lost = facts.has_lost_log(&node.name, found) && !facts.options.replace.contains(&name);
     is_lost.then_some(Blocker::LogLost(name))
+}
+
+/// Returns an attribute of `node` that differs from the cluster and that a deployment cannot
+/// change.
+fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
+    let state = facts.state.as_ref()?;
+    let known = state.known().members.into_iter().find(|member| member.name == node.name)?;
+    if node.id.0 != known.id {
+        return Some(Attribute::Id);
+    }
+    let formed = state.node(&node.name)?.proposer?;
+    (u64::from(node.proposer?.value()) != formed).then_some(Attribute::ProposerId)
 }

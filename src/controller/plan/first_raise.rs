@@ -1,7 +1,6 @@
 //! Chooses the cluster version of a new cluster. The cluster version determines which data formats
 //! the nodes may write, and it can only be raised.
 
-use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::state::{Founder, GenesisDelivery};
 use crate::host::found::FileState;
@@ -9,42 +8,40 @@ use crate::wire::build::Build;
 
 /// Returns the version to which this deployment should raise the cluster, if any.
 ///
-/// Every cluster starts at the oldest cluster version. If all nodes run the controller's own
-/// binary, the first deployment raises the cluster to the newest version. If that deployment is
-/// interrupted, the next deployment raises the version instead.
-pub(crate) fn first_raise(topology: &Topology, facts: &Facts) -> Option<u16> {
-    let newest = first_version(topology)?;
+/// Every log begins at the oldest cluster version. The first deployment raises the cluster to
+/// [`first_version`]. If that deployment is interrupted, the next one raises the version instead.
+pub(crate) fn first_raise(facts: &Facts) -> Option<u16> {
+    let newest = first_version(facts);
     let due = facts.state.as_ref().and_then(|state| state.raise_to);
     let wanted = due.unwrap_or(newest).min(newest);
     let is_raised = facts.version.is_some_and(|version| version >= wanted);
     (is_being_formed(facts) && !is_raised).then_some(wanted)
 }
 
-/// Returns the target version for a new cluster, or `None` if it must stay at the oldest version.
-pub(crate) fn first_version(topology: &Topology) -> Option<u16> {
-    let gets_ours = |node: &NodeSpec| node.binary.is_none();
-    let (oldest, newest) = Build::own().cluster_versions;
-    (newest > oldest && topology.nodes.iter().all(gets_ours)).then_some(newest)
+/// Returns the version of a new cluster: the newest that the binaries of all its nodes support.
+pub(crate) fn first_version(facts: &Facts) -> u16 {
+    facts.newest_version.unwrap_or(Build::own().cluster_versions.1)
 }
 
 /// Returns whether the first deployment is still incomplete. Any one of these conditions is enough:
 ///
 /// * There is no state file yet.
 /// * The state file records a pending raise (`raise_to`).
-/// * A node has not created its log yet, and all running nodes use the controller's binary.
+/// * A node has not created its log yet, and all running nodes use the desired binary.
 ///
 /// As an exception, the result is always false once the cluster has been upgraded.
 fn is_being_formed(facts: &Facts) -> bool {
     let Some(state) = &facts.state else { return true };
     let is_pending = |node: &Founder| node.genesis == GenesisDelivery::Pending;
-    let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
+    let is_desired =
+        |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
     let is_missing =
         state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
     // If `raise_to` is set, there is no need to check which binary the nodes run. An older binary
     // may have begun the deployment, but then that binary chose `raise_to`, so it supports that
     // cluster version.
     state.program.is_none()
-        && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_ours))
+        && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_desired))
 }
 
 #[cfg(test)]
@@ -63,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_cluster_whose_nodes_all_run_this_program_is_raised() {
+    fn only_a_new_cluster_is_raised() {
         type Change = fn(&mut Facts);
         fn due(facts: &mut Facts) {
             facts.state.as_mut().unwrap().raise_to = Some(newest_version());
@@ -105,9 +102,8 @@ mod tests {
             at(f, "n1").executable = FileState::Differs;
         });
         assert!(raises(&plan_nodes(&three_nodes(), &begun)), "interrupted with another binary");
-        let mut other_program = three_nodes();
-        other_program.nodes[1].binary = Some("other/paxos".into());
-        assert!(!raises(&plan_nodes(&other_program, &Facts::default())));
+        let older_binary = Facts { newest_version: Some(7), ..Facts::default() };
+        assert_eq!(first_raise(&older_binary), Some(7));
         let only = |nodes: &[&str]| nodes.iter().map(|node| (*node).to_owned()).collect();
         let limited = |nodes: &[&str]| {
             plan_nodes(&three_nodes(), &settled(unfinished)).limited(Some(&only(nodes)))

@@ -23,11 +23,6 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     let members = facts.members();
     let is_member =
         |name: &String| members.as_ref().is_some_and(|members| members.member(name).is_some());
-    let is_requested = !remove.is_empty() || !replace.is_empty();
-    if is_requested && !facts.can_change_members() {
-        let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
-        return bad("membership changes require cluster version 3 or later".to_owned(), &hint);
-    }
     if let Some(name) = remove.iter().find(|name| topology.node(name).is_some()) {
         let hint = "take it out of the inventory first, because the inventory defines the members";
         return bad(format!("cannot remove {name}: it is still in the inventory"), hint);
@@ -96,7 +91,7 @@ fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Opt
 /// (`fewer`), then removals. Faulty nodes are demoted and removed before healthy ones. While a
 /// voter is missing (`is_short`), demotions of acceptors are postponed.
 pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<Step> {
-    let Some(now) = facts.members().filter(|_| facts.can_change_members()) else {
+    let Some(now) = facts.members() else {
         return Vec::new();
     };
     let may_go = awaited(topology, &now, usable).is_none();
@@ -267,7 +262,7 @@ fn is_elsewhere(node: &NodeSpec, now: &Membership) -> bool {
 /// Returns whether a node changes its address while keeping its log.
 pub(super) fn is_moving(node: &NodeSpec, facts: &Facts, now: &Membership) -> bool {
     let found = facts.nodes.get(&node.name).cloned().unwrap_or_default();
-    is_elsewhere(node, now) && facts.can_change_members() && !facts.needs_join(&node.name, &found)
+    is_elsewhere(node, now) && !facts.needs_join(&node.name, &found)
 }
 
 /// Adds the steps that change the quorum sizes. Majority quorums adjust automatically when the set

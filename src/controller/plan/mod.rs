@@ -6,7 +6,6 @@
 //!   prevent a deployment.
 //! * `access` plans permissions, `member_plan` plans membership changes, and `sidecars` plans
 //!   sidecars.
-//! * `drift` finds differences from the inventory that a deployment cannot fix.
 //! * `scale` chooses the voters, and `first_raise` chooses a new cluster's version.
 //! * `rehearsal` finds steps that the running cluster would refuse.
 //! * `settings` lists the settings that the steps change.
@@ -14,7 +13,6 @@
 
 pub(crate) mod access;
 pub(crate) mod blocker;
-mod drift;
 pub(crate) mod first_raise;
 mod limits;
 pub(crate) mod member_plan;

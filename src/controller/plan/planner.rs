@@ -3,7 +3,6 @@
 
 use super::access::{self, Access};
 use super::blocker::{Blocker, blocker, merge_lost_log_blockers};
-use super::drift::{drift, other_quorums};
 use super::first_raise::first_raise;
 use super::limits;
 use super::member_plan::{is_moving, member_blockers, member_steps, notes_on_members};
@@ -16,6 +15,8 @@ use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::observe::faults::rolling_order;
 use crate::facts::state::GenesisDelivery;
 use crate::host::found::FileState;
+use crate::wire::build::SNAPSHOTS_VERSION;
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 
 /// Plans a whole deployment, including permissions and sidecars.
@@ -100,32 +101,23 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
             }),
         }
         plan.blockers.extend(host_blockers(node, found));
-        plan.notes.extend(found.settings_deferred.then(|| {
-            let name = &node.name;
-            format!(
-                "some settings of {name} are deferred because its binary does not support them; \
-                 deploy again after upgrading it"
-            )
-        }));
     }
     merge_lost_log_blockers(&mut plan.blockers, facts);
     match &facts.state {
         None if logs.is_empty() => {}
         None => plan.blockers.push(Blocker::FormedElsewhere(logs)),
         Some(_) if !facts.keys => plan.blockers.push(Blocker::KeysGone),
-        Some(state) if !facts.can_change_members() => {
-            plan.blockers.extend(other_quorums(topology, state));
-            let reported = facts.reported.iter();
-            plan.blockers.extend(reported.flat_map(|reported| drift(topology, state, reported)));
-        }
         Some(_) => plan.blockers.extend(member_blockers(topology, facts)),
     }
     let names: Vec<&str> = usable.iter().map(|node| node.name).collect();
     plan.notes.extend(notes_on_members(topology, facts, &names));
+    let mut changes = member_steps(topology, facts, &names);
+    if !changes.is_empty() {
+        plan.blockers.extend(fixed_members(facts));
+    }
     if plan.fatal_blocker().is_none() {
-        let raise = first_raise(topology, facts).filter(|_| plan.blockers.is_empty());
+        let raise = first_raise(facts).filter(|_| plan.blockers.is_empty());
         plan.steps = steps(&usable, facts, access);
-        let mut changes = member_steps(topology, facts, &names);
         // A raise needs all nodes of the inventory, so it follows the steps that let nodes join.
         let only_moves = changes.iter().all(|step| matches!(step.action, Action::Move(_)));
         if let Some(version) = raise {
@@ -135,6 +127,18 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         plan.steps.extend(changes);
     }
     plan
+}
+
+/// Returns a blocker if the cluster version does not allow membership changes. Nodes of 0.6.0 can
+/// run at such a version. An unfinished first deployment raises the version itself.
+fn fixed_members(facts: &Facts) -> Option<Blocker> {
+    if facts.state.as_ref()?.raise_to.is_some() {
+        return None;
+    }
+    let version = facts.version.filter(|version| *version < SNAPSHOTS_VERSION)?;
+    let message = format!("the members cannot be changed at cluster version {version}");
+    let hint = "upgrade the nodes with the unchanged inventory first, which raises the version";
+    Some(Blocker::Refused(Failure::new(Code::BadSettings, message, hint)))
 }
 
 /// A node without a blocker.
@@ -516,22 +520,6 @@ pub(crate) mod tests {
                 "stop nc (pid 42)",
             ),
             (
-                |f| {
-                    f.state.as_mut().unwrap().nodes[1].address = "127.0.0.1:9".to_owned();
-                    f.version = Some(2);
-                },
-                Blocker::Changed("n2".into(), Attribute::Address),
-                "restore the address of n2",
-            ),
-            (
-                |f| {
-                    f.state.as_mut().unwrap().nodes[2].learner = false;
-                    f.version = Some(2);
-                },
-                Blocker::Changed("n3".into(), Attribute::Learner),
-                "upgrade --raise",
-            ),
-            (
                 |f| f.state.as_mut().unwrap().nodes[2].id = 9,
                 Blocker::Changed("n3".into(), Attribute::Id),
                 "cannot be changed",
@@ -546,50 +534,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn other_quorums_need_a_newer_cluster_version_and_a_left_out_acceptor_does_not() {
-        let majority = some_nodes(5, "");
-        let wide = some_nodes(5, ", paxos_quorum_phase1: 4, paxos_quorum_phase2: 2");
-        let facts = |formed: &Topology| Facts {
-            state: Some(state(formed, &[])),
-            keys: true,
-            operator: true,
-            version: Some(2),
-            ..Facts::default()
-        };
-        let table = [
-            (&majority, &wide, Some(((3, 3), (4, 2)))),
-            (&wide, &majority, Some(((4, 2), (3, 3)))),
-            (&wide, &wide, None),
-            (&wide, &some_nodes(5, ", paxos_quorum_phase1: 4"), Some(((4, 2), (4, 3)))),
-            // If the inventory lists only three of the cluster's five nodes, its default quorum
-            // sizes are smaller. That must not be taken as a request to change the cluster's
-            // quorums.
-            (&majority, &some_nodes(3, ""), None),
-            (&wide, &some_nodes(3, ", paxos_quorum_phase2: 2"), None),
-            (&wide, &some_nodes(3, ", paxos_quorum_phase2: 3"), Some(((4, 2), (4, 3)))),
-        ];
-        for (formed, wanted, expected) in table {
-            let plan = plan_nodes(wanted, &facts(formed));
-            let expected = expected.map(|(formed, wanted)| Blocker::Quorums { formed, wanted });
-            assert_eq!(plan.fatal_blocker(), expected.as_ref(), "{:?}", wanted.sizes);
-            assert_eq!(plan.steps.is_empty(), expected.is_some());
-        }
-    }
-
-    #[test]
     fn below_version_3_members_are_neither_added_nor_taken_away() {
         let facts = settled(|f| {
             f.state.as_mut().unwrap().nodes.remove(2);
             f.version = Some(2);
         });
         let made = plan_nodes(&three_nodes(), &facts);
-        assert_eq!(made.blockers, [Blocker::NotAMember("n3".to_owned())]);
-    }
-
-    #[test]
-    fn deferred_settings_are_reported() {
-        let made = plan_nodes(&three_nodes(), &settled(|f| at(f, "n2").settings_deferred = true));
-        assert!(made.is_empty() && made.blockers.is_empty());
-        assert!(made.notes[0].contains("some settings of n2 are deferred"), "{:?}", made.notes);
+        let fatal = made.fatal_blocker().expect("n3 cannot be added");
+        assert_eq!(fatal.to_string(), "the members cannot be changed at cluster version 2");
+        assert_eq!(made.steps, []);
     }
 }

@@ -33,10 +33,6 @@ pub(crate) fn check_voters(
         let hint = ctl_hint!("change paxos_acceptors and paxos_learners there, then: {}", "deploy");
         return bad(message.to_owned(), &hint);
     }
-    if !facts.can_change_members() {
-        let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
-        return bad("membership changes require cluster version 3 or later".to_owned(), &hint);
-    }
     if !(1..=nodes).contains(&voters) {
         let message = format!("cannot scale to {voters} voters: the inventory has {nodes} nodes");
         return bad(message, "add hosts to the inventory first, or use a smaller number");
@@ -209,12 +205,10 @@ mod tests {
         let mut grouped = topology.clone();
         grouped.nodes[0].groups.insert("paxos_acceptors".to_owned());
         let formed = five(&NAMES, 5);
-        let old = Facts { version: Some(2), ..formed.clone() };
         assert!(check_voters(&topology, &formed, 3).is_ok());
         for (topology, facts, voters, hint) in [
             (&topology, &Facts::default(), 3, "deploy it first"),
             (&grouped, &formed, 3, "change paxos_acceptors"),
-            (&topology, &old, 3, "upgrade --raise"),
             (&topology, &formed, 0, "smaller number"),
             (&topology, &formed, 6, "add hosts"),
         ] {

@@ -6,13 +6,13 @@ use super::blocker::Blocker;
 use super::step::{Action, Plan, SidecarAction, Step};
 use crate::desired::sidecars::{SIDECARS, SidecarSpec};
 use crate::facts::found::Facts;
+use crate::facts::old_releases::why_too_old;
 use crate::facts::sidecar_files::{SidecarFacts, setup};
 use crate::facts::sidecar_ports::PortSettings;
 use crate::host::sidecar::call::SidecarState;
 use crate::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::host::sidecar::paths::TOKEN;
 use crate::transport::pki::rights::Rights;
-use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -101,8 +101,8 @@ fn deploy(
     // After an error such as an invalid TLS file, the sidecar is not restarted. The error is only
     // returned at the end, so that the plan still revokes the access of users who were removed from
     // the inventory.
-    let fault = found.fault(name).or_else(|| too_old(one, &setup.settings));
-    let sends = fault.is_none() && needs_program(one, found.program.as_ref(), plan)?;
+    let fault = found.fault(name);
+    let sends = fault.is_none() && needs_program(one, found.program.as_ref())?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
     // If an error prevents the restart, do not add permissions to the sidecar's certificate. The
     // sidecar keeps its old settings, so clients that the new settings exclude would get those
@@ -124,8 +124,6 @@ fn deploy(
     at_start.extend(changed_trust_files(&found));
     if found.is_current {
         at_start.clear();
-    } else if found.pid.is_some() && found.settings.is_none() {
-        plan.notes.push(format!("sidecar {name} reports no users; it keeps only those shown"));
     }
     if starts && found.changes_group(&setup) {
         plan.notes.extend(token_note(one, settings));
@@ -182,16 +180,11 @@ fn revoke_wider(one: &SidecarFacts, switches: bool, facts: &Facts, plan: &mut Pl
     }
 }
 
-/// Binaries that support this cluster version generate a new access token when the sidecar's Unix
-/// group changes.
-const NEW_TOKEN_VERSION: u16 = 7;
-
 /// Returns a note that tells the operator whether changing the sidecar's Unix group replaces its
 /// access token. Returns `None` if the installed `settings` use no token.
 fn token_note(one: &SidecarFacts, settings: &str) -> Option<String> {
     let (name, file) = (one.sidecar.name(), PortSettings::parse(settings).token_file?);
-    let is_replaced = one.sidecar.paths.file(TOKEN).to_str() == Some(&file)
-        && one.program.1.as_ref().is_ok_and(|it| it.cluster_versions.1 >= NEW_TOKEN_VERSION);
+    let is_replaced = one.sidecar.paths.file(TOKEN).to_str() == Some(&file);
     Some(if is_replaced {
         format!(
             "sidecar {name} gets a new token because its group changes. The old token stops \
@@ -242,39 +235,15 @@ fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants
     all.chain(plain_ports).chain(users).collect()
 }
 
-const NEWER: &str = "upgrade the cluster first, or give the host a newer binary with paxos_binary";
-
-/// Returns an error if the sidecar's desired binary does not support these settings.
-fn too_old(one: &SidecarFacts, settings: &str) -> Option<Failure> {
-    let settings = PortSettings::parse(settings);
-    let program = one.program.1.as_ref().ok().filter(|it| !settings.are_supported_by(it))?;
-    let why = format!(
-        "sidecar {}: version {} is too old for paxos_sidecar_etcd_listen, _trust_network, \
-         _client_cert_auth and members at http://",
-        one.sidecar.name(),
-        program.name()
-    );
-    Some(Failure::new(Code::BadSettings, why, NEWER))
-}
-
 /// Returns whether the binary must be uploaded. `sum` is the checksum of the installed binary, if
 /// there is one.
-fn needs_program(
-    one: &SidecarFacts,
-    sum: Option<&String>,
-    plan: &mut Plan,
-) -> Result<bool, Failure> {
+fn needs_program(one: &SidecarFacts, sum: Option<&String>) -> Result<bool, Failure> {
     let program = one.program.1.clone()?;
-    if program.cluster_versions.1 >= COORDINATION_VERSION {
-        return Ok(sum != Some(&program.sum));
+    if let Some(why) = why_too_old(&program.version) {
+        let message = format!("sidecar {}: its binary {why}", one.sidecar.name());
+        return Err(Failure::new(Code::BadSettings, message, "set paxos_binary to a newer binary"));
     }
-    // Older binaries support neither remote management of sidecars nor the etcd API.
-    let why = format!("sidecar {}: version {} is too old", one.sidecar.name(), program.name());
-    if sum.is_some() {
-        plan.notes.push(format!("{why}, so the sidecar keeps its current binary"));
-        return Ok(false);
-    }
-    Err(Failure::new(Code::BadSettings, why, NEWER))
+    Ok(sum != Some(&program.sum))
 }
 
 /// Plans a sidecar's removal. If its host is unreachable, its certificates are still revoked now,

@@ -68,7 +68,7 @@ pub fn long_duration(text: &str) -> Option<Duration> {
 
 /// Parses a duration in the syntax of the `humantime` crate, without the extra notations of
 /// `duration`. Every release of `paxos` accepts this syntax.
-pub fn strict_duration(text: &str) -> Option<Duration> {
+fn strict_duration(text: &str) -> Option<Duration> {
     // `humantime` ignores spaces between digits, so remove spaces before counting digits.
     let joined: String = text.split_whitespace().collect();
     let numbers = || joined.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());

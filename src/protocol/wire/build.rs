@@ -1,15 +1,12 @@
-//! Version markers embedded in the executable. They let the controller (`paxos-ctl`) check a binary
-//! without running it, even a binary for another architecture. There are two markers:
+//! The *build marker*: a string in the executable that holds the release version and the supported
+//! cluster versions. It lets the controller (`paxos-ctl`) check a binary without running it, even a
+//! binary for another architecture.
 //!
-//! * The *build marker* holds the release version and the supported cluster versions. A *cluster
-//!   version* is a cluster-wide number that determines which formats nodes may write.
-//! * The *capability marker* lists the optional settings that the binary accepts.
-//!
-//! Both are found by searching the file's bytes. This means reading the whole file, but avoids
+//! The marker is found by searching the file's bytes. This means reading the whole file, but avoids
 //! parsing any executable format.
 
+pub use crate::store::versions::COORDINATION_VERSION;
 pub use crate::store::versions::SNAPSHOTS_VERSION;
-pub use crate::store::versions::{COORDINATION_VERSION, REVOKED_NAMES_VERSION};
 use memchr::memmem;
 use std::hint::black_box;
 use std::sync::LazyLock;
@@ -19,25 +16,14 @@ use std::sync::LazyLock;
 static BUILD_MARKER: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-8;");
 
-/// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
+/// The optional settings that this binary accepts. `paxos-ctl` 0.6.0 searches a binary for this
+/// string, and leaves every setting that it does not list out of the node's settings file.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
                              log-file history-keep leader limits dials-out probes \
                              tenant-names quota-metrics;";
 
-/// The length of the capability marker's prefix, including the trailing space.
-const CAPABILITIES_PREFIX_BYTES: usize = 17;
-
-/// The maximum length of a capability marker.
-const CAPABILITIES_BYTES_MAX: usize = 4096;
-
-/// The string that indicates [`Capability::LiveSettings`] in old binaries, which have no capability
-/// marker. Old controllers search for this string, so every newer binary must contain it too.
-static OLD_LIVE_SETTINGS: &str = "paxos-settings/1 http;";
-
-/// The string that indicates [`Capability::StoreLimit`] and [`Capability::Autopilot`] in old
-/// binaries. It is simply the name of one of their settings. Old controllers search for this
-/// string, so every newer binary must contain it too.
-static OLD_AUTOPILOT: &str = "autopilot.dead_after";
+/// The oldest release whose nodes, sidecars and controller work together with this release.
+pub const OLDEST_RELEASE: &str = "0.6.0";
 
 /// The prefix of the build marker.
 const MARKER_PREFIX: &str = "paxos-build/1 version=";
@@ -52,141 +38,13 @@ const MARKER_BYTES_MAX: usize = 128;
 /// has been raised.
 pub const CLUSTER_VERSIONS: (u16, u16) = (1, crate::store::versions::NEWEST);
 
-/// A feature of a binary that does not depend on the cluster version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Capability {
-    /// Accepts settings that the first release lacked, such as `http`, and can reload settings.
-    LiveSettings,
-    /// Accepts the setting `store_bytes_max`.
-    StoreLimit,
-    /// Accepts the settings under `autopilot`.
-    Autopilot,
-    /// Accepts the setting `history_bytes_max`.
-    History,
-    /// Accepts the setting `log_file_bytes_max`.
-    LogFile,
-    /// Accepts the setting `history_keep`.
-    HistoryKeep,
-    /// Accepts the settings under `leader`.
-    Leader,
-    /// Accepts the settings `quotas` and `limits`.
-    Limits,
-    /// Accepts the setting `dials_out`, and supports call-backs: if a node with that setting cannot
-    /// be dialled, its peers ask it to connect to them instead.
-    DialsOut,
-    /// Accepts the setting `probe_slow_after`.
-    Probes,
-    /// Accepts users of an external SSH CA, such as `ca:company/bob`, in the setting `limits`.
-    TenantNames,
-    /// Accepts the setting `quota_metrics_by_prefix`.
-    QuotaMetrics,
-}
-
-impl Capability {
-    const ALL: [Capability; 12] = [
-        Self::LiveSettings,
-        Self::StoreLimit,
-        Self::Autopilot,
-        Self::History,
-        Self::LogFile,
-        Self::HistoryKeep,
-        Self::Leader,
-        Self::Limits,
-        Self::DialsOut,
-        Self::Probes,
-        Self::TenantNames,
-        Self::QuotaMetrics,
-    ];
-
-    /// Returns the name used in the capability marker. A released name must never change.
-    fn name(self) -> &'static str {
-        match self {
-            Self::LiveSettings => "live-settings",
-            Self::StoreLimit => "store-limit",
-            Self::Autopilot => "autopilot",
-            Self::History => "history",
-            Self::LogFile => "log-file",
-            Self::HistoryKeep => "history-keep",
-            Self::Leader => "leader",
-            Self::Limits => "limits",
-            Self::DialsOut => "dials-out",
-            Self::Probes => "probes",
-            Self::TenantNames => "tenant-names",
-            Self::QuotaMetrics => "quota-metrics",
-        }
-    }
-
-    /// Returns the string that indicates this capability in a binary without a capability marker.
-    fn old_text(self) -> Option<&'static str> {
-        black_box(match self {
-            Self::LiveSettings => Some(OLD_LIVE_SETTINGS),
-            Self::StoreLimit | Self::Autopilot => Some(OLD_AUTOPILOT),
-            Self::History
-            | Self::LogFile
-            | Self::HistoryKeep
-            | Self::Leader
-            | Self::Limits
-            | Self::DialsOut
-            | Self::Probes
-            | Self::TenantNames
-            | Self::QuotaMetrics => None,
-        })
-    }
-}
-
-/// The capabilities of a binary. The default is the empty set, which describes the first release.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Capabilities(Vec<Capability>);
-
-impl Capabilities {
-    /// Returns the capabilities of this binary.
-    pub fn own() -> Capabilities {
-        Capabilities(Capability::ALL.to_vec())
-    }
-
-    /// Reads the capabilities of an executable from its capability marker. If it has no such
-    /// marker, searches for the `OLD_*` strings instead.
-    pub fn of(executable: &[u8]) -> Capabilities {
-        let listed = Self::names(executable);
-        let is_supported = |capability: &Capability| match listed {
-            Some(names) => names.split(' ').any(|word| word == capability.name()),
-            None => {
-                let text = capability.old_text();
-                text.is_some_and(|text| memmem::find(executable, text.as_bytes()).is_some())
-            }
-        };
-        Capabilities(Capability::ALL.into_iter().filter(is_supported).collect())
-    }
-
-    pub fn has(&self, capability: Capability) -> bool {
-        self.0.contains(&capability)
-    }
-
-    /// Returns the space-separated names in the capability marker, if there is a valid marker.
-    fn names(executable: &[u8]) -> Option<&str> {
-        // Take the search prefix from `CAPABILITIES` instead of defining a separate constant.
-        // Referring to the marker keeps the compiler from removing it from the binary. It also
-        // avoids a second copy of the prefix in the binary, which a search could mistake for the
-        // marker.
-        let prefix = &black_box(CAPABILITIES).as_bytes()[..CAPABILITIES_PREFIX_BYTES];
-        let is_plain = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b' ');
-        memmem::find_iter(executable, prefix).find_map(|offset| {
-            let rest = &executable[offset + prefix.len()..];
-            let end = rest.iter().take(CAPABILITIES_BYTES_MAX).take_while(is_plain).count();
-            std::str::from_utf8(&rest[..end]).ok().filter(|_| rest.get(end) == Some(&b';'))
-        })
-    }
-}
-
-/// Returns whether the executable accepts settings that were added after the first release.
-pub fn knows_new_settings(executable: &[u8]) -> bool {
-    Capabilities::of(executable).has(Capability::LiveSettings)
-}
-
-/// Returns whether the executable accepts `store_bytes_max` and the `autopilot` settings.
-pub fn knows_newest_settings(executable: &[u8]) -> bool {
-    let capabilities = Capabilities::of(executable);
-    capabilities.has(Capability::StoreLimit) && capabilities.has(Capability::Autopilot)
+/// Returns whether `version`, such as `0.5.0`, is a release before [`OLDEST_RELEASE`].
+pub fn is_too_old(version: &str) -> bool {
+    let series = |version: &str| {
+        let mut numbers = version.split('.').map(str::parse::<u32>);
+        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    };
+    series(version).is_some_and(|found| Some(found) < series(OLDEST_RELEASE))
 }
 
 /// A parsed build marker.
@@ -199,7 +57,8 @@ pub struct Build {
 }
 
 static OWN: LazyLock<Build> = LazyLock::new(|| {
-    // Parse the marker at run time, so that the compiler cannot optimise it out of the binary.
+    // Use both strings at run time, so that the compiler cannot optimise them out of the binary.
+    black_box(CAPABILITIES);
     Build::read(black_box(BUILD_MARKER).as_bytes()).expect("this binary's build marker is valid")
 });
 
@@ -258,42 +117,16 @@ mod tests {
         assert_eq!(Build::own().cluster_versions, CLUSTER_VERSIONS);
         let executable = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(Build::of(&executable).as_ref(), Some(Build::own()));
-        let names = Capability::ALL.map(Capability::name).join(" ");
-        assert_eq!(Capabilities::names(&executable), Some(names.as_str()));
-        assert_eq!(Capabilities::of(&executable), Capabilities::own());
-    }
-
-    /// Builds a capability marker at run time. A string literal would put a second marker into the
-    /// test binary. That could break `this_executable_describes_itself`, which searches that binary
-    /// for the real marker.
-    fn capability_marker(rest: &str) -> String {
-        format!("{}{rest}", &black_box(CAPABILITIES)[..CAPABILITIES_PREFIX_BYTES])
     }
 
     #[test]
-    fn the_capability_marker_overrides_old_strings_and_may_have_unknown_names() {
-        let of = |rest: &str| {
-            let file = format!("{OLD_LIVE_SETTINGS}{OLD_AUTOPILOT}\0{}", capability_marker(rest));
-            Capabilities::of(file.as_bytes()).0
-        };
-        assert_eq!(of(";"), []);
-        assert_eq!(of("leases-2 store-limit autopilots;"), [Capability::StoreLimit]);
-        assert_eq!(of(&format!("\0{}", capability_marker("autopilot;"))), [Capability::Autopilot]);
-        let too_long = format!("{};", "a".repeat(CAPABILITIES_BYTES_MAX + 1));
-        for malformed in ["autopilot", "auto\0pilot;", &too_long] {
-            let old = [Capability::LiveSettings, Capability::StoreLimit, Capability::Autopilot];
-            assert_eq!(of(malformed), old, "the old texts count");
+    fn releases_are_compared_by_their_numbers() {
+        for old in ["0.1.0", "0.5.0", "0.5.12-rc1"] {
+            assert!(is_too_old(old), "{old}");
         }
-    }
-
-    #[test]
-    fn a_binary_without_a_capability_marker_is_searched_for_old_strings() {
-        let knows = |file: &str| {
-            (knows_new_settings(file.as_bytes()), knows_newest_settings(file.as_bytes()))
-        };
-        assert_eq!(knows("paxos-build/1 version=0.1.0"), (false, false));
-        assert_eq!(knows("paxos-settings/1 http;"), (true, false));
-        assert_eq!(knows("paxos-settings/1 http;\0autopilot.dead_after"), (true, true));
+        for supported in [OLDEST_RELEASE, "0.6.1", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
+            assert!(!is_too_old(supported), "{supported}");
+        }
     }
 
     #[test]

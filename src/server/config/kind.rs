@@ -213,35 +213,14 @@ impl Kind {
         }
     }
 
-    /// Returns the text to write to a node's settings file for this setting, in a form that older
-    /// releases can also parse.
-    ///
-    /// `written` is the value as the user wrote it, and `settings` holds the parsed value. If older
-    /// releases accept `written`, it is returned unchanged, so that regenerating a settings file
-    /// does not change the file.
-    pub(super) fn portable(&self, written: &str, settings: &mut Settings) -> String {
-        let is_one_of = |words: &[&str]| words.iter().any(|w| written.eq_ignore_ascii_case(w));
-        let is_portable = match self {
-            // Always reformat these types, so that a count such as `1e+06` becomes `1000000`.
-            Kind::Count(..) | Kind::Zone(_) | Kind::Quotas | Kind::Rates => false,
-            Kind::Size(..) => {
-                let unit = written.trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
-                unit.is_empty() || UNITS.iter().any(|(name, _)| *name == unit || name[..2] == *unit)
-            }
-            Kind::Time(field, _) => {
-                let time = *field(settings);
-                let is_short = written.len() <= OLD_TIME_CHARS_MAX;
-                if !is_short || quantity::strict_duration(written) != Some(time) {
-                    let texts = [time_text(time), format!("{}ns", time.as_nanos())];
-                    return texts.into_iter().min_by_key(String::len).unwrap_or_default();
-                }
-                true
-            }
-            Kind::LogLevel(_) => !is_one_of(&["false", "no", "n"]),
-            Kind::Http(_) | Kind::Autopilot(_) => !is_one_of(&["y", "n"]),
-            _ => true,
-        };
-        if is_portable { written.to_owned() } else { self.show(settings) }
+    /// Returns the text to write to a node's settings file for this setting. `written` is the value
+    /// as the user wrote it, and `settings` holds the parsed value.
+    pub(super) fn file_text(&self, written: &str, settings: &mut Settings) -> String {
+        match self {
+            // Reformat these types, so that a count such as `1e+06` becomes `1000000`.
+            Kind::Count(..) | Kind::Zone(_) | Kind::Quotas | Kind::Rates => self.show(settings),
+            _ => written.to_owned(),
+        }
     }
 
     /// Copies this setting's value from `from` to `to`.
@@ -444,9 +423,6 @@ pub(super) fn number(text: &str) -> Option<u64> {
     (number.fract() == 0.0 && number < 9e15).then_some(number as u64)
 }
 
-/// The maximum length of a duration string that older releases accept.
-const OLD_TIME_CHARS_MAX: usize = 20;
-
 fn time(text: &str) -> Result<Duration, Option<String>> {
     if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Err(Some(format!("is {text:?}, without a unit; write {text}s or {text}ms")));
@@ -458,8 +434,7 @@ fn time_text(time: Duration) -> String {
     humantime::format_duration(time).to_string()
 }
 
-/// The units in which sizes are shown, largest first. Older releases accept only these units, with
-/// or without the final `B`.
+/// The units in which sizes are shown, largest first.
 const UNITS: [(&str, usize); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 pub(super) fn size(text: &str) -> Option<usize> {

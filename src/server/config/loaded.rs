@@ -99,8 +99,8 @@ impl Loaded {
 }
 
 /// Validates a subset of the settings, such as the settings in a deployment inventory. Checks that
-/// need the node's other settings are skipped. Returns the values by key, formatted so that older
-/// releases of the node can also parse them.
+/// need the node's other settings are skipped. Returns the values by key, as text for a node's
+/// settings file.
 ///
 /// # Errors
 /// Returns all problems that were found, each with the line number of its entry.
@@ -119,7 +119,7 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
     for definition in DEFINITIONS {
         let Some(given) = raw.given.get(definition.key) else { continue };
         let text = match &given.node.value {
-            Value::Scalar(scalar) => definition.kind.portable(scalar.text.trim(), &mut settings),
+            Value::Scalar(scalar) => definition.kind.file_text(scalar.text.trim(), &mut settings),
             _ => definition.kind.show(&mut settings),
         };
         texts.insert(definition.key, text);
@@ -420,35 +420,26 @@ mod tests {
     }
 
     #[test]
-    fn an_inventorys_values_are_passed_on_in_forms_that_older_nodes_accept() {
-        for (key, typed, written) in [
-            ("store_bytes_max", "8GB", "7812500KiB"),
-            ("store_bytes_max", "512M", "512MiB"),
-            ("store_bytes_max", "1.5 gib", "1536MiB"),
-            ("store_bytes_max", "1TiB", "1024GiB"),
-            ("store_bytes_max", "1.073741824e+09", "1GiB"),
-            ("store_bytes_max", "2048 Mi", "2048 Mi"),
-            ("history_bytes_max", "1MB", "1000000"),
-            ("history_keep", "2h", "2h"),
-            ("probe_slow_after", "3s", "3s"),
-            ("ssh.login_timeout", "2 Minutes", "2m"),
-            ("ssh.login_timeout", "10M", "10m"),
-            ("ssh.login_timeout", "120 sec", "120 sec"),
-            ("ssh.login_timeout", "1 minute and", ""),
-            ("ssh.login_timeout", "1 minute 30 seconds 5 ms", "1m 30s 5ms"),
-            ("autopilot.dead_after", "6D 23H 59M 59.999999999S", "604799999999999ns"),
-            ("log_level", "false", "off"),
-            ("log_level", "No", "off"),
-            ("log_level", "WARN", "WARN"),
-            ("log_level", "true", ""),
-            ("autopilot.mode", "y", "on"),
-            ("autopilot.mode", "yes", "yes"),
-            ("http", "N", "off"),
+    fn an_inventorys_values_mean_the_same_in_a_settings_file() {
+        for (key, typed) in [
+            ("store_bytes_max", "8GB"),
+            ("store_bytes_max", "1.5 gib"),
+            ("store_bytes_max", "1.073741824e+09"),
+            ("ssh.login_timeout", "2 Minutes"),
+            ("ssh.logins_max", "1e+03"),
+            ("log_level", "false"),
+            ("autopilot.mode", "y"),
+            ("http", "N"),
         ] {
             let root = yaml::parse(&format!("{key}: {typed}")).unwrap();
             let Value::Map(entries) = root.value else { panic!("a mapping was written") };
-            let texts = read_some(&entries).unwrap_or_default();
-            assert_eq!(texts.get(key).map_or("", String::as_str), written, "{key}: {typed}");
+            let written = &read_some(&entries).unwrap()[key];
+            let load = |value: &str| {
+                let node = "cluster: c\nnode: n1\nid: 1\nlisten: ['h:1']\ndata_dir: /d";
+                let file = format!("{node}\n{key}: {value}\n");
+                Loaded::parse(file.as_bytes(), &Environment::default()).unwrap().settings
+            };
+            assert_eq!(load(&format!("{written:?}")), load(typed), "{key}: {typed}");
         }
     }
 }

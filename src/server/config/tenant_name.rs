@@ -31,12 +31,6 @@ pub(super) fn is_valid(name: &str) -> bool {
     is_plain || company_user(name).or_else(|| split(name, "via:")).is_some()
 }
 
-/// Returns whether only newer node binaries accept `name`, which is the case if it refers to a
-/// company CA. Those binaries list `tenant-names` among their capabilities (supported features).
-pub fn needs_capability(name: &str) -> bool {
-    company_user(name.strip_prefix("via:").unwrap_or(name)).is_some()
-}
-
 /// Returns the tenants that `name` can refer to. Escape sequences are not decoded, so `name` must
 /// be unescaped, like the names in JSON output.
 ///

@@ -75,7 +75,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
             let status = cluster.status(node).expect("the node responds");
             assert_eq!(status["cluster_version"], 8, "after {next_command}");
         }
-        assert!(!state().contains("raise_to"), "older releases would reject this field");
+        assert!(!state().contains("raise_to"), "the raise is no longer pending");
         ctl.assert_converged(THIS_VERSION);
     }
 }
@@ -102,7 +102,7 @@ fn resume_deployment_of_first_release(ctl: &Controller) {
     let top_level = old_state.lines().filter(|line| line.starts_with(char::is_alphabetic));
     let fields: Vec<&str> = top_level.filter_map(|line| Some(line.split_once(':')?.0)).collect();
     let known = ["version", "cluster", "cluster_id", "window", "phase1", "phase2", "nodes"];
-    assert_eq!(fields, known, "the first release rejects any other field");
+    assert_eq!(fields, known, "the first release wrote no other field");
     fs::write(&state_file, &old_state).unwrap();
     let runs = ctl.keys.join("runs");
     fs::remove_dir_all(&runs).unwrap();
@@ -205,7 +205,7 @@ fn kill_and_resume_rotations(authority: &str, file_stem: &str) {
     let public_key = |keys: &Path| fs::read(keys.join(format!("{file_stem}.pub"))).unwrap();
     for step in kill_points(varying_offset()) {
         let old_key = public_key(&ctl.keys);
-        if !ctl.kill_at_step(&["keys", "rotate", "--authority", authority], step) {
+        if !ctl.kill_at_step(&["keys", "rotate", "--ca", authority], step) {
             break;
         }
         kills += 1;

@@ -5,6 +5,7 @@ mod controller;
 mod host_locks;
 mod killed;
 pub mod next_release;
+mod old_releases;
 mod reload;
 mod rollback;
 mod signals;

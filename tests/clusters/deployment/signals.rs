@@ -119,7 +119,7 @@ fn an_interrupted_deployment_and_an_interrupted_rotation_are_completed_by_resume
 
     let host_ca = || fs::read(ctl.keys.join("host-authority.pub")).unwrap();
     let old_ca = host_ca();
-    let rotate = ["keys", "rotate", "--authority", "host"];
+    let rotate = ["keys", "rotate", "--ca", "host"];
     expect_interrupted(signal_at_step(&ctl, &rotate, 3, Signal::INT));
     let plan = ctl.run(&["plan"]).expect(CHANGES_PENDING).stdout();
     assert!(plan.contains("the rotation of the host CA is unfinished"), "{plan}");

@@ -1,4 +1,4 @@
-//! Tests `paxos-ctl keys rotate --authority`, which replaces the host, peer or operator CA of a
+//! Tests `paxos-ctl keys rotate --ca`, which replaces the host, peer or operator CA of a
 //! running cluster. A rotation has three stages, and `--until` pauses it after the first or second:
 //!
 //! - `learned`: the nodes trust the new CA as well as the old one.

@@ -93,7 +93,7 @@ impl Batch {
 
 /// Runs `keys rotate` for the CA `role` (or for `root`), with JSON output and these further flags.
 pub fn rotate(cluster: &Cluster, role: &str, flags: &[&str]) -> CommandOutput {
-    let args = [&["rotate", "--authority", role, "-o", "json"], flags].concat();
+    let args = [&["rotate", "--ca", role, "-o", "json"], flags].concat();
     cluster.keys(&args)
 }
 

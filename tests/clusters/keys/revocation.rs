@@ -168,7 +168,7 @@ fn a_signed_bundle_is_delivered_even_if_the_rotation_cannot_advance() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     cluster.keys(&["issue", "eve", "--role", "read"]).expect(0);
-    cluster.keys(&["rotate", "--authority", "host", "--until", "learned"]).expect(0);
+    cluster.keys(&["rotate", "--ca", "host", "--until", "learned"]).expect(0);
     let epoch = |node: &str| {
         let text = fs::read_to_string(cluster.directory(node).join("keys/bundle")).unwrap();
         text.lines().find_map(|line| line.strip_prefix("epoch ")).unwrap().to_owned()

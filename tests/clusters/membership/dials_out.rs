@@ -7,46 +7,12 @@
 use crate::coordination::one_node;
 use crate::{exit, permit};
 use std::fs;
-use support::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl};
+use support::{ALL_ROLES, Cluster, Quorums, free_port};
 
 /// Sets `paxos_dials_out` for all hosts of the inventory.
 fn set_dials_out(cluster: &Cluster, value: &str) {
     let variable = format!("vars:\n    paxos_dials_out: {value}\n");
     cluster.edit_inventory(|text| text.replace("vars:\n", &variable));
-}
-
-#[test]
-#[ignore = "long, so .ci/run runs it; see the other tests of nodes that dial out"]
-fn a_release_without_call_backs_is_refused() {
-    let _permit = permit::ordinary();
-    let cluster = Cluster::start();
-    // Imitate an older release, by overwriting `dials-out` in the binary's list of features.
-    let (older, mut bytes) = (cluster.path("older"), fs::read(paxos_ctl()).unwrap());
-    for offset in Vec::from_iter(memchr::memmem::find_iter(&bytes, " dials-out")) {
-        bytes[offset + 1] = b'x';
-    }
-    fs::copy(paxos_ctl(), &older).unwrap();
-    fs::write(&older, bytes).unwrap();
-    let upgrade = |program: &std::path::Path| {
-        cluster.ctl(&["upgrade", "--yes", "--binary", program.to_str().unwrap()])
-    };
-    upgrade(&older).expect(0);
-
-    // With the setting, deploying onto the older release fails, and so does returning to it.
-    set_dials_out(&cluster, "true");
-    let deployed = cluster.deploy();
-    upgrade(paxos_ctl()).expect(0);
-    for refused in [deployed, cluster.ctl(&["rollback", "--yes"]), upgrade(&older)] {
-        let output = refused.expect(exit::BAD_SETTINGS).output();
-        assert!(output.contains("does not support paxos_dials_out"), "{output}");
-    }
-
-    // With the setting off, the rollback works, and leaves nothing that the older release cannot
-    // parse.
-    cluster.edit_inventory(|text| text.replace("dials_out: true", "dials_out: false"));
-    cluster.ctl(&["rollback", "--yes"]).expect(0);
-    let settings = fs::read_to_string(cluster.directory("node1").join("config.yaml")).unwrap();
-    assert!(!settings.contains("dials_out"), "{settings}");
 }
 
 /// A call-back works even if the node's recorded address is wrong, so it must not count as proof

@@ -24,7 +24,7 @@ fn pods_are_deployed_and_operated_through_kubectl() {
     pods.ssh("paxos-0", "paxos put k before").expect(0);
     pods.ctl(&["status"]).expect(0);
 
-    pods.keys(&["rotate", "--authority", "peer"]).expect(0);
+    pods.keys(&["rotate", "--ca", "peer"]).expect(0);
     pods.keys(&["issue", "bob", "--role", "read"]).expect(0);
     pods.keys(&["revoke", "bob"]).expect(0);
     a_client_certificate_is_renewed_into_a_secret(&pods);

@@ -1,7 +1,7 @@
 //! Tests that the commands that an operator needs for a repair, such as `restart`, `keys revoke`
 //! and `logs`, still work on a node whose disk is full.
 
-use crate::{exit, permit};
+use crate::permit;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -52,20 +52,6 @@ fn repair_commands_work_on_a_node_with_a_full_disk() {
     disk.fill();
     cluster.ctl(&["restart", "node1"]).expect(0);
     cluster.ssh("node1", "paxos get k").expect(0);
-
-    // A different build of `paxos-ctl` (here, a copy with a byte appended) must assume that the
-    // node runs an older version, which needs free disk space to start. It refuses to restart the
-    // node.
-    let (pid, restart) = (cluster.pid("node1"), cluster.ctl_command(&["restart", "node1"]));
-    let script = r#"{ cat "$0"; echo; } >paxos-ctl && chmod +x paxos-ctl && ./paxos-ctl "$@""#;
-    let mut other_build = Command::new("sh");
-    other_build.args(["-c", script]).arg(&cluster.program).args(restart.get_args());
-    other_build.current_dir(cluster.path("")).env("XDG_STATE_HOME", cluster.path("state"));
-    disk.fill();
-    assert!(
-        run(&mut other_build, b"").expect(exit::BAD_SETTINGS).output().contains("No space left")
-    );
-    assert_eq!(cluster.pid("node1"), pid);
 
     cluster.keys(&["issue", "bob", "--role", "read"]).expect(0);
     disk.fill();

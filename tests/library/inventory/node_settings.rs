@@ -71,7 +71,6 @@ fn the_two_ways_to_set_the_connection_limit_must_agree() {
     assert!(error.contains("i.yaml:5: paxos_connections_max is \"99\", but must be"), "{error}");
 }
 
-/// The first release knows neither the autopilot nor zones, and would reject these settings.
 #[test]
 fn the_zones_are_written_to_the_settings_only_if_the_autopilot_is_on() {
     let zones = ["north", "a, b", "east"].map(|zone| format!("      paxos_zone: {zone}\n"));

@@ -33,7 +33,7 @@ fn the_root_key_can_be_in_an_agent() {
     assert_eq!(keys.epoch(), 2);
     // Rotate the root key. The old key in the agent signs the new key, which is written to a file.
     // The rotation publishes three bundles.
-    keys.ctl(&["rotate", "--authority", "root"], &with_agent, 0);
+    keys.ctl(&["rotate", "--ca", "root"], &with_agent, 0);
     assert_eq!(keys.epoch(), 5);
     fs::remove_file(&root).unwrap();
     let output = keys.ctl(&["revoke", "bob"], &with_agent, BAD_SETTINGS);
@@ -110,8 +110,8 @@ fn a_rotation_can_finish_but_not_roll_back_without_the_old_ca() {
     let ca = keys.path("host-authority");
     agent.add(&[], &ca);
     fs::remove_file(&ca).unwrap();
-    let rotate = ["rotate", "--authority", "host"];
-    keys.ctl(&["rotate", "--authority", "host", "--until", "switched"], &with_agent, 0);
+    let rotate = ["rotate", "--ca", "host"];
+    keys.ctl(&["rotate", "--ca", "host", "--until", "switched"], &with_agent, 0);
     // From here on the agent is not used, so the old CA's key is unavailable.
     let before = keys.epoch();
     let output = keys.ctl(&["rollback"], &[], BAD_SETTINGS);
@@ -126,7 +126,7 @@ fn a_rotation_deletes_the_old_key_file_even_if_the_new_key_is_in_an_agent() {
     let keys = KeysDirectory::initialised();
     let agent = SshAgent::start(keys.folder.path());
     let with_agent = [("SSH_AUTH_SOCK", agent.socket.as_path())];
-    keys.ctl(&["rotate", "--authority", "host", "--until", "switched"], &[], 0);
+    keys.ctl(&["rotate", "--ca", "host", "--until", "switched"], &[], 0);
     let new = keys.path("host-authority.new");
     agent.add(&[], &new);
     fs::remove_file(&new).unwrap();

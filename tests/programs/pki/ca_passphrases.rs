@@ -48,7 +48,7 @@ fn a_ca_with_a_passphrase_can_issue_certificates_and_be_rotated() {
     ctl(&["rotate", "--operators"]);
     assert_eq!(keys.take_prompts().len(), 1);
     let old = fingerprint(load_key_file(&keys.path("operator-authority")).unwrap().public_key());
-    ctl(&["rotate", "--authority", "operator"]);
+    ctl(&["rotate", "--ca", "operator"]);
     assert_eq!(keys.take_prompts().len(), 1, "there was a second prompt for the new key");
     let new = fingerprint(load_key_file(&keys.path("operator-authority")).unwrap().public_key());
     assert_ne!(old, new);
@@ -70,9 +70,9 @@ fn a_key_with_a_passphrase_is_not_replaced_by_one_without() {
     let keys = KeysDirectory::initialised();
     // Start a rotation, which creates the new key without a passphrase. Only then protect the old
     // key.
-    keys.ctl(&["rotate", "--authority", "host", "--until", "learned"], &[], 0);
+    keys.ctl(&["rotate", "--ca", "host", "--until", "learned"], &[], 0);
     keys.add_passphrase("host-authority");
-    let rotate = ["rotate", "--authority", "host"];
+    let rotate = ["rotate", "--ca", "host"];
     let output = keys.ctl(&rotate, &[], BAD_SETTINGS);
     assert!(output.contains("SSH_ASKPASS"), "{output}");
     ctl_with_passphrase(&keys, PASSPHRASE, &rotate, 0);
@@ -87,7 +87,7 @@ fn a_command_that_cannot_sign_changes_nothing() {
     keys.ctl(&["issue", "alice", "--role", "read"], &[], 0);
     keys.add_passphrase("root");
     for role in ["root", "operator"] {
-        let output = keys.ctl(&["rotate", "--authority", role], &[], BAD_SETTINGS);
+        let output = keys.ctl(&["rotate", "--ca", role], &[], BAD_SETTINGS);
         assert!(output.contains("root has a passphrase"), "{output}");
         assert!(!keys.path("root.new").exists() && !keys.path("operator-authority.new").exists());
     }

@@ -43,11 +43,10 @@ use super::rotation::delivery::{Delivered, DeliveryState};
 use crate::desired::NodeSpec;
 use crate::facts::access::look_up;
 use crate::facts::cluster::{Cluster, StepCallback};
-use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::found::Facts;
 use crate::facts::placement::homes::record_directories;
 use crate::facts::placement::host_records::record_hosts;
 use crate::facts::state::ClusterState;
-use crate::host::found::FileState;
 use crate::host::program::Program;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, names};
@@ -60,7 +59,7 @@ use crate::transport::pki::{identity, logins};
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use rand::RngExt;
 use replaced::{FetchedBinary, changes_any, download_sources};
-use restore::{can_jump_revision, send_backup};
+use restore::send_backup;
 use revisions::next_revision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -203,7 +202,7 @@ impl<'a> Deployer<'a> {
             self.update_outbound_nodes(steps);
         }
         self.record_version(self.facts.version)?;
-        if self.facts.reported.is_some() && self.facts.can_change_members() {
+        if self.facts.reported.is_some() {
             self.remember_members()?;
         }
         if steps
@@ -244,12 +243,8 @@ impl<'a> Deployer<'a> {
                 if changes_any(cluster, self.facts, &step.nodes) {
                     self.keep_replaced_program(on_step)?;
                 }
-                let (facts, state) = (self.facts, self.state.as_ref());
+                let state = self.state.as_ref();
                 outcomes = in_parallel(&nodes, |node| {
-                    let found = &facts.nodes[&node.name];
-                    if has_settings_too_new(found) {
-                        install_settings(cluster, node, &found.settings_text)?;
-                    }
                     let source = cluster.executable(state, node);
                     Ok(cluster.host.receive_executable(&NodePaths::of(node), &source)?)
                 });
@@ -379,9 +374,9 @@ impl<'a> Deployer<'a> {
         let id = self.issuer.keys().cluster_id();
         let mut random = rand::rng();
         let mut state = ClusterState::founded(&self.cluster.topology, id, || random.random());
-        state.raise_to = first_version(&self.cluster.topology);
+        state.raise_to = Some(first_version(self.facts));
         state.backup.clone_from(&self.cluster.backup);
-        if state.backup.is_some() && can_jump_revision(self.cluster) {
+        if state.backup.is_some() {
             state.revision = Some(next_revision(self.revision, 0, SystemTime::now())?);
         }
         // Check that a valid genesis can be built before the state is saved.
@@ -407,8 +402,7 @@ impl<'a> Deployer<'a> {
         let found = self.cluster.inspect_trust(node)?;
         let mut files = self.issuer.keys().credentials_for(&node.name, &found)?;
         // Write the node's list of authorised people back unchanged, to ensure that the file
-        // exists. If the file is missing, `paxos-ctl` 0.3.0 considers the list out of date, even if
-        // it should be empty.
+        // exists.
         let text = self.facts.nodes[&node.name].lists.people.clone();
         files.push(KeyFile { name: identity::PEOPLE, mode: 0o644, text });
         KeyManager::of(self.cluster).install(node, &files)?;
@@ -450,15 +444,6 @@ impl<'a> Deployer<'a> {
         state.mark_given(&node.name);
         Ok(state.save(&self.cluster.keys_dir)?)
     }
-}
-
-/// Returns whether a node's installed settings may be too new for the binary that is about to be
-/// installed, as in a rollback.
-///
-/// The settings file must then be replaced first. In the other order, a node that crashed between
-/// the two writes would fail to restart, because its binary would reject its settings.
-fn has_settings_too_new(found: &NodeFacts) -> bool {
-    found.settings_deferred && found.settings == FileState::Differs
 }
 
 pub(crate) fn install_settings(

@@ -13,7 +13,7 @@
 //! The entries are read from the hosts, so this also works if the colleague uses a separate copy of
 //! the cluster's keys directory.
 
-use super::{Deployer, has_settings_too_new, stale_plan_error};
+use super::{Deployer, stale_plan_error};
 use crate::desired::NodeSpec;
 use crate::facts::access::AccessLists;
 use crate::facts::found::{Facts, NodeFacts};
@@ -108,14 +108,6 @@ impl Deployer<'_> {
                     let all = steps.iter().filter_map(Step::of_sidecar);
                     all.filter(|(of, _)| of.name() == name).map(|(_, action)| action)
                 };
-                // The agent runs from the sidecar's binary. If this plan has rolled that binary
-                // back to 0.3.0, the agent reports neither settings nor users, so only
-                // `check_plan` can compare them.
-                let is_replaced = matches!(action, SidecarAction::Start { .. })
-                    && actions().any(|it| matches!(it, SidecarAction::SendProgram(_)));
-                if is_replaced && now.settings.is_none() && !now.supports_stop {
-                    return Ok(());
-                }
                 // An earlier step of this plan may already have changed the users. So accept the
                 // current list of users if one of the steps writes exactly that list.
                 let written = SidecarAction::SetUsers(now.users.clone().unwrap_or_default());
@@ -163,11 +155,6 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
     compare_lists(name, &planned.lists, &now.lists)?;
     let keys = |node: &NodeFacts| (node.keys, node.revoked);
     unchanged(name, "keys or trust bundle", &keys(planned), &keys(now))?;
-    // Skip the settings if this deployment has changed them itself. The step that uploads the
-    // binary also replaces any settings file that the uploaded binary might not support.
-    if has_settings_too_new(planned) {
-        return Ok(());
-    }
     unchanged(name, "settings", &planned.installed_settings, &now.installed_settings)
 }
 

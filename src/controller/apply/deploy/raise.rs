@@ -6,13 +6,15 @@
 //!
 //! After an upgrade, the operator therefore decides when to raise the version. A new cluster has no
 //! earlier binary to roll back to, so its first complete deployment raises the version
-//! automatically.
+//! automatically. Nodes raise a cluster below version 7 to that version by themselves, possibly at
+//! the same time as the controller.
 
 use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
 use crate::facts::observe::membership::Membership;
+use crate::facts::old_releases::must_be_supported;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, Wanted, names};
 use crate::wire::error::{Code, Failure};
@@ -41,6 +43,7 @@ pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Res
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.deployed_state()?);
     let responses = NodeManager::of(cluster)?.query_all();
+    must_be_supported(responses.values().flatten())?;
     let mut message = match cluster_version(&responses) {
         Ok(version) => return Ok(version),
         Err(failure) => failure.message,
@@ -77,6 +80,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
 /// newer version.
 pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
     let responses = NodeManager::of(cluster)?.query_all();
+    must_be_supported(responses.values().flatten())?;
     let version = cluster_version(&responses)?;
     let supports_no_newer = |status: &StatusReport| status.cluster_versions.1 <= version;
     let is_newest =
@@ -104,10 +108,13 @@ pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure>
 }
 
 impl NodeManager<'_> {
-    /// Raises the cluster version step by step up to `newest`. The caller must hold the host locks.
-    pub(super) fn raise_up_to(&self, newest: u16) -> Result<(), Failure> {
-        let version = cluster_version(&self.query_all())?;
-        (version + 1..=newest).try_for_each(|next| self.raise(next))
+    /// Raises the cluster version step by step up to `wanted`, or as far as all nodes support. The
+    /// caller must hold the host locks.
+    pub(super) fn raise_up_to(&self, wanted: u16) -> Result<(), Failure> {
+        let responses = self.query_all();
+        let supported = responses.values().flatten().map(|status| status.cluster_versions.1);
+        let newest = supported.fold(wanted, u16::min);
+        (cluster_version(&responses)? + 1..=newest).try_for_each(|next| self.raise(next))
     }
 
     fn raise(&self, next: u16) -> Result<(), Failure> {
@@ -142,6 +149,10 @@ impl NodeManager<'_> {
                 Ok(()) => return Ok(()),
                 Err(why) => last = format!("{}: {why}", node.name),
             }
+        }
+        // The nodes refuse the request if they have meanwhile raised the version further.
+        if cluster_version(&self.query_all()).is_ok_and(|version| version >= next) {
+            return Ok(());
         }
         let message = format!("the cluster version was not raised to {next}: {last}");
         let hint = ctl_hint!("see {}, and raise it again", "status");

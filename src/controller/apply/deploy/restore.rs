@@ -14,14 +14,10 @@ use crate::desired::{Connection, NodeSpec};
 use crate::facts::cluster::Cluster;
 use crate::facts::settings_file::settings_text;
 use crate::facts::state::{Backup, ClusterState, Founder, GenesisDelivery};
-use crate::files::bounded;
 use crate::host::{NodePaths, names};
-use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::error::{Code, Failure};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
 
 /// Chunk size for uploading a backup, well below the maximum message size.
 const CHUNK_BYTES: u64 = 4 << 20;
@@ -79,19 +75,6 @@ pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
 pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
     let responses = NodeManager::of(cluster).ok()?.query_all();
     responses.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
-}
-
-/// Returns whether every node's binary can start the restored store at a higher revision than the
-/// one recorded in the backup.
-pub(crate) fn can_jump_revision(cluster: &Cluster) -> bool {
-    let programs = cluster.topology.nodes.iter().map(|node| cluster.executable(None, node));
-    programs.collect::<BTreeSet<_>>().iter().all(|program| supports_version_4(cluster, program))
-}
-
-/// Returns whether a binary supports cluster version 4, the first that can skip revision numbers.
-pub(crate) fn supports_version_4(cluster: &Cluster, program: &Path) -> bool {
-    let build = || Build::of(&bounded::read_executable(program).ok()?);
-    program == cluster.own_binary || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
 }
 
 /// Returns whether the state file records a restore, finished or not.

@@ -39,19 +39,13 @@ pub(crate) fn is_sidecar(name: &str) -> bool {
     name.starts_with(&key_name(""))
 }
 
-/// Inspects a sidecar. Fails if the sidecar is not installed, or if its `paxos` binary is too old
-/// to support the stop and start requests.
+/// Inspects a sidecar. Fails if the sidecar is not installed.
 fn inspect(
     cluster: &Cluster,
     keys: Option<&ClusterKeys>,
     sidecar: &Sidecar,
 ) -> Result<SidecarState, Failure> {
     let (name, found) = (sidecar.name(), sidecar.execute(cluster, keys, Task::Look(None))?);
-    if !found.supports_stop && found.key.is_some() {
-        let message = format!("sidecar {name}: its binary is too old for this command");
-        let hint = ctl_hint!("use systemctl on its host, or upgrade first: {}", "upgrade");
-        return Err(Failure::new(Code::BadSettings, message, hint));
-    }
     if found.settings.is_none() && found.pid.is_none() {
         let hint = ctl_hint!("deploy it first: {}", "deploy");
         return Err(Failure::new(Code::NotFound, format!("sidecar {name} is not installed"), hint));

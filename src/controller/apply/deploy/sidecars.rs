@@ -7,7 +7,6 @@
 use super::Deployer;
 use crate::apply::rotation::commands::KeyManager;
 use crate::apply::rotation::delivery::DeliveryState;
-use crate::apply::rotation::revoke::other_copies_warning;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecar_files::{SidecarFacts, checksum, program};
 use crate::facts::sidecars::Sidecar;
@@ -194,20 +193,7 @@ impl Deployer<'_> {
             }
             Revoke => {
                 let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");
-                let (revoked, _) = KeyManager::of(cluster).revoke_by(
-                    &mut self.issuer,
-                    &name,
-                    why,
-                    None,
-                    on_step,
-                )?;
-                if revoked.misses_other_copies {
-                    on_step(&format!(
-                        "warning: {}: {}",
-                        sidecar.key_name(),
-                        other_copies_warning()
-                    ))?;
-                }
+                KeyManager::of(cluster).revoke_by(&mut self.issuer, &name, why, None, on_step)?;
                 Ok(())
             }
         }

@@ -17,7 +17,7 @@ use super::raise::reported_or_stored_version;
 use super::replaced::{FetchedBinary, download_sources};
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
-use crate::facts::node_settings::lacks_call_backs;
+use crate::facts::old_releases::why_too_old;
 use crate::host::program::Program;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, release};
@@ -54,7 +54,6 @@ impl ProgramChange {
         })?;
         let program = Program::of(&binary)?;
         must_support_version(cluster, &program)?;
-        must_support_outbound(cluster, &program, &binary)?;
         must_fit_hosts(cluster, &binary)?;
         Ok(ProgramChange { direction: Direction::Upgrade, program, binary, replaced: None })
     }
@@ -63,7 +62,6 @@ impl ProgramChange {
     pub(crate) fn rollback(cluster: &Cluster) -> Result<Self, Failure> {
         let program = previous(cluster)?;
         let binary = program.path(&cluster.keys_dir);
-        must_support_outbound(cluster, &program, &binary)?;
         must_fit_hosts(cluster, &binary)?;
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
@@ -165,11 +163,16 @@ fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that the binary supports the current cluster version.
+/// Checks that the binary is recent enough, and supports the current cluster version.
 fn must_support_version(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     if let Some(node) = cluster.topology.nodes.iter().find(|node| node.binary.is_some()) {
         let message = format!("the inventory sets the binary of {} with paxos_binary", node.name);
         let hint = "change paxos_binary and deploy, or remove it from the inventory";
+        return Err(Failure::new(Code::BadSettings, message, hint));
+    }
+    if let Some(why) = why_too_old(&program.version) {
+        let message = format!("the binary {} {why}; nothing was changed", program.name());
+        let hint = ctl_hint!("specify a newer binary: {}", "upgrade --binary FILE");
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
     let version = reported_or_stored_version(cluster)?;
@@ -190,19 +193,5 @@ fn must_support_version(cluster: &Cluster, program: &Program) -> Result<(), Fail
     } else {
         "upgrade to an intermediate release first".to_owned()
     };
-    Err(Failure::new(Code::BadSettings, message, hint))
-}
-
-/// Rejects a binary that is too old to support outbound-only nodes (`paxos_dials_out`), if the
-/// cluster has such nodes. Their peers would be unable to connect to them.
-fn must_support_outbound(
-    cluster: &Cluster,
-    program: &Program,
-    binary: &Path,
-) -> Result<(), Failure> {
-    let Some(why) = lacks_call_backs(cluster, binary) else { return Ok(()) };
-    let message = format!("{} {why}; nothing was changed", program.name());
-    let hint =
-        "first let all nodes connect to each other, and remove paxos_dials_out from the inventory";
     Err(Failure::new(Code::BadSettings, message, hint))
 }

@@ -15,6 +15,7 @@ use crate::facts::observe::client::{Contact, NodeClient, NodeResponse, QUERY_TIM
 use crate::facts::observe::faults::{ClusterFaults, has_quorum};
 use crate::facts::observe::membership::Membership;
 use crate::facts::observe::starting::is_progress;
+use crate::facts::old_releases::must_be_supported;
 use crate::facts::placement::homes::must_be_here;
 use crate::facts::placement::host_records::recorded_paths;
 use crate::facts::trust::must_be_one_cluster;
@@ -212,6 +213,7 @@ impl<'a> NodeManager<'a> {
     /// that the nodes report, because the inventory may have been edited since the last deployment.
     pub(crate) fn query_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
         let MemberSurvey { membership, responses } = self.survey()?;
+        must_be_supported(responses.values().flatten())?;
         let may_run = |name: &str| {
             self.cluster
                 .known_node(name)

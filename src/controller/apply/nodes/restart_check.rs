@@ -4,7 +4,6 @@ use super::NodeManager;
 use crate::config::{Environment, Loaded, SettingsError};
 use crate::desired::{Connection, NodeSpec};
 use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
-use crate::host::found::FileState;
 use crate::host::node_command::run_on_node;
 use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
 use crate::transport::pki::identity;
@@ -56,20 +55,13 @@ impl NodeManager<'_> {
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 
-    /// Tests the disk by rewriting the pid file, and returns the problem, if any.
-    ///
-    /// As an exception, a full disk is not reported if the node has the same binary as this
-    /// controller. The current version can start without writing its pid file, whereas older
-    /// versions cannot.
+    /// Tests the disk by rewriting the pid file, and returns the problem, if any. A full disk is
+    /// not reported, because a node can start without writing its pid file.
     fn disk_problem(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         // The test is skipped for a node in a container image.
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
-        let found =
-            host.find(paths, &Wanted { executable: Some(&self.cluster.own_binary), files: &[] });
-        let copes =
-            error.is_disk_full && found.is_ok_and(|found| found.executable == FileState::Same);
-        (!copes).then(|| format!("cannot {}: {}", error.what, error.reason))
+        (!error.is_disk_full).then(|| format!("cannot {}: {}", error.what, error.reason))
     }
 
     /// Returns the problem with the node's settings file, if any. Both the running node and this

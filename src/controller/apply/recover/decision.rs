@@ -7,7 +7,6 @@ use super::inspect::{Survivors, decide};
 use super::roles::{LogExtent, RoleGrants, with_store};
 use super::survivors::{Decision, as_logged, by_progress, newest_logged};
 use super::{Recovery, UnfinishedRecovery};
-use crate::apply::deploy::restore::supports_version_4;
 use crate::apply::deploy::revisions::next_revision;
 use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::stop::halt;
@@ -16,10 +15,9 @@ use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::state::{ClusterState, RecoveryRecord};
-use crate::host::found::FileState;
+use crate::host::Halt;
 use crate::host::remains::Remains;
 use crate::host::wait::in_parallel;
-use crate::host::{Halt, NodePaths, Wanted};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::unsafe_recovery::known_chosen;
 use crate::paxos::message::{Entry, Payload};
@@ -96,7 +94,7 @@ impl<'a> Recovery<'a> {
         }
         let (mut decision, grants) = decided?;
         if grants.is_new_voter {
-            self.prepare_new_voter(from, stored, seen, on_step)?;
+            must_allow_new_voter(from, stored, seen)?;
         }
         let last = decision.recovery.last.0;
         list_removed(&mut decision, &state, &held, stored);
@@ -181,39 +179,25 @@ impl<'a> Recovery<'a> {
         next_revision(self.revision, stored.map_or_else(slots, |s| s.revision), SystemTime::now())
             .map(Some)
     }
+}
 
-    /// Prepares a non-voter to become a voter during the recovery. Older `paxos` binaries do not
-    /// support this promotion, so the node is sent the binary that `paxos-ctl deploy` would
-    /// install.
-    fn prepare_new_voter(
-        &self,
-        node: &NodeSpec,
-        stored: Option<StoreSummary>,
-        seen: &Survivors<'_>,
-        on_step: StepCallback<'_>,
-    ) -> Result<(), Failure> {
-        let (cluster, paths) = (self.cluster, NodePaths::of(node));
-        let program = cluster.executable(Some(&self.state), node);
-        // The promotion needs a binary that supports cluster version 4, and a cluster version that
-        // allows membership changes (`SNAPSHOTS_VERSION`).
-        if !supports_version_4(cluster, &program)
-            || stored.is_some_and(|s| s.version < SNAPSHOTS_VERSION)
-        {
-            let message = format!(
-                "{} would have to become a new voter, but its binary or the cluster version is \
-                 too old for that; no log was changed",
-                node.name
-            );
-            let stopped = Survivors { running: Vec::new(), ..seen.clone() };
-            return Err(Failure::new(Code::BadSettings, message, stopped.restore_hint()));
-        }
-        let wanted = Wanted { executable: Some(&program), files: &[] };
-        if cluster.host.find(&paths, &wanted)?.executable != FileState::Same {
-            on_step(&format!("send the program to {}", node.name))?;
-            cluster.host.receive_executable(&paths, &program)?;
-        }
-        Ok(())
+/// Fails if the log is at a cluster version that does not allow `node` to become a voter. The
+/// version cannot be raised first, because that needs a quorum.
+fn must_allow_new_voter(
+    node: &NodeSpec,
+    stored: Option<StoreSummary>,
+    seen: &Survivors<'_>,
+) -> Result<(), Failure> {
+    if stored.is_none_or(|stored| stored.version >= SNAPSHOTS_VERSION) {
+        return Ok(());
     }
+    let message = format!(
+        "{} would have to become a new voter, but the cluster version is too old for that; no log \
+         was changed",
+        node.name
+    );
+    let stopped = Survivors { running: Vec::new(), ..seen.clone() };
+    Err(Failure::new(Code::BadSettings, message, stopped.restore_hint()))
 }
 
 /// Fills in the new configuration's list of removed node IDs, if the cluster version supports that

@@ -30,9 +30,9 @@ use super::nodes::exclusive::ClusterLock;
 use super::rotation::commands::{KeyManager, Signing};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::{Cluster, StepCallback};
-use crate::facts::node_settings::settings_for_recovery;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::observe::membership::Membership;
+use crate::facts::settings_file::settings;
 use crate::facts::state::{ClusterState, RecoveryRecord};
 use crate::facts::trust::NEWEST_COPY;
 use crate::host::remains::Remains;
@@ -285,7 +285,7 @@ impl<'a> Recovery<'a> {
             send_addresses(cluster, &[node]);
         }
         if moves(node) {
-            install_settings(cluster, node, &settings_for_recovery(cluster, &self.state, node)?)?;
+            install_settings(cluster, node, &settings(cluster, Some(&self.state), node)?)?;
         }
         cluster.host.start(&NodePaths::of(node))?;
         Ok(())

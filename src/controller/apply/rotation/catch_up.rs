@@ -6,14 +6,13 @@
 //! refuse whichever bundle lacks a revocation, and the next command merges the two.
 
 use super::commands::KeyManager;
+use crate::facts::old_releases::must_be_supported;
 use crate::facts::trust::{CatchUp, Hosts, compare};
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
-use crate::keys::issued::Coverage;
+use crate::keys::Issuer;
 use crate::keys::newer::text_in;
-use crate::keys::{ClusterKeys, Issuer};
 use crate::transport::pki::identity;
-use crate::wire::build::REVOKED_NAMES_VERSION;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,31 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct HostsReport {
     pub(crate) catch_up: CatchUp,
     pub(crate) reached_any_host: bool,
-    /// The status of each node that responded.
-    statuses: Vec<StatusReport>,
 }
 
 impl HostsReport {
-    /// Returns which certificates are affected when a person is revoked by name.
-    ///
-    /// If the nodes support it, the bundle lists the person's name, which revokes all of the
-    /// person's certificates. Otherwise the bundle revokes only the certificates recorded in this
-    /// keys directory, and misses any that were issued from another copy of the directory.
-    pub(super) fn coverage(&self, keys: &ClusterKeys) -> Coverage {
-        let nodes = || self.statuses.iter();
-        // Older binaries reject a bundle that lists revoked names. A compromised node could trick
-        // us into signing such a bundle by reporting too high a cluster version. Therefore also
-        // require that most nodes agree, or that every responding binary supports revoked names.
-        let raised = nodes().filter(|it| it.cluster_version >= Some(REVOKED_NAMES_VERSION)).count();
-        let is_raised = raised * 2 > nodes().count()
-            || (raised > 0 && nodes().all(|it| it.cluster_versions.1 >= REVOKED_NAMES_VERSION));
-        if is_raised || keys.trust_bundle().revoked_names().next().is_some() {
-            Coverage::AllCopies
-        } else {
-            Coverage::Recorded
-        }
-    }
-
     /// Fails if another copy of the keys directory is in the middle of a CA rotation.
     pub(super) fn must_own_rotation(&self) -> Result<(), Failure> {
         let Some(role) = self.catch_up.foreign_rotation else { return Ok(()) };
@@ -73,6 +50,7 @@ impl KeyManager<'_> {
     pub(super) fn try_to_catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
+            must_be_supported(&statuses)?;
             let catch_up = compare(issuer.keys(), hosts, &from_log)?;
             issuer.continue_with(catch_up.keys.clone())?;
             let lists = hosts.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
@@ -80,7 +58,7 @@ impl KeyManager<'_> {
             for node in &self.cluster.topology.nodes {
                 issuer.learn_node_key(&node.name, node.id, &certificates)?;
             }
-            Ok(HostsReport { catch_up, reached_any_host: !hosts.is_empty(), statuses })
+            Ok(HostsReport { catch_up, reached_any_host: !hosts.is_empty() })
         })
     }
 

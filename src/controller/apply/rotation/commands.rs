@@ -197,7 +197,7 @@ impl Issuer {
 }
 
 /// Ignores errors about an unavailable private key. The step that needs the key reports them later.
-pub(super) fn defer_key_error(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
+fn defer_key_error(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
     match outcome {
         Err(error) if error.is_key_unavailable() || matches!(error, KeysError::Load(_)) => Ok(()),
         outcome => outcome,

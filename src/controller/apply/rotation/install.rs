@@ -213,11 +213,7 @@ impl ExpectedKeys {
     /// Returns whether `status` shows the expected credentials. Fails with a reason and a hint if
     /// waiting longer cannot help.
     fn is_met(self, status: &StatusReport) -> Result<bool, (String, &'static str)> {
-        let Some(bundle) = &status.bundle else {
-            let why =
-                format!("its version, {}, does not report its active trust bundle", status.version);
-            return Err((why, "deploy again to update the node to this version"));
-        };
+        let Some(bundle) = &status.bundle else { return Ok(false) };
         if let Some(here) = self.epoch.filter(|epoch| bundle.epoch > *epoch) {
             return Err((Newer::Bundle { there: bundle.epoch, here }.to_string(), BUNDLE_CHANGED));
         }

@@ -2,7 +2,7 @@
 //! trusted CAs and revocations).
 
 use super::certified::Certified;
-use super::commands::{KeyManager, Signing, defer_key_error};
+use super::commands::{KeyManager, Signing};
 use super::delivery::Delivered;
 use crate::facts::cluster::StepCallback;
 use crate::keys::issued::{RevocationCause, Revoked, Target};
@@ -12,23 +12,11 @@ use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
-/// Returns the warning that a person may still have valid certificates, issued from another copy of
-/// the keys directory.
-pub(crate) fn other_copies_warning() -> String {
-    ctl_hint!(
-        "certificates that another copy of the keys directory issued for this name are not \
-         revoked, because the nodes did not report cluster version 7 or later; revoke them by key \
-         ID, or revoke the name again when the nodes run at that version: {}",
-        "upgrade --raise"
-    )
-}
-
 /// Converts `error` to a `Failure`. If this keys directory has no record of the certificate to
 /// revoke, another copy of the directory may have issued it. The hint then also explains how to
 /// revoke such a certificate.
-fn refusal(error: KeysError, target: &Target, is_person: bool) -> Failure {
+fn refusal(error: KeysError, target: &Target) -> Failure {
     let advice = match (&error, target) {
-        (KeysError::NotIssued(_) | KeysError::RanOut(_), _) if is_person => other_copies_warning(),
         (KeysError::NotIssued(_), Target::Name(name)) if is_person_name(name) => ctl_hint!(
             "if another copy of the keys directory issued it, run: {}",
             "keys revoke person:{name}"
@@ -77,27 +65,21 @@ impl KeyManager<'_> {
         // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
         let is_person = issuer.keys().person_in(target)?.is_some();
         let cause = cause.into();
-        let earlier = issuer.keys().signed_for(target, cause)?;
+        let earlier = issuer.keys().signed_for(cause)?;
         match issuer.keys().would_change_bundle(target, earliest) {
             // An earlier run has already signed a bundle with this revocation. The bundle only has
             // to be delivered, so the root key is not needed.
-            _ if earlier.as_ref().is_some_and(|it| !it.misses_other_copies) => {}
-            Ok(true) if earlier.is_none() => issuer.prepare(Signing::Bundle)?,
-            // From cluster version 7 on, a bundle can revoke a person by name, which also covers
-            // certificates that this keys directory has no record of. Signing that bundle requires
-            // the root key. The cluster version is not known yet, so try to load the key, but do
-            // not fail if it is unavailable.
-            _ if is_person => defer_key_error(issuer.prepare(Signing::Bundle))?,
+            _ if earlier.is_some() => {}
+            Ok(changes) if changes || is_person => issuer.prepare(Signing::Bundle)?,
             Ok(_) => {}
-            Err(error) => return Err(refusal(error, target, is_person)),
+            Err(error) => return Err(refusal(error, target)),
         }
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
-        let coverage = report.coverage(issuer.keys());
         on_step("sign a bundle of the next epoch")?;
         issuer.merge()?;
-        let revoked = issuer.revoke_covering(target, coverage, cause, earliest);
-        let revoked = revoked.map_err(|error| refusal(error, target, is_person))?;
+        let revoked = issuer.revoke_for(target, cause, earliest);
+        let revoked = revoked.map_err(|error| refusal(error, target))?;
         report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let delivered = self.deliver(issuer.keys(), on_step);
         // The revocation may include the certificate that this operator uses, which must then be

@@ -17,6 +17,7 @@ use crate::keys::signers::nobody;
 use crate::keys::tests::{issuer, key_line};
 use crate::plan::planner::tests::three_nodes;
 use crate::transport::pki::{certify, identity};
+use crate::wire::build::OLDEST_RELEASE;
 use crate::wire::error::Failure;
 use crate::wire::show::report::{
     BundleReport, CertificateReport, CertificatesReport, JsonId, StatusReport,
@@ -159,6 +160,7 @@ fn status(host: &TestHost) -> StatusReport {
     StatusReport {
         bundle: Some(bundle),
         certificates: Some(CertificatesReport { host: report(host), peer: report(peer) }),
+        version: OLDEST_RELEASE.to_owned(),
         ..sample()
     }
 }

@@ -5,7 +5,7 @@ use super::deploy::{Invocation, execute_plan, plan_with_repair, show_and_confirm
 use super::plan::plan_reply;
 use super::reply::Reply;
 use crate::apply::deploy::operation::Operation;
-use crate::apply::deploy::restore::{self, can_jump_revision, form_from, is_begun};
+use crate::apply::deploy::restore::{self, form_from, is_begun};
 use crate::apply::deploy::revisions::next_revision;
 use crate::cli::backups::read::{CheckedFile, check};
 use crate::cli::backups::schedules::Schedule;
@@ -36,12 +36,6 @@ use std::time::SystemTime;
 /// The warning printed after a restore or recovery that may have lost writes.
 pub(super) const LOCKS_UNKNOWN: &str =
     "the cluster has no record of locks acquired in lost writes: stop their holders\n";
-
-/// The message shown if the nodes' binary is too old to skip revisions during a restore.
-///
-/// A restored cluster normally skips to a revision far above that of the backup. Otherwise it would
-/// reuse the revision numbers that the original cluster issued after the backup.
-const CANNOT_JUMP: &str = "the version in paxos_binary is too old to skip revisions";
 
 // The positional arguments: the backup file and, optionally, the inventory. They are accepted in
 // either order.
@@ -224,13 +218,9 @@ pub(super) fn restore(
         let message = format!("{}. The backup {} is valid", failure.message, typed.display());
         failure.with_message(message)
     })?;
-    let jumps = can_jump_revision(cluster);
-    if jumps && !is_begun(cluster)? {
+    if !is_begun(cluster)? {
         // Only validate the revision here. The deployment computes it again.
         next_revision(given.revision, stored, SystemTime::now())?;
-    } else if !jumps && given.revision.is_some() {
-        let hint = "restore without --revision, or without paxos_binary";
-        return Err(Failure::usage(CANNOT_JUMP, hint));
     }
     let (mut plan, facts) = plan_restore(cluster, given, is_dry_run)?;
     plan.notes.extend(memory_warning(&checked, restore::planned_limit(cluster)));
@@ -256,12 +246,9 @@ pub(super) fn restore(
     let mut reply = execute_plan(cluster, given, &operation, plan, &facts)?;
     let _usually_missing = fs::remove_file(unpacked);
     reply.json["restored"] = checked.to_json();
-    let revision = cluster.state()?.and_then(|state| state.revision);
-    reply.json["revision"] = json!(revision.unwrap_or(stored));
-    let mut lines = match revision {
-        Some(revision) => format!("revisions continue at {revision}\n{LOCKS_UNKNOWN}"),
-        None => format!("{CANNOT_JUMP}: revision numbers after the backup will be reused\n"),
-    };
+    let revision = cluster.state()?.and_then(|state| state.revision).unwrap_or(stored);
+    reply.json["revision"] = json!(revision);
+    let mut lines = format!("revisions continue at {revision}\n{LOCKS_UNKNOWN}");
     if let Some(warning) = memory_warning(&checked, restore::reported_limit(cluster)) {
         lines.push_str(&format!("warning: {warning}\n"));
         reply.json["warning"] = json!(warning);

@@ -29,8 +29,8 @@ pub(crate) use to_etcd::export;
 use crate::recipes::paced::Paced;
 use crate::recipes::{KvClient, txn};
 use crate::wire::client_request::{
-    ClientRequest, Detail, IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, ImportSize, ImportStep,
-    Imported, KeyRange, LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,
+    ClientRequest, Detail, IMPORT_SOURCES_VERSION, ImportSize, ImportStep, Imported, KeyRange,
+    LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
@@ -44,9 +44,6 @@ use std::collections::BTreeSet;
 
 const AFTER_ADDING: &str =
     "the keys have new revisions: watchers must list them again, and locks must be taken again";
-
-const NOT_RECORDED: &str = "below cluster version 5, sidecars with --etcd-await-import cannot \
-    detect an import; start them afterwards, without that flag";
 
 /// A summary of etcd's data at one revision.
 #[derive(Default)]
@@ -113,15 +110,10 @@ async fn check_empty(cluster: &dyn KvClient, plan: &EtcdSource) -> Result<(), Fa
     }
 }
 
-/// Checks that the user may import and that the store has enough space. Returns the cluster
-/// version, or `None` if the cluster is too old to record completed imports.
-async fn check_cluster(
-    cluster: &dyn KvClient,
-    plan: &EtcdSource,
-    size: ImportSize,
-) -> Result<Option<u16>, Failure> {
-    match cluster.send(Request::ImportStep(ImportStep::Check(size)), cluster.timeout()).await {
-        Ok(Response::ImportRoom { needed_bytes, free_bytes, .. }) if needed_bytes > free_bytes => {
+/// Checks that the user may import and that the store has enough space.
+async fn check_cluster(cluster: &dyn KvClient, size: ImportSize) -> Result<(), Failure> {
+    match cluster.send(Request::ImportStep(ImportStep::Check(size)), cluster.timeout()).await? {
+        Response::ImportRoom { needed_bytes, free_bytes, .. } if needed_bytes > free_bytes => {
             let message = format!(
                 "nothing was written: the keys need {needed_bytes} bytes of memory, but the store \
                  has only {free_bytes} free"
@@ -129,23 +121,13 @@ async fn check_cluster(
             let hint = "raise store_bytes_max, or import only a prefix";
             Err(Failure::new(Code::NoSpace, message, hint))
         }
-        Ok(Response::ImportRoom { cluster_version: it @ IMPORT_STEPS_VERSION.., .. }) => {
-            Ok(Some(it))
-        }
-        Ok(Response::ImportRoom { .. }) if plan.adds => Err(Failure::new(
+        Response::ImportRoom { cluster_version: IMPORT_SOURCES_VERSION.., .. } => Ok(()),
+        Response::ImportRoom { cluster_version, .. } => Err(Failure::new(
             Code::ConditionFailed,
-            format!("nothing was written: --add needs cluster version {IMPORT_STEPS_VERSION}"),
-            ctl_hint!("raise the version: {}", "upgrade INVENTORY --raise"),
+            format!("nothing was written: cluster version {cluster_version} is too old"),
+            ctl_hint!("upgrade the nodes: see {}", "upgrade --help"),
         )),
-        Ok(Response::ImportRoom { .. }) => Ok(None),
-        Ok(_) => Err(mismatch()),
-        Err(failure) if failure.code == Code::ConditionFailed && !plan.adds => {
-            cluster
-                .warn("this node is too old to check permissions and free space in advance")
-                .await;
-            Ok(None)
-        }
-        Err(failure) => Err(failure),
+        _ => Err(mismatch()),
     }
 }
 
@@ -172,17 +154,11 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 
 /// Records in the store that the import is complete. Sidecars (the proxies that serve etcd's API)
 /// wait for this record if they run with `--etcd-await-import`.
-async fn record(cluster: &dyn KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
+async fn record(cluster: &dyn KvClient, source: &Source<'_>) -> Result<(), Failure> {
     let (prefix, (addrs, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
-    // From `IMPORT_SOURCES_VERSION` on, the record includes the addresses at which etcd still
-    // serves. Sidecars use them to recognise a *rehearsal*: a trial import while etcd is in use.
-    let (step, sidecars) = match version {
-        IMPORT_SOURCES_VERSION.. => (
-            ImportStep::CompleteFrom { prefix, source: addrs.into() },
-            "treat this import as a rehearsal",
-        ),
-        _ => (ImportStep::Complete(prefix), "would serve this copy"),
-    };
+    // The record includes the addresses at which etcd still serves. Sidecars use them to recognise
+    // a *rehearsal*: a trial import while etcd is in use.
+    let step = ImportStep::CompleteFrom { prefix, source: addrs.into() };
     let hint = "all keys were imported, but sidecars may keep waiting: start them without \
         --etcd-await-import";
     let written = write(cluster, Request::ImportStep(step)).await;
@@ -190,7 +166,7 @@ async fn record(cluster: &dyn KvClient, source: &Source<'_>, version: u16) -> Re
     if is_in_use {
         let warning = format!(
             "etcd is still serving at its advertised address, and sidecars waiting for that \
-             address {sidecars}. Before another import, {}",
+             address treat this import as a rehearsal. Before another import, {}",
             delete_command(source.plan)
         );
         cluster.warn(&warning).await;
@@ -207,10 +183,7 @@ pub(crate) async fn import(
     check_empty(cluster, plan).await?;
     let mut source = Source::open(cluster, plan).await?;
     let Survey { revision: at, size, leases } = survey(&source).await?;
-    let version = check_cluster(cluster, plan, size).await?;
-    if version.is_none() {
-        cluster.warn(NOT_RECORDED).await;
-    }
+    check_cluster(cluster, size).await?;
     if plan.adds {
         add::check_leases(cluster, &leases).await?;
     }
@@ -221,15 +194,13 @@ pub(crate) async fn import(
         let line = line + &users::check_certificates(plan)?;
         let fields = Fields::default().with("keys", keys).with("etcd_revision", at);
         let found = Box::pin(installation::Installation::of(&source, users)).await;
-        return Ok(found.report(fields, line, version));
+        return Ok(found.report(fields, line));
     }
     let (Compared { equal: keys, expired: ended }, revision) = match plan.adds {
         true => Box::pin(add::copy(cluster, &mut source, at)).await?,
         false => Box::pin(empty_store::copy(cluster, &mut source, at)).await?,
     };
-    if let Some(version) = version {
-        record(cluster, &source, version).await?;
-    }
+    record(cluster, &source).await?;
     let leases = source.lease_count();
     let mut line = format!(
         "imported and compared {keys} keys and {leases} leases of etcd's revision {at}; now at \

@@ -2,7 +2,6 @@
 //! *sidecars*, proxies that serve etcd's API. An obstacle is any property of the etcd installation
 //! that the operator must deal with first.
 
-use super::IMPORT_SOURCES_VERSION;
 use super::installation::Installation;
 use super::inventory::{self, Url};
 use crate::wire::client_request::TXN_OPERATIONS_MAX;
@@ -34,8 +33,6 @@ const HOST_NAMES: &str = "etcd runs with --client-cert-allowed-hostname, which a
     support: a sidecar accepts every certificate from the CA, unless users are configured";
 const SAME_URL: &str = "members advertise the same URL: give each host its own address in the \
                         inventory";
-const OLD_CLUSTER: &str = "below cluster version 6, waiting sidecars start serving even after a \
-    rehearsal import: raise the version first";
 const WEBSOCKET: &str = "watches over WebSocket are not served: check that all clients use gRPC or \
                          plain HTTP requests";
 const UNSEEN: &str = "not checked: etcd's environment and configuration file, and the settings of \
@@ -43,9 +40,8 @@ const UNSEEN: &str = "not checked: etcd's environment and configuration file, an
     --client-crl-file and --client-cert-allowed-hostname";
 
 impl Installation {
-    /// Returns a message for each obstacle. `version` is the cluster version, or `None` if the
-    /// cluster is too old to record imports.
-    fn obstacles(&self, version: Option<u16>) -> Vec<String> {
+    /// Returns a message for each obstacle.
+    fn obstacles(&self) -> Vec<String> {
         let different = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
         let external: Vec<_> =
             inventory::all_ports(self).filter(|port| port.is_external()).collect();
@@ -68,7 +64,6 @@ impl Installation {
             ),
             (self.flag("client-cert-allowed-hostname").is_some(), HOST_NAMES),
             (different.len() < self.list.members.len(), SAME_URL),
-            (version < Some(IMPORT_SOURCES_VERSION), OLD_CLUSTER),
         ];
         let raised = LIMITS.into_iter().filter_map(|(name, most)| {
             let value = self.flag(name)?.parse().ok().filter(|it: &usize| *it > most)?;
@@ -79,13 +74,8 @@ impl Installation {
 
     /// Builds the output of `paxos import --dry-run`. It starts with the summary in `fields` and
     /// `line`, and adds the obstacles, etcd's users, and a suggested inventory for the deployment.
-    pub(super) fn report(
-        self,
-        fields: Fields,
-        line: String,
-        version: Option<u16>,
-    ) -> CommandResult {
-        let obstacles = self.obstacles(version);
+    pub(super) fn report(self, fields: Fields, line: String) -> CommandResult {
+        let obstacles = self.obstacles();
         let inventory =
             Vec::from_iter(inventory::lines(&self).iter().map(|it| one_line(it))).join("\n");
         let mut lines = vec![line];

@@ -5,7 +5,6 @@
 
 use super::{KeysCommand, delivered_reply};
 use crate::apply::rotation::operation::KeyOperation;
-use crate::apply::rotation::revoke::other_copies_warning;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output::warn;
 use crate::desired::PlainKey;
@@ -182,11 +181,7 @@ impl KeysCommand<'_> {
         let word = if revoked.changed { "revoked" } else { "already revoked:" };
         let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
         let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
-        let mut warnings = Vec::new();
-        if revoked.misses_other_copies {
-            warnings.push(other_copies_warning());
-        }
-        warnings.extend(target_warning(self.cluster, listed, &target)?);
+        let warnings = Vec::from_iter(target_warning(self.cluster, listed, &target)?);
         warn(&warnings);
         let json = json!({
             "changed": revoked.changed,

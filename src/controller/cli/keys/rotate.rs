@@ -26,7 +26,7 @@ use serde_json::json;
 #[group(required = true, multiple = false)]
 pub(crate) struct RotationArgs {
     /// Replaces this CA
-    #[arg(long, alias = "authority", value_name = "ROLE", value_parser = ca_role())]
+    #[arg(long, value_name = "ROLE", value_parser = ca_role())]
     ca: Option<CaRole>,
     /// Replaces the SSH key of this node; the new one is created on its host
     #[arg(long, value_name = "NODE")]

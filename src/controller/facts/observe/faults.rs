@@ -64,9 +64,8 @@ impl ClusterFaults {
             faults.extend(lost.map(|cause| MemberFault::new(name, cause)));
             // Add the faults that the node reports. Whether a member is unreachable is decided
             // above, from the responses of all nodes.
-            let own = status.margin.as_ref().map(|margin| margin.faults.clone());
-            let own = own.unwrap_or_else(|| faults_of_older_version(status, &names));
-            faults.extend(own.into_iter().filter(|fault| fault.cause != Cause::Unreachable));
+            let own = status.margin.iter().flat_map(|margin| &margin.faults);
+            faults.extend(own.filter(|fault| fault.cause != Cause::Unreachable).cloned());
         }
         // If a member is unreachable, drop its other faults and those of the links to it.
         let is_present =
@@ -135,71 +134,4 @@ pub(crate) fn rolling_order(
     leader: Option<&str>,
 ) -> [bool; 2] {
     [!faulty.contains(node), leader == Some(node)]
-}
-
-/// Extracts the faults from the status of a node of version 0.4 or older, which reports faults only
-/// as text. The controller needs these faults to upgrade such a cluster safely. The phrases below
-/// must match the output of the released binaries.
-fn faults_of_older_version(status: &StatusReport, names: &[&str]) -> Vec<MemberFault> {
-    let own = &status.node;
-    let mut faults =
-        Vec::from_iter(status.voteless.iter().map(|it| MemberFault::new(it, Cause::NoVote)));
-    let mut add = |node: &str, cause, phrase: &str| {
-        let mut parts = status.why.split("; ").filter(|it| !it.ends_with("behind its log"));
-        faults
-            .extend(parts.any(|it| it.starts_with(phrase)).then(|| MemberFault::new(node, cause)));
-    };
-    add(own, Cause::DiskStalled, "the disk of this node has not finished a write");
-    add(own, Cause::DiskFull, "the disk of this node is full");
-    add(own, Cause::LogDamaged, "a file of this node's log is damaged");
-    add(own, Cause::NoStore, "this learner keeps no store yet");
-    for &name in names {
-        add(name, Cause::DiskStalled, &format!("the disk of {name} does not finish a write"));
-        add(name, Cause::Lagging, &format!("{name} is lagging"));
-        let stalled = Cause::LinkStalled { peer: name.to_owned() };
-        add(own, stalled, &format!("the bulk lane from {own} to {name} has delivered nothing"));
-    }
-    faults
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use paxos_ssh_protocol::internal::status::sample;
-
-    const NAMES: [&str; 3] = ["node1", "node2", "node3"];
-
-    /// Returns the faults of a version 0.4 cluster whose leader is node1. `whys` holds the fault
-    /// text in each node's status.
-    fn reported(whys: [&str; 3]) -> ClusterFaults {
-        let mut status = StatusReport { leader: Some("node1".into()), ..sample() };
-        for member in &mut status.members {
-            member.state = "up".into();
-            member.roles = ["proposer", "acceptor", "learner"].map(str::to_owned).into();
-        }
-        let responses = NAMES.into_iter().zip(whys).map(|(name, why)| {
-            let state = if name == "node1" { "leader" } else { "follower" }.into();
-            let status =
-                StatusReport { node: name.into(), why: why.into(), state, ..status.clone() };
-            (name.to_owned(), Ok(status))
-        });
-        ClusterFaults::reported((&status).into(), &responses.collect(), |_| true)
-    }
-
-    #[test]
-    fn only_the_faulty_node_of_an_older_cluster_can_be_spared() {
-        let lane =
-            |from| format!("the bulk lane from {from} to node3 has delivered nothing for 9 s");
-        for whys in [
-            ["the disk of node3 does not finish a write", "", ""],
-            ["", "", "the disk of this node is full; it accepts no writes"],
-            ["node3 is lagging by more than 9 s", "", ""],
-            [&lane("node1"), &lane("node2"), ""],
-        ] {
-            let found = reported(whys);
-            assert_eq!(NAMES.map(|it| found.availability().can_spare(it)), [false, false, true]);
-            assert_eq!(Vec::from_iter(found.faulty_nodes()), ["node3"]);
-        }
-        assert!(reported([""; 3]).faults.is_empty());
-    }
 }

@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// An alias for the hidden subcommand that runs the agent. An agent of version 0.3.0 handles
-/// sidecar calls only if it was started with this alias.
+/// An alias for the hidden subcommand that runs the agent, used for sidecar calls.
 pub(crate) const AGENT: &str = "become-sidecar-agent";
 
 /// The hidden subcommand that runs a sidecar under the built-in supervisor.
@@ -22,8 +21,8 @@ pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 /// The start of a comment line in the sidecar's settings file. The rest of the line is the Unix
 /// group that owns the sockets.
 ///
-/// This line is still written for versions up to 0.4.0, which record the group nowhere else. If the
-/// line were missing, they would treat the settings file as outdated and restart the sidecar.
+/// `paxos-ctl` 0.6.0 writes this line too. If it were missing, that release would treat the
+/// settings file as outdated and restart the sidecar.
 pub(crate) const GROUP_COMMENT: &str = "# The sockets belong to the group ";
 
 /// Maps file names to file contents.
@@ -64,9 +63,8 @@ pub(crate) enum Task {
     /// Stops the sidecar and deletes its files.
     Remove,
     /// Stops the sidecar until its next start by the controller, and keeps its files.
-    /// Requires [`SidecarState::supports_stop`].
     Stop,
-    /// Like `Start`, but with the installed setup. Requires [`SidecarState::supports_stop`].
+    /// Like `Start`, but with the installed setup.
     Restart,
 }
 
@@ -112,20 +110,18 @@ pub(crate) struct SidecarState {
     pub(crate) pid: Option<u32>,
     /// Whether the sidecar runs the installed binary with the `Setup` given in the request.
     pub(crate) is_current: bool,
-    /// The contents of the settings file. Version 0.3.0 does not report `settings`, `users` or
-    /// `copies`.
+    /// The contents of the settings file.
     pub(crate) settings: Option<String>,
     pub(crate) users: Option<String>,
     pub(crate) copies: Vec<CopyState>,
-    /// The source paths of the installed copies, as in [`Setup::copies`]. Older agents do not
-    /// report them.
+    /// The source paths of the installed copies, as in [`Setup::copies`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sources: Option<BTreeMap<String, PathBuf>>,
-    /// The warnings about the client CA file, or `None` if the agent is too old to check it.
+    /// The warnings about the client CA file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ca_warnings: Option<Vec<CaWarning>>,
-    /// The recorded group. Versions up to 0.4.0 do not write or report it, so use
-    /// [`SidecarState::group`] instead of this field.
+    /// The recorded group. The record may be missing or stale, so use [`SidecarState::group`]
+    /// instead of this field.
     pub(crate) group_record: Option<GroupRecord>,
     /// The sidecar's own status report, or `None` if it does not respond.
     pub(crate) report: Option<Report>,
@@ -136,7 +132,7 @@ pub(crate) struct SidecarState {
     pub(crate) lacks_program: bool,
     /// The files that `Task::Remove` kept because `paxos-ctl` did not create them.
     pub(crate) left: Vec<String>,
-    /// Whether the agent understands `Task::Stop` and `Task::Restart`.
+    /// Always true after an inspection. Without it, `paxos-ctl` 0.6.0 refuses to stop the sidecar.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) supports_stop: bool,
 }
@@ -198,14 +194,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tasks_added_in_release_0_5_keep_their_format() {
+    fn the_tasks_keep_their_format() {
         let tasks: Vec<Task> = serde_json::from_str(r#"["Stop","Restart"]"#).unwrap();
         assert_eq!(tasks, [Task::Stop, Task::Restart]);
     }
 
     /// The value of `group_record` is also the content of a file on the sidecar's host.
     #[test]
-    fn the_state_added_in_release_0_5_keeps_its_format() {
+    fn the_state_keeps_its_format() {
         let sample = r#"{
             "settings": "s",
             "group_record": {"group": "apps", "settings": "s"},

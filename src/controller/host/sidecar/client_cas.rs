@@ -12,13 +12,13 @@ use std::path::Path;
 
 /// Returns the path of the file on the host from which the sidecar's client CA file is copied.
 /// Returns `None` if no such file is configured, or if it is unusable.
-pub(crate) fn source(found: &SidecarState) -> Option<&Path> {
+fn source(found: &SidecarState) -> Option<&Path> {
     let copy = found.copies.iter().find(|it| it.name == CLIENT_CA && it.fault.is_none())?;
     Some(&copy.source)
 }
 
 /// Returns the warnings for the CA file at `path`, whose contents are `pem`.
-pub(crate) fn warnings(path: &Path, pem: &[u8]) -> Vec<CaWarning> {
+fn warnings(path: &Path, pem: &[u8]) -> Vec<CaWarning> {
     let warning = |(label, restriction): (String, Restriction)| {
         let refuses_all = !matches!(restriction, Restriction::PathLength(_));
         let clients = if refuses_all { "that depend on it" } else { "with a longer chain" };

@@ -33,10 +33,9 @@ pub(crate) struct Report {
     pub(crate) reloads: u64,
     /// Whether the sidecar failed to load its newest key files.
     pub(crate) refuses_keys: bool,
-    /// The serial number of the certificate in use. Older sidecars do not report it.
+    /// The serial number of the certificate in use.
     pub(crate) serial: Option<u64>,
-    /// The checksum of each TLS file that the sidecar has loaded, by file name. Empty for older
-    /// sidecars.
+    /// The checksum of each TLS file that the sidecar has loaded, by file name.
     pub(crate) tls_checksums: BTreeMap<String, i64>,
 }
 

@@ -19,6 +19,7 @@ use crate::facts::observe::differences;
 use crate::facts::observe::differences::Difference;
 use crate::facts::observe::membership::Membership;
 use crate::facts::observe::starting::{LINES, progress};
+use crate::facts::old_releases::must_be_supported;
 use crate::facts::placement::homes::{Location, elsewhere};
 use crate::facts::placement::locate::recorded_members;
 use crate::facts::placement::mismatch::Mismatch;
@@ -118,6 +119,10 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         && let Some(advice) = raise_advice(&seen)
     {
         overview.next = advice;
+    }
+    if let Err(Failure { message, hint, .. }) = must_be_supported(seen.responses.values().flatten())
+    {
+        overview.next = format!("{message}; {hint}");
     }
     Ok(Status { overview, differences, responses: seen.responses })
 }

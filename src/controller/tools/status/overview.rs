@@ -473,7 +473,7 @@ mod tests {
     #[test]
     fn the_advice_is_what_deploy_would_say() {
         let lost = || Blocker::LogLost("n2".to_owned());
-        let changed = Blocker::Changed("n1".to_owned(), Attribute::Address);
+        let changed = Blocker::Changed("n1".to_owned(), Attribute::Id);
         let damaged =
             Failure::new(crate::wire::error::Code::BadSettings, "it is damaged", "fix it");
         let table = [

@@ -9,10 +9,8 @@ modes:
           etcd's API and the Python client. `paxos users` must list `app` first. With
           `--only writes --rate`, the p99 latency of `db` may be at most three times the idle value.
   delete  `app` deletes half of the keys in one request, while 1,000 watches are open.
-  replay  Nodes of an earlier release (--old) log a transaction that takes them too long to apply.
-          The nodes under test must then replay that log, and keep all keys.
 
-In flood and delete, the leader must not change, `db` must keep its locks, and no node may use more
+In both modes, the leader must not change, `db` must keep its locks, and no node may use more
 than 2 * store_bytes_max + 192 MiB of memory.
 """
 
@@ -24,8 +22,6 @@ import http.client
 import json
 import os
 import random
-import shutil
-import signal
 import subprocess
 import sys
 import threading
@@ -115,11 +111,11 @@ class Cluster(LocalCluster):
             child.kill()
         super().__exit__(*exception)
 
-    def set_up(self, keys: int, program: Path | None = None) -> None:
+    def set_up(self, keys: int) -> None:
         """Deploys the nodes, creates the users, and writes this many keys."""
-        self.deploy(program, paxos_settings=SETTINGS)
+        self.deploy(paxos_settings=SETTINGS)
         for user in ("app", "db"):
-            self.ctl("keys", "issue", user, "--role", f"write:{user}/", program=program)
+            self.ctl("keys", "issue", user, "--role", f"write:{user}/")
         starts = range(0, keys, 1000)
         lines = b"".join(put_all(map(key, range(at, min(at + 1000, keys)))) for at in starts)
         output = self.run_as("app", "batch", "--window", "4", "--timeout", "60s", stdin=lines)
@@ -372,33 +368,8 @@ def delete(cluster: Cluster, options: argparse.Namespace) -> None:
     bystander.stop_and_check()
 
 
-def replay(cluster: Cluster, options: argparse.Namespace) -> None:
-    cluster.set_up(30_000, options.old)
-    before = cluster.run_as("app", "export", "app/")
-    # Each of these conditions makes an old node scan all 30,000 keys.
-    txn = json.dumps(compare_all([exists("app/")] * 72_324), separators=(",", ":")).encode()
-    sent = subprocess.run(cluster.command_as("app", "txn"), input=txn, capture_output=True)
-    print("with the old nodes, the transaction exits with status", sent.returncode)
-    # The old nodes are stuck, so kill them and replace their binaries by hand.
-    for pid in map(cluster.pid, cluster.nodes):
-        program = Path(f"/proc/{pid}/exe").resolve()
-        os.kill(pid, signal.SIGKILL)
-        program.unlink()
-        shutil.copy(cluster.programs.paxos, program)
-    began = time.monotonic()
-    cluster.ctl("start")
-    read = cluster.command_as("app", "get", "app/done")
-    wait_until("the log is replayed",
-               lambda: subprocess.run(read, capture_output=True).returncode == 0)
-    print(f"the new nodes have replayed it after {time.monotonic() - began:.1f} s")
-    for node in cluster.nodes:
-        # The first line is app/done, which the transaction wrote.
-        if cluster.run_as("app", "--to", node, "export", "app/").split("\n", 1)[1] != before:
-            raise Failure(f"the keys on {node} differ from those before the transaction")
-
-
 def main() -> int:
-    modes = {"flood": flood, "delete": delete, "replay": replay}
+    modes = {"flood": flood, "delete": delete}
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -409,11 +380,8 @@ def main() -> int:
     add("--only", choices=("reads", "writes"), help="flood with only this kind of request")
     add("--rate", action="store_true", help="limit app to 200 writes and 1 MiB per second")
     add("--seed", type=int, default=1, help="selects the keys that are compared (default: 1)")
-    add("--old", type=lambda path: Path(path).absolute(), help="paxos-ctl of an earlier release")
     add_programs_option(parser)
     options = parser.parse_args()
-    if options.mode == "replay" and not options.old:
-        parser.error("replay needs --old")
     try:
         with Cluster(find_programs(options.programs)) as cluster:
             cluster.make_current()

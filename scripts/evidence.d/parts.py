@@ -15,9 +15,9 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
-# The commits of the releases that today's programs must work with: 0.3.0, 0.4.0 and 0.5.0.
-RELEASES = ["a6b87cf7", "c0deeed0", "59238c7b"]
-RELEASES_SECTION = "../reference/compatibility.md#earlier-releases"
+# The commits of the releases that today's programs must work with: 0.6.0.
+RELEASES = ["7ada7d0d"]
+RELEASES_SECTION = "testing.md#earlier-releases"
 # scripts/soak accepts seeds of at most nine digits.
 SHORT_SEED_MODULUS = 99_999_989
 

@@ -138,7 +138,6 @@ class EvidenceTest(unittest.TestCase):
         self.page_after("upgrade", CANNOT_RUN, when="cargo build", then="exit 101")
         self.shell(f"git tag -d {RELEASES[-1]} >/dev/null")
         self.assertEqual(self.page_after("upgrade", CANNOT_RUN).count("not run"), ROWS)
-        self.assertIn("cargo build", self.calls)
 
     def test_a_lost_quorum_is_a_failure_and_not_a_skipped_run(self) -> None:
         for script in "upgrade", "mixed-programs", "mixed-controllers":
@@ -149,7 +148,7 @@ class EvidenceTest(unittest.TestCase):
         # $1 is the old release's program, which is the single line "x" only for the first release.
         fail_first_release = '[ "$(cat "$1")" != x ] || exit 1'
         page = self.page_after("upgrade", FAILED, when="upgrade", then=fail_first_release)
-        self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1. The other", page)
+        self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1", page)
         page = self.page_after("mixed-programs", FAILED, when="mixed", then="exit")
         self.assertIn("no count of", page)
 

@@ -23,3 +23,24 @@ newest_cluster_version() {
     LC_ALL=C grep -aoP -m 1 'paxos-build/1 version=[0-9]\S* cluster-versions=[0-9]+-\K[0-9]+' "$1" |
         sed -n 1p || fail "$1 does not state its cluster versions"
 }
+
+# deploy_old OLD INVENTORY COMMAND…: runs the command, which deploys the inventory with the old
+# paxos-ctl, so that the cluster is at START_VERSION afterwards.
+deploy_old() {
+    # With paxos_binary, release 0.6.0 leaves a new cluster at version 1.
+    [ "$START_VERSION" != 1 ] || sed -i "0,/^  vars:\$/s||&\n    paxos_binary: $1|" "$2"
+    "${@:3}"
+    sed -i '/paxos_binary:/d' "$2"
+}
+
+# for_each_start ARGUMENT…: unless START_VERSION is set, runs this script with these arguments once
+# for each cluster version at which a cluster of 0.6.0 may be, and exits.
+for_each_start() {
+    local version
+    [ -z "${START_VERSION:-}" ] || return 0
+    for version in 1 7; do
+        echo "starting at cluster version $version"
+        START_VERSION=$version "$0" "$@"
+    done
+    exit
+}

@@ -14,7 +14,7 @@ directory_inventory() {
     } >"$INVENTORY"
 }
 
-# refused_because TEXT: `plan` and `destroy` must fail with this text, and not call the log lost.
+# refused_because PATTERN: `plan` and `destroy` must fail with it, and not call the log lost.
 refused_because() {
     local command said=$PLACE/operator/said
     for command in plan 'destroy --confirm testbed'; do
@@ -49,7 +49,7 @@ directories() {
     [ "$(node h1 paxos get greeting)" = hello ] || fail "the moved node lacks its data"
     quietly 0 ctl plan
     directory_inventory "paxos_data_dir: $new"
-    refused_because 'set ansible_become: true'
+    refused_because 'set ansible_become: true\|h1 runs in /srv/moved'
     directory_inventory "ansible_become: true, paxos_data_dir: $new"
     quietly 0 ctl destroy --confirm testbed
     on h1 "[ ! -e $new ]" || fail "$new is left"

@@ -50,8 +50,11 @@ fn unit_bytes(unit: &str) -> Option<u64> {
 }
 
 /// Parses a duration with its unit: `1.5s`, `2 Minutes`, `1H30M`, `PT30S`. Letter case is ignored,
-/// so `M` means minutes.
+/// but an [ambiguous](ambiguity) `M` is refused.
 pub fn duration(text: &str) -> Option<Duration> {
+    if has_ambiguous_unit(text) {
+        return None;
+    }
     let text = text.trim().to_lowercase();
     let text = text.strip_prefix("pt").unwrap_or(&text);
     let long_names = [("millisecond", "ms"), ("microsecond", "us"), ("msec", "ms")];
@@ -61,13 +64,22 @@ pub fn duration(text: &str) -> Option<Duration> {
     strict_duration(&text)
 }
 
-/// Like [`duration`], but for periods that can last months: `6M` means six months here.
-pub fn long_duration(text: &str) -> Option<Duration> {
-    strict_duration(text).or_else(|| duration(text))
+/// Returns advice if `text` is a duration such as `1M`, which some programs read as minutes and
+/// others as months.
+pub fn ambiguity(text: &str) -> Option<&'static str> {
+    has_ambiguous_unit(text)
+        .then_some("the unit M is ambiguous; write m for minutes, or months, as in 5m or 6months")
+}
+
+/// Returns whether `text` has the unit `M`. After `PT` or `H`, that can only mean minutes.
+fn has_ambiguous_unit(text: &str) -> bool {
+    let units = text.split(|c: char| !c.is_alphabetic());
+    let is_before_minutes = |unit: &&str| *unit == "H" || unit.eq_ignore_ascii_case("pt");
+    units.take_while(|unit| !is_before_minutes(unit)).any(|unit| unit == "M")
 }
 
 /// Parses a duration in the syntax of the `humantime` crate, without the extra notations of
-/// `duration`. Every release of `paxos` accepts this syntax.
+/// `duration`.
 fn strict_duration(text: &str) -> Option<Duration> {
     // `humantime` ignores spaces between digits, so remove spaces before counting digits.
     let joined: String = text.split_whitespace().collect();
@@ -127,7 +139,7 @@ mod tests {
             ("250 milliseconds", 250),
             ("250msecs", 250),
             ("2 Minutes", 120_000),
-            ("10M", 600_000),
+            ("10MIN", 600_000),
             ("1H 30M", 5_400_000),
             ("PT1M30S", 90_000),
             ("9000000000000000000ns", 9_000_000_000_000),
@@ -137,14 +149,22 @@ mod tests {
         for text in ["", "5", "1,5s", "-5s", "fast", "PT"] {
             assert_eq!(duration(text), None, "{text:?}");
         }
-        assert_eq!(long_duration("1M"), strict_duration("1month"));
-        assert_eq!(long_duration("30D"), strict_duration("30d"));
+        assert_eq!(duration("6months"), Some(Duration::from_secs(6 * 2_630_016)));
+        assert_eq!(duration("30D"), strict_duration("30d"));
+    }
+
+    #[test]
+    fn a_capital_m_is_ambiguous() {
+        for text in ["1M", "10 M", "1.5M", "1h30M", "1M30S", "1y 6M"] {
+            assert_eq!(duration(text), None, "{text}");
+            assert!(ambiguity(text).is_some(), "{text}");
+        }
     }
 
     #[test]
     fn a_duration_that_overflows_is_refused() {
         for text in ["18446744073709551615s1000ms", "1844674407 3709551615s 1000ms"] {
-            assert_eq!(long_duration(text), None, "{text}");
+            assert_eq!(duration(text), None, "{text}");
         }
     }
 }

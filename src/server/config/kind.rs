@@ -427,7 +427,8 @@ fn time(text: &str) -> Result<Duration, Option<String>> {
     if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Err(Some(format!("is {text:?}, without a unit; write {text}s or {text}ms")));
     }
-    quantity::duration(text).ok_or(None)
+    quantity::duration(text)
+        .ok_or_else(|| quantity::ambiguity(text).map(|advice| format!("is {text:?}, but {advice}")))
 }
 
 fn time_text(time: Duration) -> String {

@@ -44,7 +44,8 @@ not as in Kubernetes |
 | `1.5GiB`, `1048576` | a fraction, and plain bytes |
 | `250ms`, `1.5s`, `1h 30m`, `2 minutes`, `PT30S` | durations, which need a unit |
 
-Letter case and a space before the unit do not matter.
+Letter case and a space before the unit do not matter, except that a duration such as `5M` is \
+refused, because it could mean minutes or months.
 
 ## Environment
 

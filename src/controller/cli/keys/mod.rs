@@ -357,9 +357,10 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
     })?;
     warn(&rights.warnings());
-    let lifetime = crate::files::quantity::long_duration(valid).ok_or_else(|| {
+    let lifetime = crate::files::quantity::duration(valid).ok_or_else(|| {
         let message = format!("invalid duration {valid:?}");
-        Failure::usage(message, "for example, use --valid 8h or --valid 30d")
+        let ambiguity = crate::files::quantity::ambiguity(valid);
+        Failure::usage(message, ambiguity.unwrap_or("for example, use --valid 8h or --valid 30d"))
     })?;
     let line = public_key.as_deref().map(given_key::read).transpose()?;
     let (issuer, report) = KeyManager::of(cluster).issuer()?;

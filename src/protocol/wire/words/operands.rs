@@ -1,6 +1,7 @@
 //! Parsers for the argument types that subcommands share: keys, values, numbers, ids and durations.
 
 use super::grammar::Sorted;
+use crate::files::quantity;
 use crate::store::command::REQUEST_ID_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::store::leases::TTL_SECONDS_MAX;
@@ -108,12 +109,14 @@ pub(super) fn parse_duration(word: &[u8], what: &str) -> Result<Duration, Failur
     let span = if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         text.parse().ok().and_then(|seconds: f64| Duration::try_from_secs_f64(seconds).ok())
     } else {
-        crate::files::quantity::long_duration(text)
+        quantity::duration(text)
     };
     span.filter(|span| *span <= Duration::from_secs(TTL_SECONDS_MAX)).ok_or_else(|| {
+        let usual =
+            format!("write it as 30s, 5m, 1h30m or plain seconds; at most {TTL_SECONDS_MAX}s");
         Failure::usage(
             format!("invalid duration \"{}\" for {what}", printable(word)),
-            format!("write it as 30s, 5m, 1h30m or plain seconds; at most {TTL_SECONDS_MAX}s"),
+            quantity::ambiguity(text).unwrap_or(&usual),
         )
     })
 }

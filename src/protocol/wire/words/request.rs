@@ -10,6 +10,7 @@ pub use super::operands::{number, parse_id};
 use super::usage::{unexpected_argument, usage};
 pub use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat};
 pub use super::verb::{SaveTo, SnapshotCommand, Verb};
+use crate::files::quantity;
 use crate::store::command::{REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
@@ -235,13 +236,15 @@ pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
     let span = if plain_seconds {
         text.parse().ok().and_then(|s: f64| Duration::try_from_secs_f64(s).ok())
     } else {
-        crate::files::quantity::duration(text)
+        quantity::duration(text)
     };
     match span {
         Some(span) if !span.is_zero() && span <= TIMEOUT_MAX => Ok(span),
         _ => Err(Failure::usage(
             format!("invalid timeout \"{}\"", printable(word)),
-            "use 5s, 500ms, 1m30s or plain seconds; it must be above zero and at most 1h",
+            quantity::ambiguity(text).unwrap_or(
+                "use 5s, 500ms, 1m30s or plain seconds; it must be above zero and at most 1h",
+            ),
         )),
     }
 }

@@ -214,6 +214,11 @@ async fn serve_one<B: Backend>(
             Err(failure) => Err(failure),
         };
         executor.count(data::name(&args.client_request), started, opened.as_ref().err());
+        if opened.as_ref().is_ok_and(list::Listing::is_empty)
+            && let Some(note) = list::wildcard_note(scan, format)
+        {
+            send_stderr(output, note).await?;
+        }
         return match opened {
             Ok(listing) => match listing.stream(&node, format, output).await? {
                 Ok(()) => Ok(0),

@@ -20,6 +20,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::{Page, Record, write_record_with_lease, write_row};
+use crate::wire::show::escape::printable;
 use crate::wire::words::request::{Format, LIST_ANSWER_BYTES_MAX};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -92,6 +93,11 @@ impl<B: Backend> Listing<'_, B> {
         activity.requested(found.records.iter().map(bytes).sum());
         activity.worked(found.records.len() as u64);
         Ok(found)
+    }
+
+    /// Returns whether a list that has just been opened has no keys.
+    pub(super) fn is_empty(&self) -> bool {
+        self.ready.as_ref().is_some_and(|page| page.records.is_empty())
     }
 
     /// Reads the next page into `ready`.
@@ -248,6 +254,21 @@ impl<B: Backend> Listing<'_, B> {
         }
         send(output, out.into()).await.map(Ok)
     }
+}
+
+/// Returns the note for a list that found no key, if its prefix looks like a wildcard pattern.
+pub(crate) fn wildcard_note(scan: &Scan, format: Format) -> Option<Bytes> {
+    let is_pattern = scan.prefix.contains(&b'*') || scan.prefix.contains(&b'?');
+    if !is_pattern || scan.after.is_some() || format != Format::Table {
+        return None;
+    }
+    let literal = scan.prefix.split(|byte| matches!(byte, b'*' | b'?')).next().unwrap_or_default();
+    let note = format!(
+        "paxos: no key starts with \"{}\"; a prefix has no wildcards, so list \"{}\" instead\n",
+        printable(&scan.prefix),
+        printable(literal)
+    );
+    Some(note.into())
 }
 
 /// Truncates a page after the record that brings its size to [`PAGE_BYTES`].

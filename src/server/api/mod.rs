@@ -33,7 +33,7 @@ pub mod health;
 pub mod health_http;
 pub mod http;
 mod last_backup;
-mod list;
+pub(crate) mod list;
 mod load;
 pub mod local;
 mod logs;

@@ -7,8 +7,8 @@
 
 use super::budget::{AS_TEXT, Budget, Prepaid, RequestLimits};
 use super::cluster::Cluster;
-use crate::api::send_all;
-use crate::api::send_failure;
+use crate::api::list::wildcard_note;
+use crate::api::{send_all, send_failure, send_stderr};
 use crate::recipes::key_leases::{self, KeyLeases};
 use crate::tenants::memory::{Account, ResponseBuffer};
 use crate::transport::server::session::{Gone, Output};
@@ -44,7 +44,14 @@ impl Listing<'_> {
         timeout: Duration,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
+        let note = wildcard_note(&self.scan, self.format);
         let mut page = self.next(RequestLimits::of_call(timeout, AS_TEXT), true).await?;
+        if let Some(note) = note
+            && page.0.iter().all(Bytes::is_empty)
+            && send_stderr(output, note).await.is_err()
+        {
+            return Ok(None);
+        }
         loop {
             let (chunks, is_last) = page;
             match send_all(output, chunks).await {

@@ -9,6 +9,18 @@ use std::time::Duration;
 use support::fake_node::FakeNode;
 
 #[tokio::test]
+async fn a_list_with_a_wildcard_explains_why_it_is_empty() {
+    let node = FakeNode::new();
+    node.set(b"m/a", b"1");
+    let listed = run(&node, "paxos list m/*").await;
+    assert_eq!((listed.exit, listed.text()), (0, ""));
+    assert!(listed.stderr.contains("so list \"m/\" instead"), "{listed:?}");
+    assert_eq!(run(&node, "paxos list n/").await, success(""));
+    node.set(b"m/*", b"2");
+    assert_eq!(run(&node, "paxos list m/*").await, success("m/*\t2\n"));
+}
+
+#[tokio::test]
 async fn put_get_and_delete_print_text() {
     let node = FakeNode::new();
     assert_eq!(run(&node, "paxos put k v").await, success("revision 1\n"));

@@ -349,6 +349,15 @@ impl SshConfig {
         }
     }
 
+    /// Returns whether every node's `HostKeyAlias` names `cluster`.
+    #[doc(hidden)] // Internal.
+    pub fn is_of_cluster(&self, cluster: &str) -> bool {
+        let suffix = format!(".{cluster}.paxos");
+        self.hosts
+            .iter()
+            .all(|it| it.host_key_alias.as_ref().is_some_and(|it| it.ends_with(&suffix)))
+    }
+
     /// Returns the node `name`, with the credentials from its `Host` block loaded. `agent` is the
     /// socket of an ssh-agent.
     ///

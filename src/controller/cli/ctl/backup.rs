@@ -2,7 +2,7 @@
 //! from such a file.
 
 use super::deploy::{Invocation, execute_plan, plan_with_repair, show_and_confirm};
-use super::plan::plan_reply;
+use super::plan::{note_other_clusters, plan_reply};
 use super::reply::Reply;
 use crate::apply::deploy::operation::Operation;
 use crate::apply::deploy::restore::{self, form_from, is_begun};
@@ -331,7 +331,9 @@ fn plan_restore(
 ) -> Result<(Plan, Facts), Failure> {
     let make = || {
         let facts = gather(cluster, given.desired, Default::default(), None)?;
-        Ok((plan(given.desired, &facts), facts))
+        let mut plan = plan(given.desired, &facts);
+        note_other_clusters(cluster, &facts, &mut plan);
+        Ok((plan, facts))
     };
     if is_dry_run {
         return make();

@@ -5,10 +5,12 @@ use crate::apply::deploy::operation::DeployOptions;
 use crate::apply::deploy::replaced::{change_of_program, changes_any};
 use crate::apply::deploy::resume::unfinished_work;
 use crate::cli::exit;
-use crate::desired::Desired;
+use crate::desired::{Desired, NodeSpec, state_directory};
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
 use crate::facts::gather::gather;
+use crate::host::wait::in_parallel;
+use crate::host::{Layout, NodePaths, Wanted, names};
 use crate::plan::Blocker;
 use crate::plan::access::Change;
 use crate::plan::member_plan::check_options;
@@ -124,6 +126,7 @@ pub(super) fn make_plan(
     if facts.state.is_none() {
         note_new_cluster(cluster, &mut plan);
     }
+    note_other_clusters(cluster, &facts, &mut plan);
     plan.notes.extend(plan.repair(&facts).map(|_| REPAIR.to_owned()));
     note_unfinished(cluster, &mut plan);
     Ok((plan, facts))
@@ -141,6 +144,45 @@ fn note_new_cluster(cluster: &Cluster, plan: &mut Plan) {
         plan.notes.push(format!("roles of {}: {roles}", nodes.join(", ")));
     }
     plan.notes.push(format!("the keys directory is {}", cluster.keys_dir.display()));
+}
+
+/// Adds a note if the plan installs a node on a host that has a node of another cluster. Plain
+/// `paxos` commands on that host, as in cron jobs, then fail until they name their cluster.
+pub(super) fn note_other_clusters(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
+    let own = &cluster.topology.cluster;
+    let is_new = |node: &&NodeSpec| {
+        facts.nodes.get(&node.name).is_some_and(|it| !it.log && it.unreachable.is_none())
+    };
+    // `paxos` does not search other directories.
+    let is_searched = |node: &&NodeSpec| {
+        matches!(node.layout, Layout::System { .. })
+            || node.data_dir.starts_with(state_directory().join("paxos"))
+    };
+    let nodes = Vec::from_iter(cluster.topology.nodes.iter().filter(is_new).filter(is_searched));
+    let files = [names::INSTALLED_CLUSTERS.to_owned()];
+    let lists = in_parallel(&nodes, |node| {
+        let wanted = Wanted { executable: None, files: &files };
+        let list = cluster.host.find(&NodePaths::of(node), &wanted).ok()?.files.pop()??;
+        String::from_utf8(list).ok()
+    });
+    let mut neighbours: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (node, list) in nodes.iter().zip(lists) {
+        let installed = BTreeSet::from_iter(list.iter().flat_map(|list| list.lines()));
+        // If the host already has a node of this cluster, nothing changes for its commands.
+        if !installed.contains(own.as_str()) {
+            for other in installed {
+                neighbours.entry(visible(other.as_bytes())).or_default().push(&node.name);
+            }
+        }
+    }
+    for (other, nodes) in neighbours {
+        plan.notes.push(format!(
+            "cluster {other} is also installed on the host of {}. From now on, the paxos command \
+             there needs --cluster or PAXOS_CLUSTER, so first set PAXOS_CLUSTER={other} in that \
+             cluster's cron jobs and services",
+            nodes.join(", ")
+        ));
+    }
 }
 
 /// Adds a note to the plan for each operation that an earlier `paxos-ctl` command did not finish.

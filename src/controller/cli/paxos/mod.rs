@@ -62,6 +62,7 @@ Connection flags:
                         (or PAXOS_TO; default: all nodes)
   --socket PATH         use the socket of a local node or sidecar (or PAXOS_SOCKET)
   --cluster NAME        use this cluster's local node, if several clusters have one
+                        (or PAXOS_CLUSTER)
 ";
 
 /// The connection flags, which select the nodes to contact.
@@ -150,8 +151,8 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
         Verb::Snapshot(SnapshotCommand::Check { file }) => {
             return Ok(Plan::Check(OsString::from_vec(file.to_vec()).into()));
         }
-        Verb::Logs(LogQuery { node: Some(node), .. }) => route.narrowed(node)?,
-        _ => route,
+        Verb::Logs(LogQuery { node: Some(node), .. }) => route.or_environment()?.narrowed(node)?,
+        _ => route.or_environment()?,
     };
     let endpoints = endpoints(&route)?;
     if matches!(request.verb, Verb::Recipe(Recipe::FromEtcd(_), _)) {
@@ -194,9 +195,8 @@ fn version() -> CommandResult {
     CommandResult::Text { name: "version", text: Build::own().version.clone() }
 }
 
-/// Extracts the connection flags, using environment variables as defaults. Returns the route, the
-/// flags as shell-quoted text, and the remaining arguments. Error hints include that text in the
-/// commands that they suggest.
+/// Extracts the connection flags. Returns the route, the flags as shell-quoted text, and the
+/// remaining arguments. Error hints include that text in the commands that they suggest.
 fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
@@ -258,7 +258,7 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
         }
     }
     rest.extend(args);
-    Ok((route.or_environment(), typed, rest))
+    Ok((route, typed, rest))
 }
 
 impl Route {
@@ -279,23 +279,44 @@ impl Route {
     /// Fills in missing flags from environment variables. If a flag selects SSH or a local socket,
     /// the variables for the other transport are ignored. For example, `PAXOS_TO` is ignored if
     /// `--socket` is given.
-    fn or_environment(self) -> Route {
-        let path = environment::path;
-        let to =
-            environment::variable("PAXOS_TO").map(|value| value.to_string_lossy().into_owned());
+    fn or_environment(self) -> Result<Route, Failure> {
+        let text = |name| environment::variable(name).map(|it| it.to_string_lossy().into_owned());
+        let variables = Route {
+            ssh_config: environment::path("PAXOS_SSH_CONFIG"),
+            to: text("PAXOS_TO"),
+            socket: environment::path("PAXOS_SOCKET"),
+            cluster: text("PAXOS_CLUSTER"),
+        };
         match &self {
-            Route { socket: Some(_), .. } | Route { cluster: Some(_), .. } => self,
-            Route { ssh_config: None, to: None, .. } => Route {
-                ssh_config: path("PAXOS_SSH_CONFIG"),
-                to,
-                socket: path("PAXOS_SOCKET"),
-                cluster: None,
-            },
-            _ => Route {
-                ssh_config: self.ssh_config.or_else(|| path("PAXOS_SSH_CONFIG")),
-                to: self.to.or(to),
-                ..Route::default()
-            },
+            Route { socket: Some(_), .. } | Route { cluster: Some(_), .. } => Ok(self),
+            Route { ssh_config: Some(_), .. } => Ok(Route { to: self.to.or(variables.to), ..self }),
+            Route { to: Some(_), .. } => {
+                Route { to: self.to, socket: None, ..variables }.with_one_target()
+            }
+            _ => variables.with_one_target(),
+        }
+    }
+
+    /// Checks that the environment variables, from which this route was made, agree.
+    fn with_one_target(self) -> Result<Route, Failure> {
+        let conflict = |one: &str, other: &str| {
+            Err(Failure::usage(
+                format!("{one} and {other} name different targets"),
+                "unset one of them, or choose with -F, --socket or --cluster",
+            ))
+        };
+        match (&self.ssh_config, &self.socket, &self.cluster) {
+            (Some(_), Some(_), _) => conflict("PAXOS_SSH_CONFIG", "PAXOS_SOCKET"),
+            (Some(path), None, Some(cluster))
+                if SshConfig::load(path).is_ok_and(|config| !config.is_of_cluster(cluster)) =>
+            {
+                conflict("PAXOS_SSH_CONFIG", "PAXOS_CLUSTER")
+            }
+            (None, Some(socket), Some(cluster)) if !sockets::belongs_to(socket, cluster) => {
+                conflict("PAXOS_SOCKET", "PAXOS_CLUSTER")
+            }
+            (None, None, _) => Ok(self),
+            _ => Ok(Route { cluster: None, ..self }),
         }
     }
 }
@@ -316,6 +337,9 @@ fn endpoints(route: &Route) -> Result<Vec<NodeEndpoint>, Failure> {
         Route { cluster: Some(_), .. } if route.ssh_config.is_some() || route.socket.is_some() => {
             let message = "--cluster only selects among the nodes on this machine";
             Err(Failure::usage(message, "omit it when you use -F or --socket"))
+        }
+        Route { ssh_config: Some(_), socket: Some(_), .. } => {
+            Err(Failure::usage("-F cannot be used with --socket", "give one of them"))
         }
         Route { ssh_config: Some(path), to, .. } => nodes(path, to.as_deref()),
         Route { to: Some(_), .. } => Err(Failure::usage(

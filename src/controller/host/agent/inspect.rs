@@ -42,6 +42,10 @@ pub(crate) fn find(
         if name == names::CLUSTER_VERSION {
             return Ok(Some(survey::<u16>(paths, SURVEY_VERSION)?.to_be_bytes().into()));
         }
+        if name == names::INSTALLED_CLUSTERS {
+            let clusters = super::installed::clusters().into_iter().map(|cluster| cluster.name);
+            return Ok(Some(Vec::from_iter(clusters).join("\n").into()));
+        }
         if name == names::LOCK_HELD {
             return Ok(crate::host::lock::is_held(&paths.path(names::LOCK)).then(Vec::new));
         }

@@ -8,6 +8,7 @@
 //! * [`local`] executes each call on this machine. The controller also uses it directly for local
 //!   nodes.
 //! * `inspect` inspects a node's files and process.
+//! * `installed` finds the clusters that have a node on the host.
 //! * `ports` finds the process that holds a port.
 //! * [`remains`] summarises the write-ahead log of a stopped node.
 //! * `install` writes files, and `ownership` corrects the owner of files that root created.
@@ -22,6 +23,7 @@ pub(crate) mod directory;
 pub(crate) mod disk;
 pub(crate) mod inspect;
 pub(crate) mod install;
+pub(crate) mod installed;
 pub mod lifecycle;
 pub mod local;
 pub(crate) mod ownership;

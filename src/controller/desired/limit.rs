@@ -29,6 +29,11 @@ impl Topology {
         let mut chosen = BTreeSet::new();
         // If every term has the prefix `!` or `&`, start with all hosts selected.
         if parts().all(|part| is_filter(&part)) {
+            // `"$HOSTS,!db1"` must not select the other hosts if the variable is empty.
+            if parts().count() < pattern.split([',', ':']).count() {
+                let message = format!("--limit {pattern:?} has an empty term");
+                return Err(Failure::usage(message, "name a node or group, or use the group all"));
+            }
             chosen.extend(self.matching_term(sidecars, ALL)?);
         }
         for part in parts().filter(|part| !is_filter(part)) {
@@ -110,6 +115,9 @@ mod tests {
         for (pattern, expected) in table {
             let found = topology.hosts_matching(&[], pattern).unwrap();
             assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), expected, "{pattern}");
+        }
+        for unset in ["", " ", ",", ",!db1", ":&west"] {
+            assert_eq!(topology.hosts_matching(&[], unset).unwrap_err().code, Code::Usage);
         }
         for typo in ["db9", "db1,eats", "east,&west", "!db9", "db1*1"] {
             assert_eq!(

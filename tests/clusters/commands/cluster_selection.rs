@@ -28,7 +28,7 @@ fn no_command_treats_nodes_under_another_home_as_absent() {
     let (before, keys) = (pids(), cluster.path("keys/people/operator"));
     let binary = paxos_ctl().to_str().unwrap();
     let commands: [&[&str]; 11] = [
-        &["stop"],
+        &["stop", "--yes"],
         &["stop", "node2"],
         &["kill", "node1"],
         &["restart"],
@@ -53,7 +53,7 @@ fn no_command_treats_nodes_under_another_home_as_absent() {
         assert!(keys.exists(), "{args:?}");
     }
     // Stopped nodes must be detected too.
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     let refused = from_home(&cluster, "elsewhere", &["destroy", "--confirm", CLUSTER])
         .expect(exit::BAD_SETTINGS);
     assert!(
@@ -111,7 +111,7 @@ fn a_node_in_another_pid_namespace_is_not_taken_for_stopped() {
     }
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
-    for args in [&["stop"][..], &["kill", "node1"], &["destroy", "--confirm", CLUSTER]] {
+    for args in [&["stop", "--yes"][..], &["kill", "node1"], &["destroy", "--confirm", CLUSTER]] {
         let plain = cluster.ctl_command(args);
         let mut command = Command::new("unshare");
         command.args(new_namespace).arg(plain.get_program()).args(plain.get_args());
@@ -160,7 +160,7 @@ fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     as_nobody(&cluster, &["status"]).expect(0);
     as_nobody(&cluster, &["audit"]).expect(0);
     as_nobody(&cluster, &["plan"]).expect(0);
-    let stopped = as_nobody(&cluster, &["stop"]).expect(0);
+    let stopped = as_nobody(&cluster, &["stop", "--yes"]).expect(0);
     assert!(stopped.stdout().contains("node1: stopped"), "{}", stopped.stdout());
     assert_eq!(files_owned_by_root(&cluster.path("")), Vec::<String>::new());
     // If root starts a node by hand, the user's commands detect and report that.
@@ -168,13 +168,15 @@ fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     node.arg("node").arg("--config").arg(cluster.directory("node1").join("config.yaml"));
     let mut node = support::ChildGuard(node.spawn().unwrap());
     poll_until("the node responds", || (cluster.ctl(&["status"]).code() == 0).then_some(()));
-    for args in [&["stop"][..], &["plan"], &["deploy", "--yes"], &["kill", "node1"], &["restart"]] {
+    for args in
+        [&["stop", "--yes"][..], &["plan"], &["deploy", "--yes"], &["kill", "node1"], &["restart"]]
+    {
         let refused = as_nobody(&cluster, args);
         assert_ne!(refused.code(), 0, "{args:?}: {}", refused.output());
         assert!(refused.output().contains("runs as user root"), "{args:?}: {}", refused.output());
     }
     assert_eq!(node.0.try_wait().unwrap(), None, "root's node is still running");
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     let _exit_status = node.0.wait();
     as_nobody(&cluster, &["deploy", "--yes"]).expect(0);
     cluster.signal("node1", Signal::TERM);

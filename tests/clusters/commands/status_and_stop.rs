@@ -56,6 +56,6 @@ fn the_status_of_a_cluster_that_was_never_deployed_is_unknown() {
         status.stdout().contains("unknown") && !status.stdout().contains("stopped"),
         "{status:?}"
     );
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     assert!(!cluster.path("keys").exists(), "status and stop create no keys directory");
 }

@@ -71,7 +71,7 @@ fn the_units_allow_every_system_call_of_a_node_and_a_sidecar() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     certificates::make(&cluster, "client");
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     let mut workload = shell(&cluster, WORKLOAD);
     workload.env("NODE", cluster.directory("node1"));
     run(workload.env("ETCD", format!("127.0.0.1:{}", free_port())), b"").expect(0);

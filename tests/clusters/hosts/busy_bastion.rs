@@ -75,7 +75,7 @@ fn replacing_a_damaged_program_retries_dropped_logins() {
     let _permit = permit::ordinary();
     let cluster = deploy_node();
     cluster.paxos("node1", "put greeting hello").expect(0);
-    ctl(&cluster, &["stop"]).expect(0);
+    ctl(&cluster, &["stop", "--yes"]).expect(0);
     // Replace the binary with a new, empty file. The old file cannot be truncated, because the
     // process that `paxos-ctl` starts on the host may still be running it.
     let program = cluster.directory("node1").join("paxos");

@@ -90,7 +90,7 @@ fn only_a_deployment_changes_the_access_lists() {
         assert_eq!(lists(), before, "keys {command}");
     }
     for command in ["stop", "start"] {
-        cluster.ctl(&[command]).expect(0);
+        cluster.ctl(&[command, "--yes"]).expect(0);
         assert_eq!(lists(), before, "{command}");
     }
 }

@@ -42,7 +42,7 @@ fn destroy_refuses_an_inventory_that_does_not_describe_the_cluster() {
             assert_eq!(cluster.pid("node1").is_some(), is_running);
         }
         cluster.edit_inventory(|_| original.clone());
-        cluster.ctl(&["stop"]).expect(0);
+        cluster.ctl(&["stop", "--yes"]).expect(0);
     }
     cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
 }
@@ -66,7 +66,7 @@ fn the_data_of_another_cluster_is_neither_purged_nor_destroyed() {
     assert!(cluster.directory("node3").join("log").exists());
     set_cluster_name("node3", "other", CLUSTER);
 
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     set_cluster_name("node2", CLUSTER, "other");
     let refused =
         cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(exit::BAD_SETTINGS).output();

@@ -72,7 +72,7 @@ fn a_node_keeps_its_certificates_if_the_new_ones_are_not_valid_yet() {
     let _permit = permit::ordinary();
     let cluster = cluster_with_clock_library();
     // With the node stopped, the controller has no other clock to compare with.
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     ctl_with_shifted_clock(&cluster, 10, "keys renew node1").expect(0);
     cluster.start_node("node1");
     let status = poll_until("node1 responds", || cluster.status("node1"));

@@ -64,7 +64,7 @@ fn stopped_nodes_start_at_new_addresses_after_a_deployment() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     cluster.paxos("node1", "put /k v").expect(0);
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     cluster.edit_inventory(|text| text.replace(OLD_ADDRESS, NEW_ADDRESS));
     let refused = cluster.ctl(&["start"]).expect(exit::BAD_SETTINGS).output();
     cluster.run_suggested(&refused, "deploy").expect(0);
@@ -77,7 +77,7 @@ fn nodes_that_run_at_new_addresses_find_each_other() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     cluster.paxos("node1", "put /k v").expect(0);
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     for node in NODES {
         // Change only the node's listening address, as if its host had restarted with another one.
         let path = cluster.directory(node).join("config.yaml");

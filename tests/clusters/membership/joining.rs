@@ -145,7 +145,7 @@ fn killed_deployments_are_resumed_and_nodes_can_move() {
     deploy(&mut cluster, &NAMES[1..4], &[]);
     wait_for_acceptors(&cluster, 3);
     // After a restart, the nodes find each other by the addresses in their logs.
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     deploy(&mut cluster, &NAMES[1..4], &[]);
     wait_for_acceptors(&cluster, 3);
 

@@ -36,7 +36,7 @@ fn recover_without_node1(nodes: &[(&'static str, &str)], survivors: Survivors) -
     wait_until_caught_up(&cluster, "node2", "node1");
     cluster.destroy_node("node1");
     if survivors == Survivors::Stopped {
-        cluster.ctl(&["stop"]).expect(0);
+        cluster.ctl(&["stop", "--yes"]).expect(0);
     }
     // `status` must not suggest `--replace`, which cannot repair this loss. It suggests `recover`,
     // whose preview prints the command that performs the recovery.
@@ -46,7 +46,7 @@ fn recover_without_node1(nodes: &[(&'static str, &str)], survivors: Survivors) -
     let output = cluster.run_suggested(&preview, "recover").expect(0).stdout();
     assert_eq!(cluster.paxos("node2", "get /k").expect(0).stdout(), "kept\n");
     assert!(put(&cluster, "node2", "new") > before + 1_000_000, "{output}");
-    cluster.ctl(&["stop"]).expect(0);
+    cluster.ctl(&["stop", "--yes"]).expect(0);
     cluster.nodes[1..].iter().for_each(|node| cluster.start_node(node));
     let after_restart = poll_until("node2 serves reads", || {
         Some(cluster.paxos("node2", "get /k")).filter(|result| result.code() == 0)

@@ -184,7 +184,7 @@ pub(super) enum ClusterVerb {
     Bench(BenchArgs),
     /// Starts all stopped nodes, the given nodes, or sidecar@HOST; changes nothing else
     Start(NodeArgs),
-    /// Gracefully stops all nodes, the given nodes, or sidecar@HOST
+    /// Gracefully stops the given nodes or sidecar@HOST; asks before it stops all nodes
     Stop(NodeArgs),
     /// Restarts all or the given nodes, one at a time, the leader last; also accepts sidecar@HOST
     Restart {
@@ -339,9 +339,14 @@ fn command() -> clap::Command {
     })
 }
 
-/// The arguments that may be empty. An empty `limit` selects all hosts, as in Ansible. Any other
-/// empty argument probably comes from an unset shell variable.
-const MAY_BE_EMPTY: [&str; 5] = ["reason", "prefix", "grep", "command", "limit"];
+/// Returns whether `argument` was given an empty value, which probably comes from an unset shell
+/// variable. Only free text may be empty, and the arguments of a command that `exec` runs.
+fn is_given_empty(argument: &clap::Arg, given: &clap::ArgMatches) -> bool {
+    let is_text = matches!(argument.get_value_names(), Some([name]) if name.as_str() == "TEXT");
+    let checked = if argument.is_last_set() { 1 } else { usize::MAX };
+    let values = given.get_raw(argument.get_id().as_str()).into_iter().flatten();
+    !is_text && values.take(checked).any(std::ffi::OsStr::is_empty)
+}
 
 /// Parses the command line.
 pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {
@@ -351,12 +356,7 @@ pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {
     while let Some((name, next)) = given.subcommand() {
         (defined, given) = (defined.find_subcommand(name).expect("it was matched"), next);
     }
-    let is_empty = |argument: &&clap::Arg| {
-        let id = argument.get_id().as_str();
-        let mut values = given.get_raw(id).into_iter().flatten();
-        !MAY_BE_EMPTY.contains(&id) && values.any(std::ffi::OsStr::is_empty)
-    };
-    if let Some(argument) = defined.get_arguments().find(is_empty) {
+    if let Some(argument) = defined.get_arguments().find(|it| is_given_empty(it, given)) {
         let message = format!("the value for '{argument}' is empty; is a shell variable unset?");
         return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
     }
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unset_or_empty_argument_is_refused_unless_that_is_intended() {
+    fn an_unset_or_empty_argument_is_refused_unless_it_is_a_comment() {
         let mut root = grammar();
         root.build();
         let is_valid =
@@ -518,13 +518,13 @@ mod tests {
                     continue;
                 };
                 let (empty, unset) = (line(typed(argument, Some(""))), line(typed(argument, None)));
-                let may_be_empty = MAY_BE_EMPTY.contains(&argument.get_id().as_str());
-                assert_eq!(is_valid(&empty), may_be_empty, "{empty:?}");
+                assert_eq!(is_valid(&empty), argument.get_id() == "reason", "{empty:?}");
                 let is_optional = argument.is_positional() && !argument.is_required_set();
                 assert!(is_optional || !is_valid(&unset), "{unset:?}");
                 tried += 1;
             }
         }
         assert!(tried > 200, "{tried}");
+        assert!(is_valid(&["paxos-ctl", "exec", "--", "echo", ""].map(str::to_owned)));
     }
 }

@@ -1,6 +1,7 @@
 //! Commands for a deployed cluster: status, verify, stop, kill, restart, destroy.
 
 use super::audit::{journaled, try_journaled, with_progress};
+use super::deploy::{Invocation, confirm};
 use super::progress::reporter;
 use super::reply::Reply;
 use super::start::{start, started_reply};
@@ -80,12 +81,23 @@ fn halted_line(name: &str, verb: &str, pid: Option<u32>) -> String {
     }
 }
 
-pub(super) fn halt(
+/// Stops the named nodes. Without names, asks first, because an unset shell variable would
+/// otherwise stop the whole cluster.
+pub(super) fn stop_nodes(
     cluster: &Cluster,
     names: &[String],
-    how: Halt,
-    format: Format,
+    given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
+    if names.is_empty() && !given.yes {
+        let name = &cluster.topology.cluster;
+        output::stderr(format!("this stops every node of cluster {name}\n").as_bytes());
+        let hint = "name the nodes to stop, or pass --yes to stop all of them";
+        confirm().map_err(|failure| Failure::new(failure.code, failure.message, hint))?;
+    }
+    halt(cluster, names, Halt::Gently, given.format)
+}
+
+fn halt(cluster: &Cluster, names: &[String], how: Halt, format: Format) -> Result<Reply, Failure> {
     let nodes = cluster.named_nodes(names)?;
     let warnings = warnings_before_stop(cluster, &nodes);
     if format != Format::Json {

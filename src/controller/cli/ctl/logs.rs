@@ -15,6 +15,7 @@ use crate::wire::show::event::Columns;
 use crate::wire::words::logs::{LOG_LINES_MAX, LogQuery};
 use crate::wire::words::request::Format;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) struct LogArgs {
     #[arg(long)]
     protocol: bool,
     /// Shows only lines that contain this text, ignoring case
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     grep: Option<String>,
     /// Follows new lines until Ctrl-C
     #[arg(short, long)]

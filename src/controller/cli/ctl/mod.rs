@@ -47,7 +47,6 @@ use crate::apply::kubernetes::keys_secret::KeysSecret;
 use crate::apply::left_to_kubernetes::reject_for_pods;
 use crate::cli::keys::{keys, ssh_config};
 use crate::facts::cluster::Cluster;
-use crate::host::Halt;
 use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use crate::wire::words::top::TopQuery;
@@ -63,7 +62,7 @@ use deploy::{Invocation, deploy, raise, rollback, upgrade};
 use exec::exec;
 use k8s::k8s;
 use lifecycle::{
-    destroy, halt, kill, restart, start_with_sidecars, status, stop_with_sidecars, verify,
+    destroy, kill, restart, start_with_sidecars, status, stop_nodes, stop_with_sidecars, verify,
 };
 use open::{open, split};
 use plan::show_plan;
@@ -187,7 +186,7 @@ fn execute(
         ClusterVerb::Verify { passive, .. } => verify(&cluster, *passive),
         ClusterVerb::Bench(args) => bench(&cluster, &names, args, given),
         ClusterVerb::Start(_) => start(&cluster, &names, format),
-        ClusterVerb::Stop(_) => halt(&cluster, &names, Halt::Gently, format),
+        ClusterVerb::Stop(_) => stop_nodes(&cluster, &names, given),
         ClusterVerb::Kill { leader, .. } => kill(&cluster, names, *leader, format),
         ClusterVerb::Restart { .. } => restart(&cluster, &names, format),
         ClusterVerb::Logs { args, .. } => {

@@ -55,6 +55,7 @@ DATA = [
           "paxos watch --prefix app/ --from-revision 1 --prev --limit 8",
           "paxos watch app/a --initial --limit 1",
           "paxos watch app/a --progress --from-revision 1 --limit 1",
+          "paxos watch --prefix --all --from-revision 1 --limit 1",
           "paxos history --prefix app/", "paxos history --prefix app/ --values",
           "paxos put old/a 1", "paxos delete --prefix old/ --dry-run", "paxos delete old/a",
           "paxos undo $revision", "paxos put old/b 1", "paxos delete --prefix old/",

@@ -42,6 +42,9 @@ fn create_program(cluster: &Cluster, name: &str, text: &str) {
 
 fn a_cron_job_runs_on_one_host(cluster: &Cluster) {
     let [cron] = code_blocks("One cron job on many hosts");
+    // The lock must be free again well before cron's next minute.
+    let hold = cron.split_once("--at-least ").and_then(|(_, rest)| rest.split_once("s "));
+    assert!(hold.is_some_and(|(seconds, _)| seconds.parse::<u64>().unwrap() <= 45), "{cron}");
     create_program(cluster, "report", "echo ran");
     let result = sh(cluster, &format!("for host in 1 2 3; do ({cron}) & done; wait; {cron}"));
     assert_eq!(

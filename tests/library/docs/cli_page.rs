@@ -36,10 +36,16 @@ without `--to`, all nodes are tried |
 another socket, and `--cluster NAME` selects one of several local clusters |
 
 These flags select the nodes. You can also set them with the environment variables \
-`PAXOS_SSH_CONFIG`, `PAXOS_TO` and `PAXOS_SOCKET`.
+`PAXOS_SSH_CONFIG`, `PAXOS_TO`, `PAXOS_SOCKET` and `PAXOS_CLUSTER`. A flag overrides the \
+variables, and two variables that name different targets are an error. If several clusters are \
+installed on the machine, you must select one, even while the nodes of the others are stopped.
 
-`ssh` removes quotes: quote twice, or pass the value on standard input with `-`. \
-`--` ends the flags.
+Over `ssh`, [pass a value on standard input](../use/programs.md#pass-any-value-over-ssh) with \
+`-`. `--` ends the flags. In `lock`, `elect`, `register` and `watch`, the program follows `--`.
+
+In `paxos` and `paxos-ctl`, a selector that is given but empty, such as `--prefix ''` or \
+`--limit ''`, is an error. To select everything, omit the selector or add `--all`. Only `list`, \
+`export`, `history` and a `watch` without a program accept an empty prefix.
 
 A value from standard input ends where the input ends. If the program that writes to the pipe \
 fails, the part that it has written is stored.

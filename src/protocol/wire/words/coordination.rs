@@ -11,7 +11,7 @@ use super::operands::{
 use super::recipe::{
     EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Recipe, RequestOrRecipe, WatchPlan,
 };
-use super::usage::{not_a_file, unexpected_argument, usage};
+use super::usage::{EMPTY_PREFIX, not_a_file, unexpected_argument, usage};
 use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
@@ -36,7 +36,7 @@ const WAIT: FlagSpec =
 const AT_LEAST: FlagSpec = option(
     "--at-least",
     "DURATION",
-    "hold the lock at least this long, even if COMMAND exits sooner",
+    "hold the lock at least this long; for cron, less than the job's period",
 );
 const NOTE: FlagSpec =
     option("--note", "TEXT", "describe the holder to other clients (at most 200 bytes)");
@@ -86,6 +86,7 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
     summary: "watch keys, and print each change or run a command",
     flags: &[
         switch("--prefix", "watch all keys that start with PREFIX"),
+        switch("--all", "with --prefix '': confirm that COMMAND gets every key in the cluster"),
         option("--before", "END", "watch the keys from KEY up to, but not including, END"),
         option("--from-revision", "R", "start at revision R"),
         switch("--initial", "first print the existing keys as put events"),
@@ -256,7 +257,16 @@ pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
         let hint = "remove --absent; with a prefix, the command runs even if there are no keys";
         return Err(Failure::usage("--absent requires a single key and a command", hint));
     }
+    if args.has("--all") && !start.is_empty() {
+        return Err(Failure::usage("--all requires an empty prefix", "leave it out"));
+    }
     if !command.is_empty() {
+        if start.is_empty() && !args.has("--all") {
+            return Err(Failure::usage(
+                EMPTY_PREFIX,
+                "to give the command all these keys, add --all",
+            ));
+        }
         if let Some(flag) =
             ["--from-revision", "--prev", "--progress"].iter().find(|it| args.has(it))
         {

@@ -9,7 +9,7 @@
 //! * The parser's errors include specific hints, for example that the user's quotes were lost on
 //!   the way through ssh.
 
-use super::usage::check_operands;
+use super::usage::{self, Reader, check_operands, check_selectors, missing_value};
 use super::{data, other_tools};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
@@ -44,6 +44,13 @@ pub struct VerbSpec {
     pub operands: (usize, usize),
     /// Additional help text, which may be empty.
     pub details: &'static str,
+}
+
+impl FlagSpec {
+    /// Returns whether the flag's value is the user's data, which may be empty or look like a flag.
+    pub(super) fn takes_data(&self) -> bool {
+        matches!(self.value, Some("VALUE" | "TEXT"))
+    }
 }
 
 pub(super) const fn switch(long: &'static str, summary: &'static str) -> FlagSpec {
@@ -378,19 +385,26 @@ impl Sorted {
 /// Returns a `usage` error for an unknown verb or flag, a repeated flag, a missing or unexpected
 /// flag value, or a wrong number of operands.
 pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
+    sort_for(Reader::LocalCommand, args)
+}
+
+pub(super) fn sort_for(reader: Reader, all: &[Vec<u8>]) -> Result<Sorted, Failure> {
     let mut sorted = Sorted { verb: None, flags: Vec::new(), operands: Vec::new() };
-    let mut args = args.iter();
-    let mut flags_ended = false;
+    let mut args = all.iter();
+    // The number of operands before `--`, once that has been read.
+    let mut before_dashes = None;
     while let Some(word) = args.next() {
         // `--version` looks like a flag, but stands for the verb `version`.
         let is_verb = sorted.verb.is_none() && is_version_flag(word);
-        let is_flag = !flags_ended && !is_verb && word.len() > 1 && word[0] == b'-';
+        let is_flag = before_dashes.is_none() && !is_verb && word.len() > 1 && word[0] == b'-';
         if is_flag && word == b"--" {
-            flags_ended = true;
+            before_dashes = Some(sorted.operands.len());
         } else if is_flag {
             let (spec, attached) = find_flag(sorted.verb, word)?;
             let value = flag_value(spec, attached, &mut args)?;
-            check_value(sorted.verb, spec, &value, attached.is_some())?;
+            if attached.is_none() {
+                check_not_a_flag(sorted.verb, spec, &value)?;
+            }
             if sorted.has(spec.long) {
                 return Err(Failure::usage(
                     format!("{} is given twice", spec.long),
@@ -398,12 +412,17 @@ pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
                 ));
             }
             sorted.flags.push((spec, value));
-        } else if sorted.verb.is_none() {
-            sorted.verb = Some(named(word)?);
-        } else {
+        } else if let Some(spec) = sorted.verb {
+            let is_program = usage::own_operands(spec) == Some(sorted.operands.len());
+            if is_program && before_dashes.is_none() && !sorted.has("--help") {
+                return Err(usage::missing_dashes(spec, all, all.len() - args.len() - 1));
+            }
             sorted.operands.push(word.clone());
+        } else {
+            sorted.verb = Some(named(word)?);
         }
     }
+    check_selectors(&sorted, before_dashes == Some(0))?;
     if let Some(spec) = sorted.verb
         && !sorted.has("--help")
     {
@@ -414,6 +433,9 @@ pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
         let is_empty_prefix = sorted.operands.is_empty() && sorted.flags.iter().any(is_switch);
         sorted.operands.extend(is_empty_prefix.then(Vec::new));
         check_operands(spec, &sorted.operands)?;
+        if let Some(before) = before_dashes {
+            usage::check_dashes(reader, all, &sorted, before)?;
+        }
     }
     Ok(sorted)
 }
@@ -502,35 +524,18 @@ fn flag_value<'w>(
     }
 }
 
-/// The flags whose value is the user's data, which may even look like a flag.
-const DATA_FLAGS: [&str; 7] =
-    ["--if-value", "--value", "--after", "--before", "--lock", "--note", "--grep"];
-
-/// Refuses the values that a flag gets from an unset shell variable: the empty string if the
-/// variable is quoted, and otherwise the next flag.
-fn check_value(
+/// Refuses a value that is itself a flag, which is what `--flag $UNSET` leaves.
+fn check_not_a_flag(
     verb: Option<&'static VerbSpec>,
     flag: &FlagSpec,
     value: &[u8],
-    is_attached: bool,
 ) -> Result<(), Failure> {
-    let Some(name) = flag.value.filter(|_| !DATA_FLAGS.contains(&flag.long)) else { return Ok(()) };
+    let Some(name) = flag.value else { return Ok(()) };
     let mut known = verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS);
     let is_next =
         |it: &FlagSpec| it.short.into_iter().chain([it.long]).any(|it| it.as_bytes() == value);
-    // The history attributes expired leases and imported keys to the empty user.
-    let is_author = flag.long == "--user" && verb.is_some_and(|verb| verb.name == "history");
-    // An empty prefix is valid. A value that is attached with `=` cannot be the next flag.
-    let is_missing = match value {
-        [] => name != "PREFIX" && !is_author,
-        [b'-', ..] => !is_attached && (value == b"--" || known.any(is_next)),
-        _ => false,
-    };
+    let is_missing = !flag.takes_data() && (value == b"--" || known.any(is_next));
     if is_missing { Err(missing_value(flag.long, name)) } else { Ok(()) }
-}
-
-fn missing_value(flag: &str, placeholder: &str) -> Failure {
-    Failure::usage(format!("missing value for {flag}"), format!("usage: {flag} {placeholder}"))
 }
 
 /// Returns the verb's usage lines as complete commands.

@@ -39,8 +39,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 const CLOSING: &str = "\
 \"paxos help COMMAND\" shows the details of a command.
 
-Arguments that start with - are flags, except after --. ssh removes one level of
-quotes, so quote a value twice, or pass it on standard input with -.
+Arguments that start with - are flags, except after --. Over ssh, your shell and
+the node each remove quotes, so pass a value on standard input: put KEY - < FILE.
 
 Exit status: 0 success, 1 internal error, 2 degraded (status), 3 not found or
 condition failed, 64 invalid usage or too large, 65 damaged data, 69 no quorum

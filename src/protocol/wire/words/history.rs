@@ -3,7 +3,7 @@
 use super::grammar::{VerbSpec, option, switch};
 use super::operands::{Arguments, number, operand, parse_key, parse_prefix};
 use super::recipe::{HistoryPlan, Recipe, RequestOrRecipe, UndoPlan};
-use super::usage::usage;
+use super::usage::{EMPTY_PREFIX, usage};
 use crate::store::events::Position;
 use crate::store::history::lookback::Lookback;
 use crate::store::history::undo::Goal;
@@ -42,7 +42,7 @@ pub(super) const UNDO: VerbSpec = VerbSpec {
     flags: &[
         option("--prefix", "PREFIX", "restore only keys that start with PREFIX"),
         option("--to", "R", "restore the keys as of revision R, and delete keys created since"),
-        switch("--all", "with --to: restore every key in the cluster"),
+        switch("--all", "instead of a prefix: restore keys in the whole cluster"),
         switch("--skip-changed", "skip keys that have changed again, and restore the rest"),
         option(
             "--save",
@@ -81,14 +81,21 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
             return Err(Failure::usage(message, usage(&UNDO)));
         }
     };
+    // An empty `--prefix` may come from an unset shell variable, so it requires `--all`.
+    let is_empty = prefix.as_ref().map(|prefix| prefix.is_empty());
     let prefix = prefix.unwrap_or_default();
-    // An empty `--prefix` may come from an unset shell variable, so `--to` then requires `--all`.
-    match (goal, prefix.is_empty(), args.has("--all")) {
-        (Goal::To(revision), true, false) => {
+    match (goal, is_empty, args.has("--all")) {
+        (Goal::To(revision), Some(true), false) => {
             let hint = paxos_hint!("to restore every key, run: {}", "undo --all --to {revision}");
-            Err(Failure::usage("an empty prefix means every key", hint))
+            Err(Failure::usage(EMPTY_PREFIX, hint))
         }
-        (_, false, true) => Err(Failure::usage("--all requires an empty prefix", "leave it out")),
+        (Goal::Revision(revision), Some(true), false) => {
+            let hint = paxos_hint!("to undo the whole revision, run: {}", "undo {revision}");
+            Err(Failure::usage(EMPTY_PREFIX, hint))
+        }
+        (_, Some(false), true) => {
+            Err(Failure::usage("--all requires an empty prefix", "leave it out"))
+        }
         _ => {
             let (is_confirmed, skips_changed) = (args.has("--yes"), args.has("--skip-changed"));
             let save = args.value("--save").map(|path| OsStr::from_bytes(path).into());

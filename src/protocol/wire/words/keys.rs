@@ -7,13 +7,15 @@ use super::operands::{
     parse_lease, parse_prefix, parse_ttl, parse_value,
 };
 use super::recipe::{Recipe, RequestOrRecipe};
+use super::usage::EMPTY_PREFIX;
 use crate::store::command::Condition;
 use crate::store::range::{Detail, KeyRange};
 use crate::store::request::{At, Request, Scan};
 use crate::store::txn::Attach;
 use crate::wire::error::Failure;
 
-const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the current value is exactly V");
+const IF_VALUE: FlagSpec =
+    option("--if-value", "VALUE", "only if the current value is exactly VALUE");
 const IF_REVISION: FlagSpec = option(
     "--if-revision",
     "N",
@@ -135,7 +137,7 @@ pub(super) fn delete_request(args: &Arguments<'_>) -> Result<Request, Failure> {
         (false, false, _) => {
             Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(args)? })
         }
-        (true, false, true) => Err(Failure::usage("an empty prefix means every key", hint())),
+        (true, false, true) => Err(Failure::usage(EMPTY_PREFIX, hint())),
         (true, true, true) | (true, false, false) => {
             Ok(Request::DeleteRange(KeyRange::Prefix(parse_prefix(word)?)))
         }

@@ -5,20 +5,18 @@
 //! and its flags do not conflict. Parsing is pure, and does not read files, standard input or the
 //! clock.
 
-use super::coordination::empty_command;
 use super::data_command::{DataCommand, STDIN};
-use super::grammar::{self, Sorted, VerbSpec};
+use super::grammar::{self, Sorted};
 use super::operands::Arguments;
 use super::operands::BOM;
 use super::recipe::RequestOrRecipe;
 use super::request::{TIMEOUT_DEFAULT, parse_format, parse_timeout, parse_verb, split_id};
-use super::usage::{not_a_file, too_many, usage};
+use super::usage::{Reader, not_a_file};
 use super::verb::{Format, Verb};
 use super::{WORDS_MAX, WordsError, data, spelling, top};
 use crate::wire::client_request::Kind;
 use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
-use std::cmp::Ordering;
 use std::time::Duration;
 
 /// A parsed and validated command.
@@ -58,16 +56,17 @@ pub(crate) fn parse_data_verb(kind: Kind, mut sorted: Sorted) -> Result<Verb, Fa
     })
 }
 
-/// Parses the arguments after `paxos`.
+/// Parses the arguments of the local `paxos` command.
 pub fn parse_args(args: &[Vec<u8>]) -> Result<ParsedCommand, Failure> {
-    parse_with_timeout(args, TIMEOUT_DEFAULT)
+    parse_with_timeout(args, Reader::LocalCommand, TIMEOUT_DEFAULT)
 }
 
 fn parse_with_timeout(
     args: &[Vec<u8>],
+    reader: Reader,
     timeout_default: Duration,
 ) -> Result<ParsedCommand, Failure> {
-    let sorted = grammar::sort(args)?;
+    let sorted = grammar::sort_for(reader, args)?;
     let timeout = match sorted.value("--timeout") {
         Some(text) => parse_timeout(text)?,
         None => timeout_default,
@@ -77,10 +76,6 @@ fn parse_with_timeout(
         Verb::Help(sorted.verb)
     } else if let Some(spec) = sorted.verb {
         match Kind::ALL.iter().find(|kind| data::verb(**kind).spec.name == spec.name) {
-            Some(kind @ (Kind::Watch | Kind::Register | Kind::Lock | Kind::Elect)) => {
-                check_command(*kind, spec, args, &sorted.operands)?;
-                parse_data_verb(*kind, sorted)?
-            }
             Some(Kind::Txn) if sorted.operands.first().is_some_and(|it| is_file_name(it)) => {
                 return Err(not_a_file(spec, &sorted.operands[0]));
             }
@@ -102,58 +97,19 @@ fn is_file_name(word: &[u8]) -> bool {
     !word.is_empty() && word != STDIN && !word.iter().any(|byte| b"{ \t\n".contains(byte))
 }
 
-/// For a subcommand that can run another program, checks that `--` stands between its own operands
-/// and that program. Otherwise `lock $UNSET -- nice job` would take the lock `nice`, and
-/// `watch my key` would run the program `key`.
-///
-/// Operands that start with a dash need a `--` before them, as in `lock -- -name -- COMMAND`.
-fn check_command(
-    kind: Kind,
-    spec: &VerbSpec,
-    args: &[Vec<u8>],
-    operands: &[Vec<u8>],
-) -> Result<(), Failure> {
-    // The number of operands that belong to the subcommand itself.
-    let own = if matches!(kind, Kind::Elect | Kind::Register) { 2 } else { 1 };
-    let Some(dashes) = args.iter().position(|word| word == b"--") else {
-        // Like etcdctl, `lock` and `elect` also accept a program without `--`.
-        let is_valid = matches!(kind, Kind::Lock | Kind::Elect) || operands.len() <= own;
-        return if is_valid { Ok(()) } else { Err(too_many(spec, &operands[own..])) };
-    };
-    let behind = &args[dashes + 1..];
-    // The number of operands before the first `--`.
-    let before = operands.len().saturating_sub(behind.len());
-    let has_second_dashes = operands.get(own).is_some_and(|word| word == b"--");
-    let has_no_program = operands.len() <= own && !behind.is_empty();
-    // The name of a program does not start with a dash.
-    let is_before_operand = behind.first().is_some_and(|word| word.starts_with(b"-"));
-    match before.cmp(&own) {
-        Ordering::Greater => Err(too_many(spec, &operands[own..before])),
-        // The first `--` only protects operands that start with a dash.
-        Ordering::Less if has_second_dashes || has_no_program || is_before_operand => Ok(()),
-        // ssh turns `watch --prefix -- ''` into `watch --prefix --`.
-        _ if kind == Kind::Watch && operands == [b""] => Ok(()),
-        _ if behind.is_empty() => Err(empty_command()),
-        Ordering::Equal => Ok(()),
-        Ordering::Less => Err(Failure::usage(
-            format!("missing argument before -- for `{}`; is a shell variable unset?", spec.name),
-            usage(spec),
-        )),
-    }
-}
-
 /// Parses a whole command line as it arrives over SSH, such as `paxos put k v`.
 ///
 /// On failure, returns a `usage` or `too_large` error, and the format in which to report it.
 pub fn parse_command_line(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)> {
     let args = super::split_words(line, true, WORDS_MAX).map_err(|error| {
-        let hint = "close the quote, or escape the character with a backslash";
+        let hint = error.hint_for_command();
         (Failure::usage(format!("cannot parse the command: {error}"), hint), Format::Table)
     })?;
     let format = if grammar::asks_for_json(&args) { Format::Json } else { Format::Table };
     match args.split_first() {
         Some((program, args)) if is_paxos_binary(program) => {
-            check_count(args).and_then(|()| parse_args(args)).map_err(|failure| (failure, format))
+            let parse = |()| parse_with_timeout(args, Reader::Server, TIMEOUT_DEFAULT);
+            check_count(args).and_then(parse).map_err(|failure| (failure, format))
         }
         Some((program, _)) => {
             let message = format!("\"{}\": command not found", printable(program));
@@ -193,7 +149,7 @@ pub fn parse_batch_entry(
     timeout: Duration,
 ) -> Option<(Option<String>, Result<ParsedCommand, Failure>)> {
     // Any line may start with a byte-order mark, because files may have been concatenated.
-    let line = line.strip_prefix(BOM).unwrap_or(line).trim_ascii();
+    let line = super::trim_line(line.strip_prefix(BOM).unwrap_or(line));
     let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
     match line.first() {
         // A file with CR-only line endings arrives as one line. If it starts with `#`, the whole
@@ -213,20 +169,13 @@ pub fn parse_batch_entry(
 }
 
 fn split_error(error: WordsError) -> Failure {
-    let hint = match error {
-        WordsError::Return => "save the file with Unix or Windows line endings",
-        _ => {
-            "close the quote, or escape the character with a backslash; a request may not span \
-             lines"
-        }
-    };
-    Failure::usage(format!("cannot parse the line: {error}"), hint)
+    Failure::usage(format!("cannot parse the line: {error}"), error.hint_for_line())
 }
 
 fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, Failure> {
-    let args = super::split_words(line.trim_ascii_end(), false, WORDS_MAX).map_err(split_error)?;
+    let args = super::split_words(line, false, WORDS_MAX).map_err(split_error)?;
     check_count(&args)?;
-    let request = parse_with_timeout(&args, timeout)?;
+    let request = parse_with_timeout(&args, Reader::Server, timeout)?;
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch supports only JSON output", "leave out -o table"));
     }

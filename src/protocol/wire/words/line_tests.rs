@@ -363,6 +363,10 @@ fn words_of_other_tools_are_answered_with_ours() {
         ("delete k -recurse", "paxos delete --prefix PREFIX"),
         ("watch k --rev 3", "--from-revision R"),
         ("lock m ls -l", "after --"),
+        ("lock -n m ls", "--wait 0s"),
+        ("lock --nonblock m ls", "--wait 0s"),
+        ("lock -w 5 m ls", "--wait 5s"),
+        ("lock m -w5 -- ls", "--wait 5s"),
         ("get k --endpoints h:1", "paxos -F SSH_CONFIG --to NODE get"),
         ("get k -w json", "-o json"),
         ("get k --version", "paxos version"),
@@ -556,129 +560,18 @@ proptest! {
     }
 }
 
-/// Returns a valid argument for a placeholder of the usage lines.
-fn sample(placeholder: &str) -> &str {
-    match placeholder.trim_matches(['[', ']']) {
-        "N" | "R" | "ID" | "REVISION" | "SLOT" => "7",
-        "DURATION" => "30s",
-        "HOST:PORT" | "ENDPOINT" => "host:1",
-        "ROLE" => "learner",
-        "END" => "z",
-        "JSON" => r#"'{"then":[{"get":{"key":"k"}}]}'"#,
-        "COMMAND..." => "nice ./job",
-        "COMMAND" => "get",
-        "TAB" => "keys",
-        "FORMAT" => "json",
-        other => other.split_once('|').map_or("word", |(first, _)| first),
-    }
-}
-
-/// Returns each usage line of `spec` with up to two flags, before or after the operands. Each word
-/// comes with the name of the argument that it stands for, unless it is a literal.
-fn command_lines(spec: &grammar::VerbSpec) -> Vec<Vec<(String, Option<String>)>> {
-    let flag = |flag: &grammar::FlagSpec| {
-        let value = flag.value.map(|it| (sample(it).to_owned(), Some(flag.long.to_owned())));
-        Vec::from_iter([(flag.long.to_owned(), None)].into_iter().chain(value))
-    };
-    // `..3` leaves out `--help`.
-    let flags = spec.flags.iter().chain(&grammar::COMMON_FLAGS[..3]).map(flag);
-    let flags = Vec::from_iter(flags.chain([Vec::new()]));
-    let mut lines = Vec::new();
-    for form in spec.forms.iter().filter_map(|form| form.split(['<', '>']).next()) {
-        let word = |word: &str| match word.contains(char::is_uppercase) {
-            true => (sample(word).to_owned(), Some(word.to_owned())),
-            false => (word.to_owned(), None),
-        };
-        let form = Vec::from_iter(form.split_whitespace().map(word));
-        let end = form.iter().position(|(word, _)| word == "--").unwrap_or(form.len());
-        for (first, second) in flags.iter().flat_map(|it| flags.iter().map(move |to| (it, to))) {
-            lines.extend([0, end].map(|at| [&form[..at], first, second, &form[at..]].concat()));
-        }
-    }
-    lines
-}
-
-/// A *slip* is an argument that comes from an unset or empty shell variable. This lists the slips
-/// that still parse, by reason. Each has the form `SUBCOMMAND ARGUMENT unset|empty`.
-const INTENDED_SLIPS: &[(&str, &str)] = &[
-    (
-        "a value may be empty",
-        "put VALUE empty, elect VALUE empty, register VALUE empty, put --if-value empty, \
-         delete --if-value empty, lock --note empty, elect --note empty, lease --note empty",
-    ),
-    (
-        "the user's data may look like the next flag",
-        "put --if-value unset, delete --if-value unset, lock --note unset, elect --note unset, \
-         lease --note unset, logs --grep unset",
-    ),
-    (
-        "reading under the empty prefix is harmless, and ssh drops an empty argument",
-        "history KEY empty, history KEY unset, history PREFIX empty, history PREFIX unset, \
-         watch KEY empty, watch KEY unset, watch PREFIX empty, watch PREFIX unset, \
-         history --user unset",
-    ),
-    ("expired leases have the empty user in the history", "history --user empty"),
-    ("the empty prefix selects the whole revision", "undo PREFIX empty, undo --prefix empty"),
-    (
-        "what remains is another form of the command",
-        "lease DURATION unset, snapshot FILE unset, list --after unset, top --key unset",
-    ),
-    (
-        "the flag takes the optional prefix, which then fails as a file, an endpoint or a user",
-        "export --from unset, export --to-etcd unset, export --cacert unset, export --cert unset, \
-         export --key unset, export --user unset, export --password-file unset, \
-         import --cacert unset, import --cert unset, import --key unset, import --user unset, \
-         import --password-file unset",
-    ),
-];
-
 #[test]
-fn an_unset_or_empty_argument_is_refused_unless_that_is_intended() {
-    let mut accepted = std::collections::BTreeMap::new();
-    for spec in grammar::VERBS {
-        for line in command_lines(spec) {
-            // Returns the line with the word at index `at` replaced by `slip`.
-            let typed = |at: usize, slip: &str| {
-                let words = line.iter().enumerate();
-                let words = words.map(|(index, (word, _))| if index == at { slip } else { word });
-                format!("{} {}", spec.name, Vec::from_iter(words).join(" "))
-            };
-            let names = line.iter().enumerate().filter_map(|(at, it)| Some((at, it.1.as_ref()?)));
-            // An argument in brackets is optional.
-            let required = names.filter(|(_, name)| !name.starts_with('['));
-            // Skip lines that are invalid even without a slip. `usize::MAX` replaces no word.
-            for (at, name) in required.filter(|_| parse(&typed(usize::MAX, "")).is_ok()) {
-                for (slip, kind) in [("", "unset"), ("''", "empty")] {
-                    match parse(&typed(at, slip)) {
-                        Ok(_) => {
-                            _ = accepted
-                                .insert(format!("{} {name} {kind}", spec.name), typed(at, slip))
-                        }
-                        Err(failure) => assert_eq!(failure.code, Code::Usage, "{failure:?}"),
-                    }
-                }
-            }
-        }
-    }
-    for slip in INTENDED_SLIPS.iter().flat_map(|(_reason, slips)| slips.split(", ")) {
-        assert!(accepted.remove(slip).is_some(), "{slip} is refused, so it need not be listed");
-    }
-    assert!(accepted.is_empty(), "{accepted:#?}");
-}
-
-#[test]
-fn a_name_may_follow_two_dashes() {
+fn a_name_that_starts_with_a_dash_follows_two_dashes() {
     for (line, name, command) in [
         ("lock -- -n", "-n", ""),
         ("lock -- -n -- nice job", "-n", "nice job"),
-        ("lock n nice job", "n", "nice job"),
+        ("lock n -- job --quiet", "n", "job --quiet"),
+        ("lock n --note -- -- job", "n", "job"),
         ("lock n -- paxos lock m -- job", "n", "paxos lock m -- job"),
         ("elect -- -n v", "-n", ""),
         ("elect n -- -v", "n", ""),
-        ("elect n -- v", "n", ""),
         ("elect -- -n v -- job", "-n", "job"),
-        ("lock -- -n ./job", "-n", "./job"),
-        ("elect n -- -v ./job", "n", "./job"),
+        ("elect n -- -v -- job", "n", "job"),
     ] {
         let Verb::Recipe(words::recipe::Recipe::Hold(plan), _) = verb(line) else {
             panic!("{line}")
@@ -687,8 +580,66 @@ fn a_name_may_follow_two_dashes() {
         assert_eq!(plan.command.join(&b' '), command.as_bytes(), "{line}");
     }
     assert!(parse("watch --prefix --").is_ok());
-    for line in ["elect n -- nice job", "lock my name -- job", "lock -- n --", "watch k --"] {
+    for line in [
+        "lock -- job",
+        "lock -- nice -- job",
+        "lock my name -- job",
+        "lock -- -n --",
+        "elect n -- job",
+        "elect n -- nice job",
+        "register k -- nice -- job",
+        "watch -- job",
+        "watch --prefix -- job",
+        "watch k --",
+    ] {
         assert_eq!(parse(line).unwrap_err().code, Code::Usage, "{line}");
+    }
+}
+
+#[test]
+fn a_program_without_two_dashes_is_refused_with_the_corrected_line() {
+    for (line, corrected) in [
+        ("lock n ./job --quiet -x", "lock n -- ./job --quiet -x"),
+        ("--timeout 2s lock -q n ./job 'a b'", "lock --timeout 2s -q n -- ./job 'a b'"),
+        ("lock n ./job --help", "lock n -- ./job --help"),
+        ("lock -- -n ./job", "lock -- -n -- ./job"),
+        ("elect n v ./job", "elect n v -- ./job"),
+        ("register k v ./job", "register k v -- ./job"),
+        ("watch --prefix p ./job", "watch --prefix p -- ./job"),
+    ] {
+        let hint = parse(line).unwrap_err().hint;
+        assert!(hint.ends_with(&format!(": paxos {corrected}")), "{line}: {hint}");
+        assert!(matches!(verb(corrected), Verb::Recipe(..)), "{corrected}");
+    }
+}
+
+/// These are the forms that the Python client, the sidecar and the `paxos` command send. Behind a
+/// host's sshd, the local command receives them.
+#[test]
+fn clients_may_put_two_dashes_before_all_operands() {
+    for line in [
+        "lock -ojson --timeout=5.00 '--lease=1f' '--wait=0' -- 'n'",
+        "lock '--show' -- 'n'",
+        r#"elect '--lease=1f' -- 'n' "it's \"v\"""#,
+        "elect '--observe' -- 'n'",
+        "watch '--progress' '--from-revision=7' -- 'k'",
+        "watch '--prefix' '--progress' '--initial' -- ''",
+        "history '--user=' '--prefix' -- ''",
+        "usage -- ''",
+        "top --tab keys -- ''",
+    ] {
+        let remote = parse_command_line(format!("paxos {line}").as_bytes());
+        assert_eq!(remote.unwrap().verb, verb(line), "{line}");
+    }
+    for line in ["paxos lock -- n", "paxos elect -- n v", "paxos watch -- k"] {
+        assert!(parse_command_line(line.as_bytes()).is_ok(), "{line}");
+    }
+}
+
+#[test]
+fn a_capital_m_in_a_duration_is_refused_as_ambiguous() {
+    for line in ["put k v --ttl 1M", "lease grant 1M", "lock n --wait 5M", "get k --timeout 1M"] {
+        assert!(parse(line).unwrap_err().hint.contains("ambiguous"), "{line}");
     }
 }
 

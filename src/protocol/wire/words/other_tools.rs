@@ -123,6 +123,16 @@ pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
                 "get KEY -o json"
             ));
         }
+        // The flags of flock.
+        ("lock" | "elect", "n" | "nb" | "nonblock" | "nonblocking" | "xn" | "nx" | "en") => {
+            "to try the lock only once, use --wait 0s; for a semaphore, use --holders N"
+        }
+        ("lock" | "elect", flag) if is_flock_wait(flag) => {
+            "to limit the wait for the lock, use --wait, as in: --wait 5s"
+        }
+        ("lock", "x" | "e" | "exclusive") => "leave it out: a lock is exclusive by default",
+        ("lock", "s" | "shared") => "there are no shared locks; for a semaphore, use --holders N",
+        ("lock" | "elect", "c" | "command") => "put the command last, as in: -- sh -c 'COMMAND'",
         (_, "endpoints" | "endpoint" | "http-addr" | "server") => {
             return Some(format!(
                 "specify nodes before the command: paxos -F SSH_CONFIG --to NODE {verb}"
@@ -148,6 +158,12 @@ pub(crate) fn flag(verb: Option<&str>, name: &str) -> Option<String> {
         _ => return None,
     };
     Some(hint.to_owned())
+}
+
+/// Returns whether `flag`, without its dash, is flock's `-w` or has the form `-w5`.
+fn is_flock_wait(flag: &str) -> bool {
+    let is_number = |text: &str| text.chars().all(|it| it.is_ascii_digit() || it == '.');
+    flag.strip_prefix('w').is_some_and(is_number)
 }
 
 /// Returns a hint if an argument contains an invisible character, or a Unicode lookalike of a

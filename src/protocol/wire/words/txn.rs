@@ -90,15 +90,14 @@ pub(crate) fn at(location: &str, failure: Failure) -> Failure {
 }
 
 fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
-    let line = line.strip_prefix(BOM).unwrap_or(line).trim_ascii();
+    let line = super::trim_line(line.strip_prefix(BOM).unwrap_or(line));
     // With CR-only line endings, a comment would hide the rest of the file. Such a line is passed
     // on to `split_words`, which rejects it.
     if line.starts_with(b"#") && !line.contains(&b'\r') {
         return Ok(());
     }
     let words = super::split_words(line, false, LINE_WORDS_MAX).map_err(|error| {
-        let hint = "close each quote on its line, and use Unix or Windows line endings";
-        Failure::usage(format!("invalid syntax: {error}"), hint)
+        Failure::usage(format!("invalid syntax: {error}"), error.hint_for_line())
     })?;
     let Some((first, rest)) = words.split_first() else { return Ok(()) };
     if words.len() > LINE_WORDS_MAX {
@@ -256,6 +255,7 @@ mod tests {
             ("if revision a == x", "line 1: invalid number \"x\""),
             ("if revision a >= 1", "line 1: invalid comparison operator \">=\""),
             ("then put a 1 --if-absent", "--if-absent cannot be used"),
+            (r#"then put a {"b":1}"#, "line 1: invalid syntax: an argument mixes quotes"),
             ("then status", "invalid operation"),
             ("# old Mac\rthen put a 1", "carriage return"),
             (r#"{"then": [{"op": "put", "key": "a"}]}"#, "then[0]: \"value\" is missing"),

@@ -1,5 +1,6 @@
 //! Tests a running node whose log files are replaced or deleted on disk.
 
+use crate::coordination::one_node;
 use crate::{exit, permit};
 use std::fs;
 use support::{Cluster, NODES, poll_until};
@@ -41,4 +42,21 @@ fn a_deleted_log_uses_up_the_margin() {
     assert!(output.contains("the log of node3"), "{output}");
     assert_eq!(NODES.map(|node| cluster.pid(node)), pids);
     cluster.ctl(&["restart", "node2", "--force"]).expect(0);
+}
+
+#[test]
+fn stop_refuses_a_node_whose_memory_holds_the_only_data() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    cluster.paxos("node1", "put key value").expect(0);
+    fs::remove_dir_all(cluster.directory("node1").join("log")).unwrap();
+    let mut refusal = String::new();
+    for args in [&["stop", "node1"][..], &["stop", "--yes"]] {
+        refusal = cluster.ctl(args).expect(exit::BAD_SETTINGS).output();
+        assert_eq!(cluster.paxos("node1", "get key").expect(0).stdout(), "value\n");
+    }
+    assert!(refusal.contains("backup rescued.snapshot --local"), "{refusal}");
+    let backup = cluster.path("rescued.snapshot");
+    cluster.ctl(&["backup", backup.to_str().unwrap(), "--local"]).expect(0);
+    cluster.run_suggested(&refusal, "kill").expect(0);
 }

@@ -7,7 +7,8 @@ use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::NodeClient;
 use crate::facts::observe::faults::{ClusterFaults, rolling_order};
 use crate::facts::observe::membership::Membership;
-use crate::host::wait::poll_unless_stopped;
+use crate::host::wait::{in_parallel, poll_unless_stopped};
+use crate::host::{Halt, HostState};
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::members::margin::{Estimate, Impairment};
 use crate::wire::error::{Code, Failure};
@@ -158,17 +159,54 @@ fn votes_not_on_disk(node: &str) -> Failure {
     Failure::new(Code::BadSettings, message, hint)
 }
 
-/// Returns warnings about the consequences of stopping `nodes`. Reads nothing from the nodes'
-/// disks, and returns no warning if the nodes cannot be queried.
-pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<String> {
+/// Fails if `node` runs, but its log is damaged or gone.
+fn must_have_log(cluster: &Cluster, node: &NodeSpec, found: &ClusterFaults) -> Result<(), Failure> {
+    // A node takes some seconds to notice that its log is gone, so ask its host too. A node that
+    // has no vote may have started without a log.
+    let is_deleted = || {
+        let lacks_log = |host: HostState| {
+            host.running.is_some() && host.other_user.is_none() && !host.log && !host.genesis
+        };
+        !found.has(&node.name, Cause::NoVote) && cluster.inspect(node).is_ok_and(lacks_log)
+    };
+    if !found.has(&node.name, Cause::LogDamaged) && !is_deleted() {
+        return Ok(());
+    }
+    let node = &node.name;
+    let message = format!(
+        "nothing was stopped: the log of {node} was deleted or is damaged, so {node} would not \
+         start again, and its memory may hold the only copy of the data"
+    );
+    let hint = ctl_hint!(
+        "save the data with {}, and see PaxosLogDamaged in docs/runbooks.md; to stop the node \
+         anyway, run {}",
+        "backup rescued.snapshot --local",
+        "kill {node}"
+    );
+    Err(Failure::new(Code::BadSettings, message, hint))
+}
+
+/// Checks the consequences of stopping `nodes`, and returns warnings about them. Refuses a graceful
+/// stop of a node whose log is damaged. Finds nothing if the nodes cannot be queried. For `kill`,
+/// reads nothing from the nodes' disks.
+pub(crate) fn check_before_stop(
+    cluster: &Cluster,
+    nodes: &[&NodeSpec],
+    how: Halt,
+) -> Result<Vec<String>, Failure> {
     let keys = cluster.existing_keys();
     let Ok(client) = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster)) else {
-        return Vec::new();
+        return Ok(Vec::new());
     };
     let responses = client.query_all(&cluster.contacts(), WARNING_TIMEOUT);
-    let Some(members) = Membership::reported(&responses) else { return Vec::new() };
+    let Some(members) = Membership::reported(&responses) else { return Ok(Vec::new()) };
     let found = ClusterFaults::reported(members, &responses, |_| false);
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+    if how == Halt::Gently {
+        in_parallel(nodes, |node| must_have_log(cluster, node, &found))
+            .into_iter()
+            .collect::<Result<(), Failure>>()?;
+    }
     let damaged = names.iter().filter(|name| found.has(name, Cause::LogDamaged));
     let mut warnings = Vec::from_iter(damaged.map(|name| {
         format!("{}, so {name} will not start again", MemberFault::new(name, Cause::LogDamaged))
@@ -183,5 +221,5 @@ pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Ve
         let parts = [outage].into_iter().chain(found.faults.iter().map(MemberFault::to_string));
         warnings.push(Vec::from_iter(parts).join("; "));
     }
-    warnings
+    Ok(warnings)
 }

@@ -9,7 +9,7 @@ use crate::apply::deploy::destroy;
 use crate::apply::deploy::operation::Operation;
 use crate::apply::deploy::sidecar_control;
 use crate::apply::left_to_kubernetes::{UnsupportedTask, reject_for_pods};
-use crate::apply::nodes::guard::warnings_before_stop;
+use crate::apply::nodes::guard::check_before_stop;
 use crate::apply::nodes::stop::{StoppedNode, stop};
 use crate::apply::nodes::{self, NodeManager, stop};
 use crate::apply::rotation::sidecars;
@@ -99,7 +99,7 @@ pub(super) fn stop_nodes(
 
 fn halt(cluster: &Cluster, names: &[String], how: Halt, format: Format) -> Result<Reply, Failure> {
     let nodes = cluster.named_nodes(names)?;
-    let warnings = warnings_before_stop(cluster, &nodes);
+    let warnings = check_before_stop(cluster, &nodes, how)?;
     if format != Format::Json {
         output::warn(&warnings);
     }
@@ -167,6 +167,7 @@ pub(super) fn stop_with_sidecars(
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
     if !names.is_empty() {
         reject_for_pods(cluster, &names, UnsupportedTask::Stop)?;
+        check_before_stop(cluster, &cluster.named_nodes(&names)?, Halt::Gently)?;
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let pids = try_journaled(cluster, "stop", &args, || sidecar_control::stop(cluster, &sidecars))?;

@@ -10,6 +10,7 @@ readonly FOUND="h1 clock
 h2 port
 h3 program
 h4 directory
+h4 mount
 h5 reach
 h6 space
 h6 sync

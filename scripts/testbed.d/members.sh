@@ -83,12 +83,22 @@ is_gone() {
     [ -z "$(inside "$host" ss -Htln 'sport != :22')" ] || fail "n$1 still listens on $host"
 }
 
+# mount_own_disk: mounts an empty disk. It is a tmpfs below an overlay, because paxos-ctl refuses to
+# create a log directly on a tmpfs.
+mount_own_disk() {
+    local disk=$PLACE/machines/$OWN_DISK/root/data
+    mount -t tmpfs -o "size=$OWN_DISK_SIZE,mode=755" paxos-testbed "$disk"
+    mkdir -m 755 "$disk/lower" "$disk/upper" "$disk/work"
+    mount -t overlay -o "lowerdir=$disk/lower,upperdir=$disk/upper,workdir=$disk/work" \
+        paxos-testbed "$disk"
+}
+
 # lose_disk: the host with a disk of its own goes down, and comes back with an empty one.
 lose_disk() {
     local disk=$PLACE/machines/$OWN_DISK/root/data
     kill -KILL "$(cat "$PLACE/machines/$OWN_DISK/pid")"
-    umount "$disk"
-    mount -t tmpfs -o "size=$OWN_DISK_SIZE,mode=755" paxos-testbed "$disk"
+    while mountpoint -q "$disk"; do umount "$disk" || fail "$disk is still in use"; done
+    mount_own_disk
     boot "$OWN_DISK"
     awake "$OWN_DISK" operator
 }

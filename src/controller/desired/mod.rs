@@ -156,6 +156,13 @@ impl NodeSpec {
         self.tuning.contains_key(tuning::DIALS_OUT.0)
     }
 
+    /// Returns whether the node's log must survive a reboot. A node on this machine or at a
+    /// loopback address is exempt, because it serves for trials and tests.
+    pub(crate) fn needs_disk(&self) -> bool {
+        let is_loopback = self.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+        self.connection.login().is_some() && !is_loopback && self.host != "localhost"
+    }
+
     pub(crate) fn role_set(&self) -> RoleSet {
         let NodeSpec { acceptor, learner, .. } = *self;
         RoleSet { proposer: self.proposer.is_some(), acceptor, learner }

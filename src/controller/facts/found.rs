@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct NodeFacts {
     /// Whether the node has a write-ahead log.
     pub log: bool,
+    /// Whether the node has no log, and would create it on a file system in memory.
+    pub would_log_in_memory: bool,
     /// Whether the node has a genesis file that it has not consumed yet.
     pub genesis_waiting: bool,
     /// The node's pid, if it is running.
@@ -82,6 +84,7 @@ impl From<&HostState> for NodeFacts {
     fn from(found: &HostState) -> NodeFacts {
         NodeFacts {
             log: found.log,
+            would_log_in_memory: found.would_log_in_memory,
             genesis_waiting: found.genesis,
             running: found.running,
             is_waiting: found.waiting.is_some(),

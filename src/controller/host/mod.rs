@@ -350,6 +350,9 @@ pub struct HostState {
     /// Which files have changed since the running node loaded them.
     #[serde(default)]
     pub outdated: Outdated,
+    /// Whether the node has no log, and would create it on a file system in memory, such as tmpfs.
+    #[serde(default)]
+    pub would_log_in_memory: bool,
 }
 
 /// Specifies the files to compare and read when inspecting a host.

@@ -73,6 +73,11 @@ impl Mount {
     }
 }
 
+/// Returns whether the file system type `name`, as `stat -f` prints it, keeps its data in memory.
+pub(crate) fn is_in_memory(name: &str) -> bool {
+    KINDS.iter().any(|(_, known, kind)| *known == name && *kind == MountKind::Memory)
+}
+
 /// Returns an error message if `directory` is on a file system that is mounted with `noexec`.
 pub(crate) fn noexec(directory: &Path) -> Option<String> {
     let mount = Mount::of(directory).ok()?;

@@ -7,12 +7,14 @@
 //! * `access` plans permissions, `member_plan` plans membership changes, and `sidecars` plans
 //!   sidecars.
 //! * `scale` chooses the voters, and `first_raise` chooses a new cluster's version.
+//! * `data_loss` refuses directories and settings with which the cluster would lose data.
 //! * `rehearsal` finds steps that the running cluster would refuse.
 //! * `settings` lists the settings that the steps change.
 //! * `limits` warns about quotas and rate limits that will probably never apply to any key or user.
 
 pub(crate) mod access;
 pub(crate) mod blocker;
+mod data_loss;
 pub(crate) mod first_raise;
 mod limits;
 pub(crate) mod member_plan;

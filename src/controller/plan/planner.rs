@@ -110,6 +110,7 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         Some(_) => plan.blockers.extend(member_blockers(topology, facts)),
     }
     let names: Vec<&str> = usable.iter().map(|node| node.name).collect();
+    plan.blockers.extend(super::data_loss::blockers(topology, facts, &names));
     plan.notes.extend(notes_on_members(topology, facts, &names));
     let mut changes = member_steps(topology, facts, &names);
     if !changes.is_empty() {

@@ -17,8 +17,8 @@ done
 eval "exec $command"
 "#;
 
-/// Deploys the nodes with this `ansible_connection`, and writes a key.
-fn deploy(nodes: &[&'static str], connection: &str) -> Cluster {
+/// Writes an inventory of the nodes with this `ansible_connection`.
+fn undeployed(nodes: &[&'static str], connection: &str) -> Cluster {
     let cluster = Cluster::undeployed(nodes.to_vec());
     fs::create_dir(cluster.path("bin")).unwrap();
     fs::write(cluster.path("bin/ssh"), FAKE_SSH).unwrap();
@@ -35,6 +35,12 @@ fn deploy(nodes: &[&'static str], connection: &str) -> Cluster {
         );
     }
     fs::write(cluster.path("inventory.yaml"), inventory).unwrap();
+    cluster
+}
+
+/// Deploys the nodes with this `ansible_connection`, and writes a key.
+fn deploy(nodes: &[&'static str], connection: &str) -> Cluster {
+    let cluster = undeployed(nodes, connection);
     ctl(&cluster, &["deploy", "--yes"]).expect(0);
     cluster.paxos("node1", "put key value").expect(0);
     cluster
@@ -178,4 +184,31 @@ fn destroy_does_not_leave_a_former_member_running() {
     cluster.run_suggested(&refused, "deploy").expect(0);
     destroy().expect(0);
     assert!(!cluster.directories().exists());
+}
+
+#[test]
+fn a_host_does_not_get_a_log_in_memory() {
+    let _permit = permit::ordinary();
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let cluster = undeployed(&["node1"], "ssh");
+    let directory = memory.path().join("node1");
+    change_directory(&cluster, &cluster.directory("node1"), &directory);
+    // A node at a loopback address is exempt.
+    ctl(&cluster, &["plan"]).expect(exit::CHANGES_PENDING);
+
+    // The refusal comes before anything connects to this address.
+    cluster.edit_inventory(|text| text.replace("address: 127.0.0.1", "address: node1.invalid"));
+    let assert_is_refused = || {
+        for args in [&["plan"][..], &["deploy", "--yes"]] {
+            let output = ctl(&cluster, args).expect(exit::BAD_SETTINGS).output();
+            assert!(output.contains("is in memory"), "{output}");
+        }
+        assert!(!cluster.path("keys/root").exists());
+    };
+    assert_is_refused();
+    assert!(!directory.exists());
+    // If the host has the binary, the binary inspects the directory instead of the shell.
+    fs::create_dir(&directory).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_paxos"), directory.join("paxos")).unwrap();
+    assert_is_refused();
 }

@@ -94,3 +94,24 @@ fn plan_refuses_what_deploy_could_not_finish() {
     );
     assert!(!cluster.directory("node3").exists());
 }
+
+#[test]
+fn the_settings_of_one_host_cannot_shorten_the_history_of_all() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::undeployed(vec!["node1", "node2"]);
+    let plan_with = |own_settings: &str| {
+        let mut text = "all:\n  vars: {paxos_cluster: c, ansible_connection: local, paxos_http: \
+                        'off', paxos_settings: {history_keep: 24h}}\n  hosts:\n"
+            .to_owned();
+        for (id, more) in [(1, ""), (2, own_settings)] {
+            let port = free_port();
+            text += &format!("    node{id}: {{paxos_id: {id}, paxos_port: {port}{more}}}\n");
+        }
+        fs::write(cluster.path("inventory.yaml"), text).unwrap();
+        cluster.ctl(&["plan"])
+    };
+    let refused = plan_with(", paxos_settings: {log_level: info}").expect(exit::BAD_SETTINGS);
+    assert!(refused.output().contains("history_keep is 15m on node2"), "{}", refused.output());
+    plan_with(", paxos_settings: {log_level: info, history_keep: 1d}")
+        .expect(exit::CHANGES_PENDING);
+}

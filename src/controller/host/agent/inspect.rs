@@ -1,5 +1,6 @@
 //! Inspects a node's files and process on this host, without changing anything.
 
+use super::directory::nearest;
 use super::local::context;
 use super::ownership;
 use super::ports::{missing, new_port_conflicts, port_conflicts};
@@ -8,6 +9,7 @@ use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
 use crate::host::error::HostError;
 use crate::host::found::FileState;
+use crate::host::mount::{Mount, MountKind};
 use crate::host::node_command::run_on_node;
 use crate::host::process::start_time;
 use crate::host::protocol::Digest;
@@ -96,7 +98,12 @@ pub(crate) fn find(
         held,
         outdated: context(paths, "check its active settings and keys", outdated)?,
         other_user,
+        would_log_in_memory: !log && is_log_in_memory(paths),
     })
+}
+
+fn is_log_in_memory(paths: &NodePaths) -> bool {
+    Mount::of(&nearest(&paths.path(names::LOG))).is_ok_and(|mount| mount.kind == MountKind::Memory)
 }
 
 /// Returns the addresses in `paths.listen` that the running node does not use yet, and that are not

@@ -4,7 +4,7 @@
 //! The script describes the machine, uploads or downloads the `paxos` binary, and finally executes
 //! the binary as the agent (the controller's helper process on the host). It must work before
 //! anything is installed, so it uses only standard tools such as `sh`, `uname`, `id`, `test`, `ls`,
-//! `head`, `tee`, `cut`, `sha256sum`, `mkdir`, `chmod` and `mv`.
+//! `stat`, `head`, `tee`, `cut`, `sha256sum`, `mkdir`, `chmod` and `mv`.
 //!
 //! A partial upload must never be installed, and the shell must never interpret uploaded bytes as
 //! commands. An upload goes to a temporary file, is verified against its checksum, and is then
@@ -16,7 +16,7 @@ use super::remote_process::RemoteProcess;
 use crate::host::error::NEEDS_ROOT;
 use crate::host::executable::{ELF_HEADER_BYTES, arch_mismatch, hex, sha256};
 use crate::host::protocol::Digest;
-use crate::host::release;
+use crate::host::{HostState, mount, release};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek};
 use std::path::{Path, PathBuf};
@@ -84,7 +84,8 @@ while read -r word size sum path; do
     if $run test -d "$path"; then directory=yes; fi;
     if [ -n "$($run ls -A "$path/log" 2>/dev/null)" ]; then log=yes; fi;
     until [ -z "$up" ] || $run test -d "$up"; do up=${up%/*}; done;
-    if $run test -x "${up:-/}"; then say "$directory $log"; else say "closed $up"; fi ;;
+    kind=$($run stat -f -c %T "${up:-/}" 2>/dev/null);
+    if $run test -x "${up:-/}"; then say "$directory $log $kind"; else say "closed $up"; fi ;;
   put)
     if [ "$($run sha256sum "$path" 2>/dev/null | cut -c1-64)" = "$sum" ]; then
       say have;
@@ -237,11 +238,12 @@ impl Bootstrap {
         response.map_err(|error| self.ssh.explain(&error))
     }
 
-    /// Returns whether `directory` exists, and whether it contains a write-ahead log.
+    /// Returns whether `directory` exists, whether it contains a write-ahead log, and whether a new
+    /// log would be in memory.
     ///
     /// # Errors
     /// Fails if the connection is lost or the directory is inaccessible.
-    pub fn look(&mut self, directory: &Path) -> Result<(bool, bool), ConnectError> {
+    pub fn look(&mut self, directory: &Path) -> Result<HostState, ConnectError> {
         let response = self.request(&format!("look - - {}", directory.display()))?;
         let (directory, log) = response.split_once(' ').unwrap_or_default();
         // In the response `closed PATH`, the second word is the directory that denies access.
@@ -255,7 +257,13 @@ impl Bootstrap {
                 ),
             ));
         }
-        Ok((directory == "yes", log == "yes"))
+        let (log, file_system) = log.split_once(' ').unwrap_or((log, ""));
+        Ok(HostState {
+            directory: directory == "yes",
+            log: log == "yes",
+            would_log_in_memory: log != "yes" && mount::is_in_memory(file_system),
+            ..HostState::default()
+        })
     }
 
     /// Uploads the executable `source` to `path`, unless an identical file is already there.

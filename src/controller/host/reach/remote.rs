@@ -229,7 +229,10 @@ impl RemoteHost {
                 // There is no agent. If the sidecar's directory exists, its binary is missing.
                 (None, Some(Session::Shell(shell)), Task::Look(_) | Task::Remove) => {
                     let inspected = shell.look(&about.paths.settings_directory());
-                    inspected.map(|it| SidecarState { lacks_program: it.0, ..Default::default() })
+                    inspected.map(|it| SidecarState {
+                        lacks_program: it.directory,
+                        ..Default::default()
+                    })
                 }
                 _ => Err(ConnectError::new("its binary is not installed", "deploy again")),
             };
@@ -359,12 +362,10 @@ impl RemoteHost {
         let Some(Session::Shell(bootstrap)) = session.as_mut() else {
             return Ok(HostState::default());
         };
-        let inspected = bootstrap.look(&paths.directory);
-        let (directory, log) = inspected.map_err(|error| {
+        bootstrap.look(&paths.directory).map_err(|error| {
             *session = None;
             error.on_host(paths, "inspect the host")
-        })?;
-        Ok(HostState { directory, log, ..HostState::default() })
+        })
     }
 
     /// Ensures that an agent is running on the host.

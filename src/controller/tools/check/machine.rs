@@ -104,7 +104,7 @@ fn grade_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
     }
 }
 
-/// Returns a warning if the file system is unsuitable for a node's data.
+/// Returns a row if the file system is unsuitable for a node's data.
 fn grade_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
     let (name, path) = (&mount.name, node.data_dir.display());
     let (detail, remedy) = match mount.kind {
@@ -138,7 +138,9 @@ fn grade_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
         ),
     };
     let remedy = format!("{remedy}; give {} a paxos_data_dir on a local disk", node.name);
-    Some(Row::new(Grade::Warn, &node.name, "mount", detail, remedy))
+    let is_refused = mount.kind == MountKind::Memory && node.needs_disk();
+    let grade = if is_refused { Grade::Fail } else { Grade::Warn };
+    Some(Row::new(grade, &node.name, "mount", detail, remedy))
 }
 
 fn grade_space(name: &str, disk: &Disk) -> Row {

@@ -9,7 +9,7 @@
 //! | `look` | the host cannot be inspected | |
 //! | `clock` | skew > `CLOCK_FAIL` | skew > `CLOCK_WARN` |
 //! | `directory` | the data directory is unusable | |
-//! | `mount` | | the file system is unsuitable, such as tmpfs or NFS |
+//! | `mount` | it is in memory | the file system is unsuitable, such as NFS |
 //! | `space` | free bytes < `SPACE_FAIL_BYTES` | free bytes < `SPACE_WARN_BYTES` |
 //! | `space` | free inodes < `FILES_FAIL` | free inodes < `FILES_WARN` |
 //! | `sync` | fsync latency > `SYNC_FAIL` | fsync latency > `SYNC_WARN` |

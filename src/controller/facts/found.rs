@@ -185,6 +185,8 @@ pub(crate) struct Facts {
     /// The host state of each node to remove, or the reason why it is unavailable. A node is
     /// omitted if the controller has no record of its host.
     pub leaving: BTreeMap<String, Result<HostState, String>>,
+    /// The nodes to remove whose keys are still valid.
+    pub unrevoked: BTreeSet<String>,
 }
 
 impl Facts {

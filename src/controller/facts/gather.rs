@@ -136,6 +136,8 @@ fn with_bundles_from_log(
     if let Some(keys) = &keys {
         facts.operator = keys.operator_is_current(SystemTime::now())?;
         facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
+        let unrevoked = facts.options.remove.iter().filter(|name| keys.has_unrevoked_key(name));
+        facts.unrevoked = unrevoked.cloned().collect();
     }
 
     for (node, found) in cluster.topology.nodes.iter().zip(results) {

@@ -212,7 +212,7 @@ pub struct ClusterState {
     pub(crate) revision: Option<u64>,
     /// The ids of members that were removed; see [`REMOVED`].
     #[serde(skip)]
-    removed: BTreeSet<u64>,
+    pub(crate) removed: BTreeSet<u64>,
     /// The names of the members that the last membership change removed. The cluster allows these
     /// names to be reused only after one more membership change.
     #[serde(skip)]

@@ -123,6 +123,18 @@ impl ClusterKeys {
             || certified.is_some_and(|it| it.public_key() == key.key_data())
     }
 
+    /// Returns whether this directory has recorded a key for the node, and has not revoked it.
+    pub(crate) fn has_unrevoked_key(&self, name: &str) -> bool {
+        self.node_key(name).is_ok_and(|key| key.is_some_and(|key| !self.revokes(&key)))
+    }
+
+    /// Returns whether the node has a trusted peer certificate for one of `ids`.
+    pub(crate) fn is_trusted_as(&self, name: &str, ids: &BTreeSet<u64>) -> bool {
+        let line = read_optional(&self.node_path(name, identity::PEER_CERTIFICATE));
+        let Ok(Some(line)) = line else { return false };
+        ids.iter().any(|id| self.peer_certificate(&line, NodeId(*id)).is_some())
+    }
+
     /// Parses a peer certificate, if it is trusted and belongs to the node `id`.
     fn peer_certificate(&self, line: &str, id: NodeId) -> Option<Certificate> {
         let principal = [identity::node_principal(id, &self.bundle.cluster)];

@@ -29,8 +29,10 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     }
     // When resuming, accept unknown names: the interrupted run may have already removed those
     // nodes.
-    let is_known =
-        |name: &String| *is_resumed || is_member(name) || facts.leaving.contains_key(name);
+    let is_known = |name: &String| {
+        let has_remains = facts.leaving.contains_key(name) || facts.unrevoked.contains(name);
+        *is_resumed || is_member(name) || has_remains
+    };
     let unknown = remove.iter().find(|name| !is_known(name));
     if let Some(name) = unknown.or_else(|| replace.iter().find(|name| !is_member(name))) {
         let names = members.iter().flat_map(|members| &members.members);
@@ -152,13 +154,23 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     // Remove all departing nodes from the membership before stopping any of them. Stopping a node
     // requires responses from a quorum of the current members. The departing nodes may be
     // unreachable, so that check could fail while they are still members.
+    more.extend(retirements(&going, facts));
+    with_quorums(more, topology, &now)
+}
+
+/// Returns the steps that stop the removed nodes and revoke their keys. The revocations come last,
+/// because the remaining members may still need entries from a removed node.
+fn retirements(removed: &[&String], facts: &Facts) -> Vec<Step> {
+    let mut steps = Vec::new();
     let purge = facts.options.purge;
-    for name in &going {
+    for name in removed {
         let found = facts.leaving.get(*name).and_then(|found| found.as_ref().ok());
         let is_due = found.is_some_and(|f| f.running.is_some() || (purge && f.directory));
-        more.extend(is_due.then(|| Step::of(Action::Retire { purge }, name)));
+        steps.extend(is_due.then(|| Step::of(Action::Retire { purge }, name)));
     }
-    with_quorums(more, topology, &now)
+    let unrevoked = removed.iter().filter(|name| facts.unrevoked.contains(**name));
+    steps.extend(unrevoked.map(|name| Step::of(Action::RevokeKey, name)));
+    steps
 }
 
 /// Returns a missing voter, if there is one. This is a node that the inventory lists as an

@@ -148,6 +148,8 @@ pub(crate) enum Action {
         /// Whether its data is deleted.
         purge: bool,
     },
+    /// Revokes the keys of nodes that have been removed from the cluster.
+    RevokeKey,
     /// Performs an action on a sidecar. The last field lists the permission changes that the action
     /// causes.
     Sidecar(Box<Sidecar>, SidecarAction, Vec<Change>),
@@ -320,6 +322,7 @@ impl fmt::Display for Step {
             Action::RemoveMember => write!(f, "{nodes}: remove from the members"),
             Action::Retire { purge: false } => write!(f, "{nodes}: stop; its data stays"),
             Action::Retire { purge: true } => write!(f, "{nodes}: stop and delete its data"),
+            Action::RevokeKey => write!(f, "{nodes}: revoke its key"),
             Action::Sidecar(_, action, _) => {
                 let what = match action {
                     SidecarAction::SendProgram(_) => "send the program",

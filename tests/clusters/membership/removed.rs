@@ -1,7 +1,9 @@
 //! Tests that removal is permanent: a removed node serves no clients, and its ID is never reused.
 
 use crate::{exit, permit};
-use support::{Cluster, free_port, poll_until};
+use std::fs;
+use std::process::Command;
+use support::{Cluster, free_port, poll_until, run};
 
 #[test]
 fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_again() {
@@ -37,4 +39,33 @@ fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_aga
     // The inventory still lists node3.
     let refused = cluster.deploy().expect(exit::BAD_SETTINGS).output();
     assert!(refused.contains("cannot be reused"), "{refused}");
+}
+
+#[test]
+fn the_key_of_a_removed_node_is_revoked_as_soon_as_the_root_key_is_available() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let is_revoked = |removed: &str| {
+        let file = cluster.path(&format!("keys/nodes/{removed}/node_key.pub"));
+        let listed = run(Command::new("ssh-keygen").arg("-lf").arg(file), b"").expect(0).stdout();
+        let fingerprint = listed.split(' ').nth(1).unwrap().to_owned();
+        cluster.paxos("node1", "trust").expect(0).stdout().contains(&fingerprint)
+    };
+    let remove = |node: &str| {
+        cluster.edit_inventory(|text| {
+            text.split_inclusive('\n').filter(|line| !line.contains(node)).collect()
+        });
+        cluster.ctl(&["deploy", "--yes", "--remove", node, "--purge"]).expect(0).output()
+    };
+    remove("node3");
+    assert!(is_revoked("node3") && !is_revoked("node2"));
+    cluster.ctl(&["plan"]).expect(0);
+
+    fs::rename(cluster.path("keys/root"), cluster.path("offline")).unwrap();
+    let output = remove("node2");
+    assert!(output.contains("keys revoke node2") && !is_revoked("node2"), "{output}");
+    fs::rename(cluster.path("offline"), cluster.path("keys/root")).unwrap();
+    remove("node2");
+    assert!(is_revoked("node2"));
+    cluster.paxos("node1", "put key value").expect(0);
 }

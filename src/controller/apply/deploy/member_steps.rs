@@ -8,13 +8,14 @@ use super::member_requests::LEARNER;
 use super::{Deployer, start};
 use crate::apply::nodes::guard::Disruption;
 use crate::apply::nodes::stop::stop_node;
-use crate::apply::rotation::commands::Signing;
+use crate::apply::rotation::commands::{KeyManager, Signing};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::found::NodeFacts;
 use crate::facts::observe::membership::newest;
 use crate::facts::placement::host_records::{forget_host, recorded_paths, state_if_owned};
 use crate::host::found::FileState;
+use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, names};
 use crate::keys::files::write_text;
 use crate::keys::issued::Target;
@@ -114,6 +115,31 @@ impl Deployer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Revokes the key of a node that has been removed, and delivers the revocation. Without the
+    /// root key, prints the command for the operator to run later.
+    pub(super) fn revoke_removed(
+        &mut self,
+        name: &str,
+        on_step: StepCallback<'_>,
+    ) -> Result<(), Failure> {
+        self.manager()?.wait_until_durable()?;
+        if self.issuer.prepare(Signing::Bundle).is_err() {
+            let until = ctl_hint!("until you run, with the root key: {}", "keys revoke {name}");
+            return on_step(&format!("warning: the key of {name} stays valid {until}"));
+        }
+        let key = Target::File(self.issuer.keys().node_path(name, NODE_KEY));
+        self.issuer.revoke(&key, "removed from the cluster", SystemTime::now())?;
+        // The plan already reports the unreachable hosts. Their nodes get the bundle from the log.
+        let mut reachable = Vec::from_iter(&self.cluster.topology.nodes);
+        reachable.retain(|node| {
+            self.facts.nodes.get(&node.name).is_some_and(|found| found.unreachable.is_none())
+        });
+        let (manager, keys) = (KeyManager::of(self.cluster), self.issuer.keys());
+        let delivered = in_parallel(&reachable, |node| manager.deliver_to(keys, node, None, false));
+        self.faults.extend(delivered.into_iter().filter_map(Result::err).map(Failure::from));
+        self.publish_bundle(on_step)
     }
 
     /// Starts a joining node. A node without a log first gets a genesis file, which tells it to

@@ -232,6 +232,10 @@ impl<'a> Deployer<'a> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
         }
+        if step.action == Action::RevokeKey {
+            step.nodes.iter().try_for_each(|name| self.revoke_removed(name, on_step))?;
+            return Ok(Vec::new());
+        }
         let cluster = self.cluster;
         let nodes = step.nodes.iter().map(|name| cluster.known_node(name));
         let nodes: Vec<&NodeSpec> = nodes.collect::<Result<_, _>>()?;

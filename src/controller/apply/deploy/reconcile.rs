@@ -8,6 +8,7 @@ use crate::apply::kubernetes::apply::why_not_running;
 use crate::apply::kubernetes::workload::Workload;
 use crate::apply::rotation::commands::KeyManager;
 use crate::facts::cluster::Cluster;
+use crate::facts::placement::host_records::recorded_nodes;
 use crate::host::wait::poll_until;
 use crate::keys::files::write_text;
 use crate::keys::{DAY, OPERATOR};
@@ -66,9 +67,17 @@ pub(crate) fn options(
     replace: &[String],
     prune: bool,
 ) -> Result<DeployOptions, Failure> {
-    let members = cluster.state()?.into_iter().flat_map(|state| state.known().members);
-    let names = members.map(|member| member.name);
-    let remove = names.filter(|name| prune && cluster.topology.node(name).is_none()).collect();
+    let mut remove = Vec::new();
+    if prune && let Some(state) = cluster.state()? {
+        remove.extend(state.known().members.into_iter().map(|member| member.name));
+        // An interrupted run may have removed a member without revoking its key.
+        if let Some(keys) = cluster.open_keys()? {
+            let mut former = recorded_nodes(cluster);
+            former.retain(|it| !remove.contains(it) && keys.is_trusted_as(it, &state.removed));
+            remove.extend(former);
+        }
+        remove.retain(|name| cluster.topology.node(name).is_none());
+    }
     Ok(DeployOptions {
         limit: None,
         members: MemberOptions { remove, replace: replace.to_vec(), ..MemberOptions::default() },

@@ -155,7 +155,7 @@ impl Issuer {
     ) -> Result<(), KeysError> {
         let now = SystemTime::now();
         let of = |action: Action| plan.steps.iter().filter(move |step| step.action == action);
-        if of(Action::Merge(self.keys.bundle.epoch)).next().is_some() {
+        if of(Action::Merge(self.keys.bundle.epoch)).chain(of(Action::RevokeKey)).next().is_some() {
             defer_key_error(self.load_signers(&[Root]))?;
         }
         if of(Action::IssueOperator).next().is_some() {

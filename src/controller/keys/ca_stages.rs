@@ -166,6 +166,7 @@ fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<
 impl Issuer {
     /// Creates the new CA, and signs a bundle that trusts it without making it the signer.
     pub fn begin_rotation(&mut self, role: CaRole) -> Result<(), KeysError> {
+        self.signers.must_not_expose_successor(role, self.keys.signing_key(role)?)?;
         let key = self.create_successor(role)?;
         let root = self.keys.root().clone();
         self.advance(|bundle| {

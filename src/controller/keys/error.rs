@@ -49,6 +49,12 @@ pub enum KeysError {
     NoSigner { role: CaRole, print: String, paths: Vec<PathBuf>, agent: String },
     #[error("{path} has a passphrase: {why}; {next}")]
     Locked { path: PathBuf, why: String, next: &'static str },
+    #[error(
+        "the {role} key is kept in an ssh-agent, but its replacement would be written to disk \
+         without a passphrase; {}",
+        self.hint()
+    )]
+    NeedsSuccessor { role: CaRole, path: PathBuf },
     #[error("interrupted at the passphrase prompt; {}", self.hint())]
     Interrupted,
     #[error("{0} was not issued with these keys; {hint}", hint = self.hint())]
@@ -99,6 +105,14 @@ impl Advise for KeysError {
             Self::NoSigner { .. } => {
                 "put it back for this command, or add it to an ssh-agent (ssh-add, SSH_AUTH_SOCK); \
                  if another operator has replaced that key, copy it from their keys directory"
+            }
+            Self::NeedsSuccessor { path, .. } => {
+                let path = shell_words::quote(&path.to_string_lossy()).into_owned();
+                // The `.pub` file would mark a rotation as unfinished.
+                &format!(
+                    "create the new key with a passphrase, and repeat the command: ssh-keygen -t \
+                     ed25519 -f {path} && rm {path}.pub && ssh-add {path}"
+                )
             }
             Self::Interrupted => "run the same command again",
             Self::NotIssued(_) => &ctl_hint!("{} shows the issued certificates", "keys list"),

@@ -269,6 +269,24 @@ impl Signers {
         Ok(Some((file, passphrase)))
     }
 
+    /// Fails if only the ssh-agent holds the key `replaces`, and the operator has not supplied its
+    /// successor. A generated successor would lack the protection that the operator has chosen.
+    pub(super) fn must_not_expose_successor(
+        &self,
+        role: CaRole,
+        replaces: &PublicKey,
+    ) -> Result<(), KeysError> {
+        let [_, path] = self.paths(role);
+        if !is_vacant(&path)? || self.file_of(role, replaces)?.is_some() {
+            return Ok(());
+        }
+        match self.find(role, replaces) {
+            Ok(CaKey::InAgent(_)) => Err(KeysError::NeedsSuccessor { role, path }),
+            // A lost key must stay replaceable.
+            _ => Ok(()),
+        }
+    }
+
     /// Creates the successor key (`ROLE-authority.new` or `root.new`) unless it exists, and returns
     /// its public key.
     pub(super) fn successor(

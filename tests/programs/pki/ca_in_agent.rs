@@ -14,6 +14,34 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 use support::run;
 
+/// Generates a key without a passphrase in the keys directory.
+fn supply_key(keys: &KeysDirectory, name: &str) {
+    let mut generate = Command::new("ssh-keygen");
+    run(generate.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(keys.path(name)), b"").expect(0);
+    fs::remove_file(keys.path(&format!("{name}.pub"))).unwrap();
+}
+
+#[test]
+fn rotating_a_key_in_an_agent_writes_no_unprotected_key() {
+    let keys = KeysDirectory::initialised();
+    let agent = SshAgent::start(keys.folder.path());
+    let with_agent = [("SSH_AUTH_SOCK", agent.socket.as_path())];
+    for (role, name) in [("operator", "operator-authority"), ("root", "root")] {
+        agent.add(&[], &keys.path(name));
+        fs::remove_file(keys.path(name)).unwrap();
+        let (rotate, new, epoch) = (["rotate", "--ca", role], format!("{name}.new"), keys.epoch());
+        let output = keys.ctl(&rotate, &with_agent, BAD_SETTINGS);
+        assert!(output.contains("ssh-keygen -t ed25519") && output.contains(&new), "{output}");
+        assert!(!keys.path(&new).exists() && keys.epoch() == epoch);
+
+        supply_key(&keys, &new);
+        agent.add(&[], &keys.path(&new));
+        keys.add_passphrase(&new);
+        keys.ctl(&rotate, &with_agent, 0);
+        assert!(keys.path(name).exists() && !keys.can_decrypt(name, ""));
+    }
+}
+
 #[test]
 fn the_root_key_can_be_in_an_agent() {
     let keys = KeysDirectory::initialised();
@@ -31,8 +59,9 @@ fn the_root_key_can_be_in_an_agent() {
     let output = keys.ctl(&["revoke", "alice"], &with_agent, 0);
     assert!(output.contains("n1: not installed yet"), "{output}");
     assert_eq!(keys.epoch(), 2);
-    // Rotate the root key. The old key in the agent signs the new key, which is written to a file.
+    // Rotate the root key. The old key in the agent signs the new key, which is in a file.
     // The rotation publishes three bundles.
+    supply_key(&keys, "root.new");
     keys.ctl(&["rotate", "--ca", "root"], &with_agent, 0);
     assert_eq!(keys.epoch(), 5);
     fs::remove_file(&root).unwrap();
@@ -110,6 +139,7 @@ fn a_rotation_can_finish_but_not_roll_back_without_the_old_ca() {
     let ca = keys.path("host-authority");
     agent.add(&[], &ca);
     fs::remove_file(&ca).unwrap();
+    supply_key(&keys, "host-authority.new");
     let rotate = ["rotate", "--ca", "host"];
     keys.ctl(&["rotate", "--ca", "host", "--until", "switched"], &with_agent, 0);
     // From here on the agent is not used, so the old CA's key is unavailable.

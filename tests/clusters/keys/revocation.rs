@@ -47,6 +47,9 @@ fn a_revocation_covers_the_right_certificates_of_two_keys_directories() {
     let key_id = wider["key_id"].as_str().unwrap();
     let warning = issue(&keys, "alice", "read").expect(0).output();
     assert!(warning.contains(&format!("keys revoke {key_id} ")), "{warning}");
+    let before = epochs(&cluster);
+    cluster.keys(&["revoke", &key_id.replace("alice", "alise")]).expect(exit::REJECTED);
+    assert_eq!(epochs(&cluster), before);
     cluster.keys(&["revoke", key_id]).expect(0);
     assert!(is_accepted(&cluster, "keys", "alice"));
 }

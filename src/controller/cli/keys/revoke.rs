@@ -10,6 +10,7 @@ use crate::cli::output::warn;
 use crate::desired::PlainKey;
 use crate::facts::cluster::Cluster;
 use crate::files::encoding;
+use crate::keys::KeysError;
 use crate::keys::files::read_key;
 use crate::keys::inherited::is_fingerprint;
 use crate::keys::issued::{RevocationCause, Target};
@@ -113,6 +114,22 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     Err(Failure::usage(message, hint))
 }
 
+/// Refuses a key ID that this keys directory has not issued. Revoking a mistyped ID would report
+/// success, and leave the intended certificate valid.
+fn must_be_issued(cluster: &Cluster, key_id: &str) -> Result<(), Failure> {
+    if cluster.existing_keys()?.issued()?.iter().any(|one| one.key_id == key_id) {
+        return Ok(());
+    }
+    let failure = Failure::from(KeysError::NotIssued(key_id.to_owned()));
+    let listed = &failure.hint;
+    let hint = ctl_hint!(
+        "{listed}; if another copy of the keys directory issued it, run {} or {}",
+        "keys revoke FILE-cert.pub",
+        "keys revoke person:NAME"
+    );
+    Err(failure.with_hint(hint))
+}
+
 /// Returns a warning if the revocation may fail to lock the user out. For example, the name may be
 /// misspelled, or the inventory may list a public key with which the user can log in without a
 /// certificate.
@@ -134,9 +151,6 @@ fn target_warning(
                  Unix accounts and certificates from other CAs are not affected"
             ))
         }
-        Target::KeyId(key_id) if issued.iter().all(|one| one.key_id != *key_id) => Some(format!(
-            "this copy of the keys directory has no record of {key_id}; check its spelling"
-        )),
         _ => None,
     })
 }
@@ -167,6 +181,9 @@ impl KeysCommand<'_> {
             Target::File(_) if is_person_name(what) => name_or_file(self.cluster, listed, what)?,
             target => target,
         };
+        if let (Target::KeyId(key_id), None) = (&target, &resumed) {
+            must_be_issued(self.cluster, key_id)?;
+        }
         // A resumed command reuses this ID, which lets it find the revocation that it has signed.
         let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
         let cause = RevocationCause { reason, request: Some(&request) };

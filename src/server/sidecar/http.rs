@@ -29,6 +29,7 @@ use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{Format, Verb, number};
 use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use header::{HeaderName, HeaderValue};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -178,6 +179,15 @@ impl Http {
         handler.await
     }
 
+    /// Returns a future that completes when the request's token stops being valid.
+    fn token_replaced(&self, request: &Request) -> BoxFuture<'static, Failure> {
+        let given = text_of(request.headers(), &header::AUTHORIZATION).unwrap_or_default();
+        match &self.token_file {
+            Some(file) => Box::pin(token::replaced(file.clone(), given.to_vec())),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+
     async fn keys(
         &self,
         routes: &[Route],
@@ -255,7 +265,8 @@ impl Http {
         let (cluster, limiter) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
         let context =
             streams::Context { cluster, limiter, unread: self.unread(request), timeout, _permit };
-        let response = streams::respond(context, recipe, style, request.body().clone()).await?;
+        let (body, revoked) = (request.body().clone(), self.token_replaced(request));
+        let response = streams::respond(context, recipe, style, body, revoked).await?;
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }
 

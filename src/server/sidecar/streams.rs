@@ -276,12 +276,14 @@ async fn respond_to_lock(
 }
 
 /// Starts a recipe and returns its HTTP response. An error before the first output sets the HTTP
-/// status. A later error is sent as the last line of the stream.
+/// status. A later error is sent as the last line of the stream. An endless recipe fails with
+/// the error from `revoked`, when that future completes.
 pub(super) async fn respond(
     context: Context,
     recipe: Recipe,
     style: Style,
     body: Bytes,
+    revoked: BoxFuture<'static, Failure>,
 ) -> Result<Response, Failure> {
     if let Recipe::Take(plan, lease) = recipe {
         return respond_to_lock(context, plan, lease).await;
@@ -296,7 +298,10 @@ pub(super) async fn respond(
         let running = command::run(requests, &recipe, style, &console);
         // A shutdown cancels an endless recipe, which gives `None`, but waits for any other recipe.
         let ended = match (!is_endless(&recipe)).then(|| limiter.enter_unlimited()) {
-            None => limiter.closing.run_until_cancelled(running).await,
+            None => tokio::select! {
+                ended = limiter.closing.run_until_cancelled(running) => ended,
+                refusal = revoked => Some(Err(refusal)),
+            },
             Some(Ok(_in_progress)) => Some(running.await),
             Some(Err(refusal)) => Some(Err(refusal)),
         };

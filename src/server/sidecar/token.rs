@@ -5,11 +5,15 @@
 use crate::files::{bounded, encoding};
 use crate::wire::error::{Code, Failure};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 use subtle::ConstantTimeEq;
 
 /// The authentication scheme that precedes the token in the header.
 const SCHEME: &str = "bearer ";
+
+/// How often the token of an open stream is checked again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads the token from `file`, trimming surrounding whitespace.
 pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
@@ -47,6 +51,18 @@ pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Fail
             "the request does not carry the sidecar's token",
             "send the header Authorization: Bearer TOKEN, with the token from the token file",
         ))
+    }
+}
+
+/// Returns an error as soon as `file` holds another token than the `Authorization` header. An
+/// unreadable file does not count, because the file may be in the middle of being rewritten.
+pub(super) async fn replaced(file: PathBuf, authorization: Vec<u8>) -> Failure {
+    loop {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        match check(&file, Some(&authorization)).await {
+            Err(failure) if failure.code == Code::Denied => return failure,
+            _ => {}
+        }
     }
 }
 

@@ -2,10 +2,13 @@
 //! socket, a plaintext port that is restricted to listed networks, and two ports with the same
 //! users.
 
-use super::{Server, all_keys, block_on, certificates, log_in, one_node, put};
+use super::{
+    GrpcStream, Server, all_keys, block_on, certificates, changes_of, log_in, one_node, put,
+    with_timeout,
+};
 use crate::permit;
 use paxos_ssh_server::etcd::client::{Client, TlsFiles};
-use paxos_ssh_server::etcd::messages::{Done, RangeResponse};
+use paxos_ssh_server::etcd::messages::{Done, RangeResponse, WatchResponse};
 use paxos_ssh_server::etcd::methods::Method;
 use paxos_ssh_server::etcd::status::Status;
 use std::net::{TcpListener, TcpStream};
@@ -107,5 +110,19 @@ fn a_port_requires_the_password_from_the_token_file_but_a_socket_does_not() {
         let local = Client::connect(&endpoint, &TlsFiles::default()).await.unwrap();
         assert_eq!(log_in(&local, "any", "secret").await.err(), Some(Status::NO_AUTHENTICATION));
         assert_eq!(put(&local, "k", "v").await, 2);
+
+        // A new password closes the streams of the old one, although no further call arrives.
+        let mut watch = GrpcStream::watch(&client, changes_of("k")).await;
+        let mut local_watch = GrpcStream::watch(&local, changes_of("k")).await;
+        std::fs::write(&file, "second").unwrap();
+        let ended = with_timeout(watch.responses.next::<WatchResponse>()).await;
+        assert_eq!(ended.unwrap_err().code, Status::NOT_SERVED.code);
+        assert_eq!(read(&client).await, Err(Status::INVALID_TOKEN));
+        let client = log_in(&client, "any", "second").await.unwrap();
+        let mut watch = GrpcStream::watch(&client, changes_of("k")).await;
+        put(&client, "k", "new").await;
+        for watch in [&mut watch, &mut local_watch] {
+            assert_eq!(watch.next::<WatchResponse>().await.events.len(), 1);
+        }
     });
 }

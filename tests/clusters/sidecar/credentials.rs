@@ -111,7 +111,17 @@ fn the_api_port_requires_the_current_token() {
         ("denied".into(), Some("bearer"))
     );
     request_at(api, "GET /v1/kv/", "authorization: Bearer one\r\n").expect(200);
+    let mut watch = TcpStream::connect(("127.0.0.1", api)).unwrap();
+    watch.set_read_timeout(Some(support::COMMAND_TIMEOUT)).unwrap();
+    let head = "GET /v1/watch/k HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer one\r\n\r\n";
+    watch.write_all(head.as_bytes()).unwrap();
+    let mut lines = BufReader::new(watch).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK");
     fs::write(&token, "two\n").unwrap();
+    // The new token also ends the stream that was opened with the old one.
+    let deadline = std::time::Instant::now() + support::COMMAND_TIMEOUT;
+    let mut lines = lines.take_while(|_| std::time::Instant::now() < deadline);
+    assert!(lines.any(|line| line.contains("\"denied\"")), "the watch continues");
     request_at(api, "GET /v1/kv/", "authorization: Bearer one\r\n").expect(401);
     request_at(api, "GET /v1/kv/", "authorization: Bearer two\r\n").expect(200);
     // The health port needs no token, and does not serve the API.

@@ -30,7 +30,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio_util::sync::CancellationToken;
 
 /// The address and identity of a connected client.
 #[derive(Default)]
@@ -118,9 +119,7 @@ impl Authenticator {
     /// with that user's permissions, or `None` if the token is invalid.
     async fn user(&self, at: &Connection, login: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
         let user = match &self.method {
-            AuthMethod::Token(token) => {
-                token.is_login(login).await?.then(|| Arc::clone(&at.listener.etcd))
-            }
+            AuthMethod::Token(token) => token.with_login(login).await?,
             AuthMethod::Users(users) => users.with_login(login),
         };
         let (client_info, is_valid) = (&at.client_info, user.is_some());
@@ -206,26 +205,56 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(in crate::sidecar) struct Token {
     file: PathBuf,
-    /// The digest of the secret, and the time at which the file was read.
-    known: Arc<Mutex<Option<(String, Instant)>>>,
+    known: Arc<Mutex<KnownToken>>,
+}
+
+/// The secret that was last read from the file.
+struct KnownToken {
+    digest: String,
+    /// When the file was read, or `None` if it must be read again.
+    read: Option<Instant>,
+    /// The API handle of the clients that have logged in with this secret.
+    etcd: Arc<Etcd>,
 }
 
 impl Token {
-    pub(super) fn new(file: PathBuf) -> Token {
-        Token { file, known: Arc::default() }
+    pub(super) fn new(file: PathBuf, etcd: &Etcd) -> Token {
+        let known = KnownToken { digest: String::new(), read: None, etcd: etcd.for_token() };
+        Token { file, known: Arc::new(Mutex::new(known)) }
     }
 
     /// Clears the cache, so that the next call reads the file again.
     pub(in crate::sidecar) async fn clear_cache(&self) {
-        *self.known.lock().await = None;
+        self.known.lock().await.read = None;
     }
 
-    pub(super) async fn is_login(&self, given: &[u8]) -> Result<bool, Status> {
+    /// Returns the current secret. If it has changed, closes the streams of the previous one.
+    async fn current(&self) -> Result<MutexGuard<'_, KnownToken>, Status> {
         let mut known = self.known.lock().await;
-        known.take_if(|(_, read)| read.elapsed() >= CACHE_TTL);
-        if known.is_none() {
-            *known = Some((digest(&[&token::read(&self.file).await?]), Instant::now()));
+        if known.read.is_none_or(|read| read.elapsed() >= CACHE_TTL) {
+            let digest = digest(&[&token::read(&self.file).await?]);
+            if digest != known.digest {
+                known.etcd.revoked.cancel();
+                known.etcd = known.etcd.for_token();
+                known.digest = digest;
+            }
+            known.read = Some(Instant::now());
         }
-        Ok(known.as_ref().is_some_and(|(digest, _)| digest.as_bytes().ct_eq(given).into()))
+        Ok(known)
+    }
+
+    /// Returns the API handle for the login token `given`, or `None` if that token is invalid.
+    async fn with_login(&self, given: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
+        let known = self.current().await?;
+        let is_valid = bool::from(known.digest.as_bytes().ct_eq(given));
+        Ok(is_valid.then(|| Arc::clone(&known.etcd)))
+    }
+
+    /// Reads the file until `stop`, so that a new secret closes the streams even if no call
+    /// arrives.
+    pub(super) async fn keep_reloading(self, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(CACHE_TTL)).await.is_some() {
+            let _reported_to_the_next_call = self.current().await.is_ok();
+        }
     }
 }

@@ -92,7 +92,9 @@ async fn auth_method(
         AuthSetting::None => None,
         AuthSetting::Token(file) => {
             token::read(&file).await?;
-            Some(AuthMethod::Token(Token::new(file)))
+            let token = Token::new(file, etcd);
+            serving.spawn(token.clone().keep_reloading(etcd.stop.clone()));
+            Some(AuthMethod::Token(token))
         }
         AuthSetting::Users(file) => {
             let (users, following) = Users::open(file, Arc::clone(etcd)).await?;

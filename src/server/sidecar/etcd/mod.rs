@@ -110,7 +110,7 @@ pub(super) struct Etcd {
     /// permissions.
     user: Option<Arc<Delegate>>,
     tenant: Tenant,
-    /// Cancelled when the user's entry in the users file changes.
+    /// Cancelled when the user's entry in the users file, or the shared token, changes.
     revoked: CancellationToken,
     /// Cancelled when the user is removed from the users file.
     removed: CancellationToken,
@@ -160,6 +160,11 @@ impl Etcd {
             watches: RevocablePool::new(Resource::Watches, WATCHES_MAX),
             large_responses: Pool::new(Resource::LargeMessages, LARGE_RESPONSES_MAX),
         }
+    }
+
+    /// Creates the API handle for the clients of one value of the shared token.
+    fn for_token(&self) -> Arc<Etcd> {
+        Arc::new(Etcd { revoked: CancellationToken::new(), ..self.clone() })
     }
 
     /// Creates the API handle for a user.

@@ -3,7 +3,7 @@
 //! The keys cannot keep their revisions, because etcd assigns a new revision to every write. A
 //! client may still remember an outdated revision of a key from this cluster. If etcd happened to
 //! give the key that same revision, the client's compare-and-swap would wrongly succeed. The export
-//! therefore starts only if etcd's revision is at least as high as the cluster's. The user can
+//! therefore starts only if etcd's revision is higher than the cluster's. The user can
 //! raise the revision of an empty etcd with `etcdutl snapshot restore --bump-revision`.
 
 use super::source::{Source, read_error};
@@ -11,6 +11,7 @@ use crate::etcd::messages::{
     Capacity, Done, Empty, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use crate::etcd::methods::Method;
+use crate::etcd::status::Status;
 use crate::recipes::watch::Pages;
 use crate::recipes::{KvClient, txn};
 use crate::wire::client_request::{Item, KeyRange, TXN_OPERATIONS_MAX, Txn};
@@ -77,7 +78,8 @@ fn changed(key: &[u8]) -> Failure {
     still_in_use(&format!("\"{}\" was changed", printable(key)))
 }
 
-/// Checks that etcd has no keys in the range, and has reached the cluster's `revision`.
+/// Checks that etcd has no keys in the range, and that its history begins after the cluster's
+/// `revision`.
 async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
     let mut reader = etcd.reader(0);
     if let Some(item) = etcd.next(&mut reader).await? {
@@ -90,9 +92,10 @@ async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
         );
         return Err(Failure::new(Code::ConditionFailed, message, hint));
     }
-    if reader.revision.cast_unsigned() < revision {
+    // A watch resumes at the next revision, and etcd cannot compact its own newest revision away.
+    if reader.revision.cast_unsigned() <= revision + 1 {
         let message = format!(
-            "nothing was written: etcd's revision {} is lower than the cluster's revision \
+            "nothing was written: etcd's revision {} is not well above the cluster's revision \
              {revision}, so a stale compare-and-swap could succeed",
             reader.revision
         );
@@ -103,7 +106,7 @@ async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
         );
         return Err(Failure::new(Code::ConditionFailed, message, hint));
     }
-    Ok(())
+    check_history(etcd, revision, reader.revision).await
 }
 
 /// Checks, before anything is written, that etcd accepts the largest key and has room for all keys.
@@ -150,20 +153,22 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
     Ok(())
 }
 
-/// Warns if a watch that has seen the cluster's `revision` could resume in etcd's own history. It
+/// Fails if a watch that has seen the cluster's `revision` could resume in etcd's own history. It
 /// would miss changes, such as the loss of keys with a lease. After a compaction at etcd's `newest`
 /// revision, such a watch fails instead, and its client lists the keys again.
-async fn check_history(cluster: &dyn KvClient, etcd: &Source<'_>, revision: u64, newest: u64) {
+async fn check_history(etcd: &Source<'_>, revision: u64, newest: i64) -> Result<(), Failure> {
     let key = [&etcd.plan.prefix[..], &[0]].concat().into();
     let next = RangeRequest { key, revision: (revision + 1).cast_signed(), ..Default::default() };
-    // The read succeeds only if etcd still has its history at that revision.
-    if etcd.request::<Done>(Method::Range.grpc_path(), &next).await.is_ok() {
-        let command = etcdctl(etcd.plan, &["compact", &newest.to_string()]);
-        let warning = format!(
-            "etcd's history is not compacted, so watches that resume there can miss changes. \
-             Before clients connect, discard the history of all keys in etcd: {command}"
-        );
-        cluster.warn(&warning).await;
+    match etcd.request::<Done>(Method::Range.grpc_path(), &next).await {
+        Err(status) if status.code == Status::COMPACTED.code => Ok(()),
+        Err(status) => Err(read_error(etcd.plan, &status)),
+        Ok(_) => {
+            let message = "nothing was written: etcd's history is not compacted, so watches that \
+                           resume there could miss changes";
+            let command = etcdctl(etcd.plan, &["compact", &newest.to_string()]);
+            let hint = format!("discard the history of all keys in etcd: run `{command}`");
+            Err(Failure::new(Code::ConditionFailed, message, hint))
+        }
     }
 }
 
@@ -288,7 +293,6 @@ pub(crate) async fn export(
     let leased = copy(cluster, &etcd, revision).await.map_err(incomplete)?;
     let (keys, etcd_revision) = compare(cluster, &etcd, revision).await.map_err(incomplete)?;
     check_unchanged(cluster, plan, revision, keys).await.map_err(incomplete)?;
-    check_history(cluster, &etcd, revision, etcd_revision).await;
 
     let mut lines = Vec::from_iter(leased.iter().map(|key| format!("left out: {}", visible(key))));
     lines.push(format!(

@@ -23,16 +23,19 @@ fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
         clear_etcd();
         assert_refused(export(), "--bump-revision");
         let etcd = migration.etcd.grpc().await;
-        wait_until("etcd has reached our revision", async || {
-            Some(put(&etcd, "k", "").await) >= revision
+        wait_until("etcd has passed our revision", async || {
+            Some(put(&etcd, "k", "").await) > revision
         })
         .await;
         clear_etcd();
+        // A watch must not be able to resume in etcd's unrelated history.
+        let refusal = export().expect(3).output();
+        assert_eq!(range(&etcd, all_keys()).await.count, 0);
+        let (_, rest) = refusal.split_once(&format!("{endpoint} compact ")).expect(&refusal);
+        migration.run_on_source(&format!("paxos compact {}", rest.split('`').next().unwrap()));
 
         // The export leaves out leased keys, and lists them.
-        let report = export().expect(0);
-        assert!(report.output().contains(&format!("{endpoint} compact ")), "{}", report.output());
-        let report = report.json();
+        let report = export().expect(0).json();
         assert_eq!(report["left_out"], serde_json::json!([{"key": "app/000"}, {"key": "app/300"}]));
         let copy = range(&etcd, all_keys()).await;
         assert_eq!((copy.count, &copy.kvs[0].value[..]), (KEYS - 1, &b"new"[..]));
@@ -46,7 +49,9 @@ fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
             ("put app/leased v --ttl 10m", 3),
             ("delete app/001", 3),
         ] {
+            let newest = put(&etcd, "k", "").await;
             clear_etcd();
+            migration.run_on_source(&format!("paxos compact {newest}"));
             let interfere = || drop(migration.sh(&format!("paxos {write}")).expect(0));
             let output = migration
                 .run_with_interference("export app/ --to-etcd", b"app/501\0", 1, interfere)

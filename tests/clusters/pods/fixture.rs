@@ -145,9 +145,15 @@ impl Pods {
     /// Runs `paxos-ctl keys ARGS…` with the fake `kubectl`.
     #[track_caller]
     pub fn keys(&self, args: &[&str]) -> CommandOutput {
+        self.subcommand("keys", args)
+    }
+
+    /// Runs `paxos-ctl GROUP ARGS…`, where the first argument is a subcommand of the group.
+    #[track_caller]
+    pub fn subcommand(&self, group: &str, args: &[&str]) -> CommandOutput {
         let inventory = self.cluster.path("inventory.yaml");
         let mut command = Command::new(&self.cluster.program);
-        command.arg("--keys-dir").arg(self.cluster.path("keys")).arg("keys").args(args);
+        command.arg("--keys-dir").arg(self.cluster.path("keys")).arg(group).args(args);
         run(command.env("PAXOS_INVENTORY", inventory).env("PATH", self.search_path()), b"")
     }
 

@@ -35,7 +35,32 @@ fn pods_are_deployed_and_operated_through_kubectl() {
     a_restart_keeps_the_data_and_the_log(&pods);
     exec_runs_only_programs_in_the_image(&pods);
     unsupported_commands_suggest_an_alternative(&pods);
+    rendering_again_does_not_reset_the_installed_options(&pods);
     pods.ctl(&["status"]).expect(0);
+}
+
+fn rendering_again_does_not_reset_the_installed_options(pods: &Pods) {
+    // One StatefulSet can run only pods that have the same port and their usual addresses.
+    let text = format!(
+        "all:\n  vars: {{paxos_cluster: {CLUSTER}, ansible_connection: kubernetes.core.kubectl, \
+         ansible_kubectl_namespace: demo}}\n  hosts:\n    paxos-0: {{paxos_id: 1}}\n"
+    );
+    let original = fs::read_to_string(pods.cluster.path("inventory.yaml")).unwrap();
+    pods.cluster.edit_inventory(|_| text);
+    let render =
+        |options: &[&str]| pods.subcommand("k8s", &[&["render", "-o", "json"], options].concat());
+    let options = ["--image", "own:1", "--memory", "4Gi"];
+    let objects = render(&options).expect(0).json();
+    let mut objects = objects["items"].as_array().unwrap().iter();
+    let installed = objects.find(|object| object["kind"] == "StatefulSet").unwrap();
+    fs::write(pods.folder("statefulset.json"), installed.to_string()).unwrap();
+
+    let refusal = render(&[]).expect(USAGE).output();
+    assert!(refusal.contains("add: --image own:1 --memory 4Gi"), "{refusal}");
+    let refusal = render(&["--image", "own:2"]).expect(USAGE).output();
+    assert!(refusal.contains("add: --memory 4Gi"), "{refusal}");
+    render(&["--image", "own:2", "--memory", "512Mi"]).expect(0);
+    pods.cluster.edit_inventory(|_| original);
 }
 
 fn deploying_turns_waiting_pods_into_a_cluster(pods: &Pods) {

@@ -49,9 +49,14 @@ pub(crate) fn apply(
 
 /// Reads the named Secret from the pod's namespace. Returns `None` if it does not exist.
 pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
+    get_object(&format!("secret/{name}"), pod)
+}
+
+/// Reads the object `KIND/NAME` from the pod's namespace. Returns `None` if it does not exist.
+pub(super) fn get_object(object: &str, pod: &Pod) -> Result<Option<Value>, String> {
     let mut command = ignoring_sigint(KUBECTL);
     command.args(["get", "--ignore-not-found", "--output=json"]).args(target_args(Some(pod), None));
-    let text = run_piped(command.arg(format!("secret/{name}")), Vec::new(), KUBECTL_TIMEOUT)?;
+    let text = run_piped(command.arg(object), Vec::new(), KUBECTL_TIMEOUT)?;
     if text.trim_ascii().is_empty() { Ok(None) } else { parsed(&text).map(Some) }
 }
 

@@ -3,8 +3,10 @@
 //! The files in `k8s/base` serve as templates and are filled in from the inventory. `workload`
 //! checks that a single StatefulSet can run all the nodes. `secret` builds an application's Secret,
 //! and `apply` sends it to Kubernetes. `keys_secret` stores the controller's own keys in a Secret.
+//! `installed` compares the manifests with the StatefulSet that is installed.
 
 pub(crate) mod apply;
+pub(crate) mod installed;
 pub(crate) mod keys_secret;
 pub mod secret;
 pub mod workload;

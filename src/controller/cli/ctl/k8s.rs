@@ -4,6 +4,7 @@ use super::deploy::{Invocation, deploy};
 use super::positional::InventoryArg;
 use super::reply::Reply;
 use crate::apply::deploy::reconcile::{Application, options, wait_for_pods};
+use crate::apply::kubernetes::installed::must_not_reset;
 use crate::apply::kubernetes::{ApplicationSecret, manifests, resize, secret_for, yaml};
 use crate::cli::keys::renew::renew_into;
 use crate::cli::{exit, output};
@@ -101,6 +102,7 @@ pub(super) fn k8s(
         K8sVerb::Render { image, memory, storage, .. } => {
             let mut objects = manifests(inventory, image.as_deref())?;
             resize(&mut objects, memory.as_deref(), storage.as_deref());
+            must_not_reset(cluster, &objects, [image, memory, storage])?;
             objects
         }
         K8sVerb::Secret { application, name, apply: true, namespace, .. } => {

@@ -1,0 +1,52 @@
+//! Keeps `k8s render` from resetting the image, memory or storage of a cluster that is installed.
+
+use super::apply::get_object;
+use super::workload::Workload;
+use crate::facts::cluster::Cluster;
+use crate::wire::error::Failure;
+use serde_json::Value;
+
+/// The options of `k8s render`, each with the field of the StatefulSet that it sets.
+const OPTIONS: [(&str, &str); 3] = [
+    ("--image", "/spec/template/spec/containers/0/image"),
+    ("--memory", "/spec/template/spec/containers/0/resources/limits/memory"),
+    ("--storage", "/spec/volumeClaimTemplates/0/spec/resources/requests/storage"),
+];
+
+/// Fails if an omitted option gives `rendered` another value than the installed StatefulSet has.
+/// `given` holds the image, the memory and the storage from the command line.
+///
+/// The installed values are not simply kept, because they may come from a Kustomize overlay, and
+/// then do not belong in the base.
+pub(crate) fn must_not_reset(
+    cluster: &Cluster,
+    rendered: &[Value],
+    given: [&Option<String>; 3],
+) -> Result<(), Failure> {
+    let workload = Workload::of(&cluster.topology)?;
+    let Some(pod) = workload.first.connection.pod() else { return Ok(()) };
+    if given.iter().all(|value| value.is_some()) || cluster.state()?.is_none() {
+        return Ok(());
+    }
+    // Rendering must also work on a machine that has no access to Kubernetes.
+    let Ok(Some(installed)) = get_object(&format!("statefulset/{}", workload.name), pod) else {
+        return Ok(());
+    };
+    let mut missing = Vec::new();
+    for ((option, field), given) in OPTIONS.into_iter().zip(given) {
+        let default = rendered.iter().find_map(|object| object.pointer(field)?.as_str());
+        if let Some(value) = installed.pointer(field).and_then(Value::as_str)
+            && given.is_none()
+            && default != Some(value)
+        {
+            missing.extend([option, value]);
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let message =
+        format!("the manifests would reset StatefulSet {} to the default options", workload.name);
+    let hint = format!("to keep the installed values, add: {}", shell_words::join(missing));
+    Err(Failure::usage(message, hint))
+}

@@ -22,7 +22,7 @@ pub fn check(data: &[u8]) {
     let Ok(message) = decode_gossip(&body) else { return };
     let mut node = Gossip::new(NodeId(1), 7, 7);
     node.set_members((1..10).map(|id| (NodeId(id), false)).collect());
-    node.linked(MEMBER, true);
+    node.linked(MEMBER);
     let (address, program) = ("h:1".to_owned(), "0.1".to_owned());
     node.report(Report { health: Health::Healthy, address, program, applied: None });
     // Deliver the message twice, because a response is processed only after a request was sent.

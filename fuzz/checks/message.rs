@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use paxos_ssh_protocol::internal::wire::encode_request;
-use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
 use paxos_ssh_protocol::wire::log::command::decode_command;
 use paxos_ssh_protocol::wire::log::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
 use paxos_ssh_protocol::wire::log::record::{
@@ -59,15 +58,10 @@ pub fn decodes(data: &[u8]) -> bool {
 
 fn peer_message(body: &Bytes) -> bool {
     let Ok(message) = decode_peer(body) else { return false };
-    let (oldest, newest) = PROTOCOL_VERSIONS;
-    for protocol in oldest..newest {
-        decode_peer(&encode_peer(&message, protocol)).expect("it decodes in an older protocol");
-    }
-    let encode = |message: &PeerMessage| encode_peer(message, newest);
     match message {
         // A refusal decodes with any error code, but is encoded with a generic code.
-        PeerMessage::Members(_) => stable_once_encoded(body, decode_peer, encode),
-        _ => stable(body, decode_peer, encode),
+        PeerMessage::Members(_) => stable_once_encoded(body, decode_peer, encode_peer),
+        _ => stable(body, decode_peer, encode_peer),
     }
 }
 

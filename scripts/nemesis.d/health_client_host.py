@@ -22,7 +22,7 @@ from fixtures.cluster import Failure, poll_until
 from health_clients import (CLIENT_ERRORS, ETCD_ADDRESS, HANG_SECONDS, WATCHED_KEY, Client, Command,
                             Etcd, Http, Python, Rust)
 from health_plan import CLIENT_HOST, Plan
-from health_recorder import (COORDINATION_VERSION, CLAIM_INTERVAL, Recorder, Timeline, call,
+from health_recorder import (CLAIM_INTERVAL, Recorder, Timeline, call,
                              call_socket)
 from health_systems import HTTP
 from network import enter_host
@@ -59,21 +59,14 @@ class ClientRecorder:
 
     def __init__(self, name: str, route: str, client: Client, timeline: Timeline) -> None:
         self._client, self._timeline, self._key = client, timeline, re.sub(r"\W+", "-", name)
-        self.history: Json = {"name": name, "route": route, "requests": [], "events": None,
+        self.history: Json = {"name": name, "route": route, "requests": [], "events": [],
                               "warnings": [], "lost_lock": None}
         self.is_started = Event()
 
-    def run(self, revision: int | None) -> None:
-        """Waits until a write succeeds, and then watches from `revision` and holds a lock.
-
-        `revision` is None if the cluster version is too old for watches and locks.
-        """
+    def run(self, revision: int) -> None:
+        """Waits until a write succeeds, and then watches from `revision` and holds a lock."""
         if not poll_until(START_SECONDS, lambda: not self._attempt(self._client.write)):
             raise Failure(f"{self.history['name']}: {self._attempt(self._client.write)}")
-        if revision is None:
-            self.is_started.set()
-            return
-        self.history["events"] = []
         start_thread(partial(self._watch, revision))
         reason = "the client reports the loss"
         try:
@@ -135,11 +128,9 @@ class ClientHost:
             ("Python over ssh", "any_node", Python(paxos.Client("ssh_config"))),
             ("Python via sidecar", "sidecar", Python(paxos.Client(socket=self.sidecar.socket))),
             ("HTTP", "sidecar", Http(self.sidecar)),
+            ("etcd's API", "sidecar", Etcd()),
         ]
-        revision = None
-        if plan.version >= COORDINATION_VERSION:
-            clients.append(("etcd's API", "sidecar", Etcd()))
-            revision = call(plan.leader, f"put {WATCHED_KEY} x")["revision"]
+        revision = call(plan.leader, f"put {WATCHED_KEY} x")["revision"]
         self.clients = [ClientRecorder(*client, timeline) for client in clients]
         for client in self.clients:
             start_thread(on_client_host(partial(client.run, revision)))

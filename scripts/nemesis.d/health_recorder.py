@@ -40,8 +40,6 @@ CLAIM_INTERVAL = 1_000
 CONTROLLER_INTERVAL, CONTROLLER_SECONDS = 4_000, 60
 # The exit code of `paxos health` and `paxos-ctl status` if requests are not served.
 NO_QUORUM = 69
-# Leases and watches need this cluster version.
-COORDINATION_VERSION = 4
 
 
 def call(node: str, command: str, stdin: bytes = b"") -> Json:
@@ -151,9 +149,8 @@ class Recorder:
         self.requests: list[Json] = []
         self.claims: list[Json] = []
         self._latest = {node: Latest(call(node, "status")) for node in plan.nodes}
-        if plan.version >= COORDINATION_VERSION:
-            for node in plan.with_role("learner"):
-                self._latest[node].lease = call(node, f"lease grant {TTL}s")["lease"]
+        for node in plan.with_role("learner"):
+            self._latest[node].lease = call(node, f"lease grant {TTL}s")["lease"]
 
     def start(self) -> None:
         """Starts all requests and polls. The nodes' requests are spread over each interval."""

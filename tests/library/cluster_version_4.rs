@@ -2,13 +2,13 @@
 //! and a snapshot that knows the latest leader. `coordination/` in it has transactions, leases,
 //! renewals and an import, in its log and in a snapshot with history.
 //!
-//! `backup.snapshot` was written by `paxos-ctl backup`, and the rest of `cluster_version_4/` by the
-//! functions below. The version is released, so the sample is never written again.
+//! `backup.snapshot` was written by `paxos-ctl backup`, `coordination/` by a node at that version,
+//! and the rest of `cluster_version_4/` by the functions below. The sample is never written again.
 
 use crate::cluster_version_3::{CLUSTER, Stepped, ballot, files, members};
 use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, put, with_pattern};
 use bytes::Bytes;
-use paxos_ssh_client::{Attach, Compare, Event, KeyRange, LeaseId, Op, Txn};
+use paxos_ssh_client::{Event, LeaseId};
 use paxos_ssh_protocol::internal::wire::encode_command;
 use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot, VoterGeneration};
 use paxos_ssh_protocol::paxos::configuration::{Configuration, Genesis};
@@ -17,7 +17,6 @@ use paxos_ssh_protocol::paxos::proposer::mark::{Leadership, Mark};
 use paxos_ssh_protocol::paxos::record::Record;
 use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
 use paxos_ssh_protocol::store::command::SessionId;
-use paxos_ssh_protocol::store::import::Imported;
 use paxos_ssh_protocol::store::operation::{Command, Operation};
 use paxos_ssh_protocol::store::outcome::Outcome;
 use paxos_ssh_protocol::store::request::{Request, Response};
@@ -146,48 +145,18 @@ fn a_node_skips_void_entries_and_continues_at_the_raised_revision() {
     }
 }
 
-fn write_coordination(directory: &Path) {
-    write_log(directory, 5);
-    let mut node = StoredNode::start(directory, &owner().cluster_name);
-    node.ask(Request::Begin);
-    node.write(None, put("imported", "old"));
-    let mut import = Imported::default();
-    let written = node.driver.store().unwrap().changes_after(0);
-    import.items = written.filter_map(|event| event.item).collect();
-    (import.revision, import.leases) = (100, vec![(LeaseId(-1), 600)]);
-    let under_lease = Op::put_with("leased", "1", Attach::Lease(LeaseId(7)));
-    let nested = Op::Txn(Txn::of(vec![Op::put("gone/1", "2"), Op::get("leased")]));
-    let compares = vec![Compare::revision("imported", 2)];
-    for request in [
-        Request::DeleteRange(KeyRange::prefix("")),
-        Request::Import(import.into()),
-        Request::GrantLease { id: Some(LeaseId(7)), ttl_seconds: 900, note: String::new() },
-        Request::txn(Txn { compares, ..Txn::of(vec![under_lease, nested]) }),
-        Request::RenewLease(LeaseId(7)),
-        Request::DeleteRange(KeyRange::prefix("gone/")),
-        Request::RevokeLease(LeaseId(-1)),
-        Request::Compact(101),
-    ] {
-        node.ask(request);
-    }
-    write_snapshot(directory, &node);
-    node.write(None, put("last", "3"));
-}
-
 #[test]
 fn transactions_leases_and_history_are_read_from_the_log_and_from_a_snapshot() {
     let sample = sample().join("coordination");
-    let fresh = tempfile::tempdir().unwrap();
-    write_coordination(fresh.path());
-    let snapshot = |directory: &Path| fs::read(&files(&directory.join(SNAPSHOTS))[0]).unwrap();
-    assert!(snapshot(&sample) == snapshot(fresh.path()), "the same requests give other rows");
-    for has_snapshot in [true, false] {
+    let digests = [true, false].map(|has_snapshot| {
         let directory = tempfile::tempdir().unwrap();
         copy(&sample, directory.path(), |sample| with_pattern(&sample));
         if !has_snapshot {
             fs::remove_dir_all(directory.path().join(SNAPSHOTS)).unwrap();
         }
-        let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
+        let mut node =
+            StoredNode::start(directory.path(), &owner().cluster_name).with_new_session();
+        let digest = node.driver.store().unwrap().digest();
         let Response::Leases { leases, .. } = node.ask(Request::ListLeases) else { panic!() };
         let leases: Vec<_> = leases.iter().map(|lease| (lease.id.0, lease.ttl_seconds)).collect();
         assert_eq!(leases, [(7, 900)]);
@@ -205,7 +174,9 @@ fn transactions_leases_and_history_are_read_from_the_log_and_from_a_snapshot() {
             (103, Some(None), "last".into()),
         ];
         assert_eq!(changes, expected);
-    }
+        digest
+    });
+    assert_eq!(digests[0], digests[1]);
 }
 
 #[test]

@@ -4,12 +4,11 @@
 //!
 //! Version 0.3.0 wrote `cluster_version_5/`. It must never be written again.
 
-use crate::cluster_version_4::{copy, write_log, write_snapshot};
-use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
+use crate::cluster_version_4::copy;
+use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern};
 use paxos_ssh_client::{Attach, KeyRange, LeaseId, Op, Txn};
 use paxos_ssh_protocol::store::history::lookback::Lookback;
 use paxos_ssh_protocol::store::import::ImportStep;
-use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Refusal;
 use paxos_ssh_protocol::store::request::{Request, Response};
 use paxos_ssh_server::node::state::caller::Caller;
@@ -31,23 +30,6 @@ fn grant() -> Request {
     Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: NOTE.to_owned() }
 }
 
-fn write_sample(directory: &Path) {
-    write_log(directory, 5);
-    let mut node = StoredNode::start(directory, &owner().cluster_name);
-    node.write(None, Operation::RaiseVersion { to: 5 });
-    node.ask_as(&user("app"), grant(), Some("grant")).unwrap();
-    node.ask_as(&user("db"), put("db/k", Attach::Lease(LEASE)), Some("refused")).unwrap_err();
-    node.ask_as(&Caller::claiming("local", "alice"), put("own", Attach::None), None).unwrap();
-    node.ask(Request::ImportStep(ImportStep::Adopt { revision: 1 << 40, leases: Vec::new() }));
-    node.ask(Request::ImportStep(ImportStep::Complete("app/".into())));
-    // Long enough for the node to name the limit of the history.
-    for _ in 0..30 {
-        node.ask_as(&user("app"), put("app/beat", Attach::Ttl(600)), None).unwrap();
-    }
-    write_snapshot(directory, &node);
-    node.ask_as(&user("app"), put("app/last", Attach::None), None).unwrap();
-}
-
 fn note_of(node: &mut StoredNode) -> Option<String> {
     let show = Request::ShowLease { id: LEASE, keys: false };
     match node.ask_as(&Caller::new("root", None), show, None) {
@@ -64,31 +46,8 @@ fn login_of(node: &mut StoredNode) -> Option<String> {
 }
 
 #[test]
-fn below_version_5_a_note_and_a_login_name_are_dropped_and_no_import_is_recorded() {
-    let directory = tempfile::tempdir().unwrap();
-    write_log(directory.path(), 4);
-    let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
-    node.write(None, Operation::RaiseVersion { to: 4 });
-    node.ask_as(&user("app"), grant(), Some("grant")).unwrap();
-    assert_eq!(note_of(&mut node), None);
-    node.ask_as(&Caller::claiming("local", "alice"), put("own", Attach::None), None).unwrap();
-    assert_eq!(login_of(&mut node), None);
-    for step in [ImportStep::Complete("app/".into()), ImportStep::Find(None)] {
-        let answer = node.ask_as(&Caller::new("root", None), Request::ImportStep(step), None);
-        assert_eq!(answer, Err(Refusal::Version(4).into()));
-    }
-    let retry = Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: "other".to_owned() };
-    node.ask_as(&user("app"), retry, Some("grant")).expect("the note is outside the digest");
-}
-
-#[test]
 fn holders_and_outcomes_are_read_from_the_log_and_from_a_snapshot() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_5");
-    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
-        let fresh = tempfile::tempdir().unwrap();
-        write_sample(fresh.path());
-        copy(fresh.path(), &sample, without_pattern);
-    }
     let digests = [true, false].map(|has_snapshot| {
         let directory = tempfile::tempdir().unwrap();
         copy(&sample, directory.path(), |sample| with_pattern(&sample));

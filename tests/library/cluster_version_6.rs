@@ -2,15 +2,15 @@
 //! the source of an import, and the command that grants a lease and joins a lock. Also the
 //! questions to a store that came with that version, and their answers.
 //!
-//! `cluster_version_6/` is what version 0.4.0 writes. It must never be written again.
+//! `cluster_version_6/` is what version 0.4.0 writes. It must never be written again. At versions
+//! 5 and 6, it has a lease for a user of a sidecar and one for a person on a node's host.
 
-use crate::cluster_version_4::{copy, write_log, write_snapshot};
-use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
+use crate::cluster_version_4::copy;
+use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern};
 use bytes::Bytes;
 use paxos_ssh_client::LeaseId;
 use paxos_ssh_protocol::store::import::ImportStep;
 use paxos_ssh_protocol::store::locks::Contender;
-use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::request::{Request, Response};
 use paxos_ssh_protocol::wire::peer::envelope::{decode_peer, encode_peer};
 use paxos_ssh_server::node::state::caller::Caller;
@@ -21,31 +21,9 @@ fn contend() -> Request {
     Request::contend(Contender::among(b"lock", LeaseId(77), 2), 900, "a note")
 }
 
-/// At versions 5 and 6, a lease for a user of a sidecar and one for a person on a node's host.
-fn write_sample(directory: &Path) {
-    write_log(directory, 5);
-    let mut node = StoredNode::start(directory, &owner().cluster_name);
-    for to in [5, 6] {
-        node.write(None, Operation::RaiseVersion { to });
-        for user in ["sidecar", "local"] {
-            node.ask_as(&Caller::claiming(user, "alice"), Request::grant(900), None).unwrap();
-        }
-    }
-    let (prefix, source) = ("app/".into(), "192.0.2.1:2379".into());
-    node.ask(Request::ImportStep(ImportStep::CompleteFrom { prefix, source }));
-    node.ask_as(&Caller::new("holder", None), contend(), Some("once")).unwrap();
-    write_snapshot(directory, &node);
-    node.ask(Request::Begin);
-}
-
 #[test]
 fn the_users_of_leases_are_read_from_the_log_and_from_a_snapshot() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_6");
-    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
-        let fresh = tempfile::tempdir().unwrap();
-        write_sample(fresh.path());
-        copy(fresh.path(), &sample, without_pattern);
-    }
     let counts = [
         ("local", None, 2),
         ("holder", None, 1),
@@ -59,14 +37,14 @@ fn the_users_of_leases_are_read_from_the_log_and_from_a_snapshot() {
         if !has_snapshot {
             std::fs::remove_dir_all(directory.path().join(SNAPSHOTS)).unwrap();
         }
-        let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
+        let mut node =
+            StoredNode::start(directory.path(), &owner().cluster_name).with_new_session();
         let digest = node.driver.store().unwrap().digest();
         assert_eq!(node.ask(Request::CountLeases), Response::LeaseCounts(counts.to_vec()));
         let found = node.ask(Request::ImportStep(ImportStep::FindSources(None)));
         let Response::ImportSources { sources, .. } = found else { panic!("{found:?}") };
         assert_eq!(sources, ["192.0.2.1:2379"]);
-        let repeated =
-            node.with_new_session().ask_as(&Caller::new("holder", None), contend(), Some("once"));
+        let repeated = node.ask_as(&Caller::new("holder", None), contend(), Some("once"));
         assert!(matches!(&repeated, Ok(Response::Txn(joined)) if joined.succeeded), "{repeated:?}");
         digest
     });
@@ -78,7 +56,7 @@ fn assert_is_kept(parts: &[&[u8]], meaning: &str) {
     let sample = Bytes::from(parts.concat());
     let message = decode_peer(&sample).expect(meaning);
     assert!(format!("{message:?}").contains(meaning), "{message:?}");
-    assert_eq!(encode_peer(&message, 6), sample);
+    assert_eq!(encode_peer(&message), sample);
 }
 
 #[test]

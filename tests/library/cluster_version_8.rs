@@ -30,9 +30,7 @@ fn assert_late_copy_is_refused(node: &mut StoredNode) {
 fn write_sample(directory: &Path) {
     write_log(directory, 5);
     let mut node = StoredNode::start(directory, &owner().cluster_name);
-    for to in 5..=8 {
-        node.write(None, Operation::RaiseVersion { to });
-    }
+    node.write(None, Operation::RaiseVersion { to: 8 });
     // With this limit, a dozen ids are enough for the node to drop the old ones.
     node.driver.step(Event::StoreLimit(StoreLimit { bytes: 32 << 10, is_default: false }));
     node.write(Some("first"), put("once", "early"));
@@ -83,6 +81,6 @@ fn the_query_for_the_time_keeps_its_layout() {
     for (sample, meaning) in samples {
         let message = decode_peer(&Bytes::from_static(sample)).expect(meaning);
         assert!(format!("{message:?}").contains(meaning), "{message:?}");
-        assert_eq!(encode_peer(&message, 8), sample);
+        assert_eq!(encode_peer(&message), sample);
     }
 }

@@ -6,7 +6,7 @@
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh_protocol::paxos::ballot::{
-    Ballot, ClusterId, NodeId, ProposerId, Slot, VoterGeneration,
+    Ballot, ClusterId, ClusterTime, NodeId, ProposerId, Slot, VoterGeneration,
 };
 use paxos_ssh_protocol::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
@@ -16,7 +16,9 @@ use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
 use paxos_ssh_protocol::paxos::record::Record;
 use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh_protocol::wire::peer::store_call::{StoreAnswer, TimeReport};
 use paxos_ssh_server::config::TimeoutBounds;
 use paxos_ssh_server::disk::Log;
 use paxos_ssh_server::disk::log::memory::{MemoryDisk, MemoryLog};
@@ -99,6 +101,17 @@ pub(crate) fn handle_and_sync(driver: &mut TestDriver, disk: &MemoryDisk, event:
         driver.step(Event::Persisted(disk.sync(), Duration::ZERO));
         driver.finish();
     }
+}
+
+/// Returns whether the node's store is at the cluster version at which the node serves requests.
+pub(crate) fn is_raised(driver: &TestDriver) -> bool {
+    driver.store().is_some_and(|store| store.cluster_version() == SERVING_VERSION)
+}
+
+/// Returns the report with which a learner tells a node without a store that it may serve requests.
+pub(crate) fn version_report(learner: NodeId) -> Event {
+    let report = TimeReport { time: ClusterTime(0), cluster_version: SERVING_VERSION };
+    Event::StoreResponse(learner, StoreAnswer::Time(report))
 }
 
 /// Returns the identity that `Driver::node_status` needs.

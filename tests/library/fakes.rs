@@ -131,7 +131,8 @@ impl FakePeers {
             }
             _ => None,
         });
-        commands.flatten().map(|bytes| decode_command(&bytes).unwrap()).collect()
+        // Skip maintenance entries and write probes, which are not commands of clients.
+        commands.flatten().filter_map(|bytes| decode_command(&bytes).ok()).collect()
     }
 }
 

@@ -6,11 +6,10 @@
 use crate::stored_node::{LOG, StoredNode, delete, put, with_pattern};
 use bytes::Bytes;
 use paxos_ssh_protocol::internal::wire::render_response;
-use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Outcome;
 use paxos_ssh_protocol::store::range::Detail;
 use paxos_ssh_protocol::store::request::{Request, Response, Scan};
-use paxos_ssh_protocol::store::sessions::TIMED_IDS_VERSION;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::wire::show::answer::{Page, Record};
 use paxos_ssh_protocol::wire::words::verb::Format;
 use std::fs;
@@ -44,24 +43,19 @@ fn a_log_of_the_first_release_opens_whole_and_can_be_continued() {
     assert_eq!(list(&node), LIST);
     let revision = node.driver.store().unwrap().revision();
 
-    // Retries of what was asked then, before and after the cluster version is raised.
-    let retries = |node: &mut StoredNode| {
-        let known = [
-            ("release-1", put("app/config", "v1"), Outcome::Written { revision: 1 }),
-            ("remove-3", delete("app/node3"), Outcome::Deleted { revision: 15 }),
-            ("nothing-1", delete("app/nothing"), Outcome::NotFound),
-            ("count-6", put("counter", "6"), Outcome::Written { revision: 26 }),
-            ("release-1", put("app/config", "v4"), Outcome::RequestIdReused),
-        ];
-        for (id, operation, outcome) in known {
-            assert_eq!(node.write(Some(id), operation), outcome, "{id}");
-        }
-        assert_eq!(list(node), LIST);
-    };
-    retries(&mut node);
-    let raise = Operation::RaiseVersion { to: TIMED_IDS_VERSION };
-    assert_eq!(node.write(None, raise), Outcome::ClusterVersion(TIMED_IDS_VERSION));
-    retries(&mut node);
+    // Retries of what was asked then. They wait until the node has raised the cluster version.
+    let known = [
+        ("release-1", put("app/config", "v1"), Outcome::Written { revision: 1 }),
+        ("remove-3", delete("app/node3"), Outcome::Deleted { revision: 15 }),
+        ("nothing-1", delete("app/nothing"), Outcome::NotFound),
+        ("count-6", put("counter", "6"), Outcome::Written { revision: 26 }),
+        ("release-1", put("app/config", "v4"), Outcome::RequestIdReused),
+    ];
+    for (id, operation, outcome) in known {
+        assert_eq!(node.write(Some(id), operation), outcome, "{id}");
+    }
+    assert_eq!(list(&node), LIST);
+    assert_eq!(node.driver.store().unwrap().cluster_version(), SERVING_VERSION);
     let next = Outcome::Written { revision: revision + 1 };
     assert_eq!(node.write(Some("new-1"), put("app/config", "v4")), next);
     let (after, digest) = (list(&node), node.driver.store().unwrap().digest());

@@ -75,7 +75,7 @@ impl Simulation {
         let mut gossip = Gossip::new(NodeId(index as u64 + 1), self.last_incarnation, seed);
         gossip.set_members(self.members.clone());
         for voter in (1..=VOTERS).filter(|id| *id != index + 1) {
-            gossip.linked(NodeId(voter as u64), true);
+            gossip.linked(NodeId(voter as u64));
         }
         gossip
     }

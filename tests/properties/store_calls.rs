@@ -15,16 +15,11 @@ use paxos_ssh_protocol::paxos::rollback::HighestPledge;
 use paxos_ssh_protocol::store::command::SessionId;
 use paxos_ssh_protocol::store::outcome::Outcome;
 use paxos_ssh_protocol::wire::DecodeError;
-use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
 use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 use paxos_ssh_protocol::wire::peer::store_call::{Query, SEQUENCES_MAX, StoreAnswer, StoreCall};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::time::Duration;
-
-fn encoded(message: &PeerMessage) -> Bytes {
-    encode_peer(message, PROTOCOL_VERSIONS.1)
-}
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
@@ -38,7 +33,7 @@ proptest! {
 }
 
 fn hex(message: &PeerMessage) -> String {
-    encoded(message).iter().map(|byte| format!("{byte:02x}")).collect()
+    encode_peer(message).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]
@@ -85,7 +80,7 @@ fn an_unknown_version_or_kind_and_a_short_input_are_rejected() {
 fn paxos_messages_round_trip_through_the_same_codec() {
     let request_pre_votes =
         PeerMessage::Paxos(Message::Statement(Statement::PreVoteRequest { round: 4 }));
-    assert_eq!(decode_peer(&encoded(&request_pre_votes)), Ok(request_pre_votes));
+    assert_eq!(decode_peer(&encode_peer(&request_pre_votes)), Ok(request_pre_votes));
 }
 
 #[test]
@@ -95,7 +90,7 @@ fn a_request_for_too_many_outcomes_is_rejected() {
         PeerMessage::Call(StoreCall::AskOutcomes { nonce: 1, session: SessionId(7), sequences })
     };
     let largest = request(SEQUENCES_MAX);
-    assert_eq!(decode_peer(&encoded(&largest)), Ok(largest));
-    let error = decode_peer(&encoded(&request(SEQUENCES_MAX + 1)));
+    assert_eq!(decode_peer(&encode_peer(&largest)), Ok(largest));
+    let error = decode_peer(&encode_peer(&request(SEQUENCES_MAX + 1)));
     assert!(matches!(error, Err(DecodeError::Malformed { .. })), "{error:?}");
 }

@@ -83,7 +83,6 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
             Bug::LargeSlotBlocks,
             Bug::EmptyLeaseIsAnybodys,
             Bug::LargeLeaseNotRenewed,
-            Bug::ScopeLoggedEarly,
         ],
     ),
     (worst_client::long_slot, &[Bug::StampsDuringPause]),

@@ -50,8 +50,7 @@ pub struct Stats {
     pub changes: u64,
     /// Joining nodes that became voters.
     pub joined: u64,
-    /// Simulations that reached cluster version 4 or later. Despite the name, it need not be the
-    /// newest.
+    /// Simulations in which a store reached the newest cluster version.
     pub at_newest_version: u64,
     /// Late entries of old leaders that were ignored.
     pub void: u64,

@@ -8,6 +8,7 @@ pub mod disk;
 pub mod failover;
 pub mod fake_node;
 mod inventory;
+pub mod old_log;
 mod ports;
 mod process;
 pub mod random;

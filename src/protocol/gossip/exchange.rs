@@ -94,13 +94,12 @@ impl Gossip {
         self.members = members;
     }
 
-    /// Records that this node is connected to the peer `id`. `supports_gossip` is true if the peer
-    /// supports gossip. Returns false if the peer is not a member yet; the caller must then try
-    /// again later.
-    pub fn linked(&mut self, id: NodeId, supports_gossip: bool) -> bool {
+    /// Records that this node is connected to the peer `id`. Returns false if the peer is not a
+    /// member yet; the caller must then try again later.
+    pub fn linked(&mut self, id: NodeId) -> bool {
         let is_member = self.members.contains_key(&id);
         if is_member {
-            self.partners.linked(id, supports_gossip);
+            self.partners.linked(id);
         }
         is_member
     }
@@ -351,9 +350,9 @@ mod tests {
         let mut node = Gossip::new(NodeId(id), started, id);
         node.set_members(members(9));
         for other in (1..=9).filter(|other| *other != id) {
-            assert!(node.linked(NodeId(other), true));
+            assert!(node.linked(NodeId(other)));
         }
-        assert!(!node.linked(NodeId(10), true));
+        assert!(!node.linked(NodeId(10)));
         node
     }
 

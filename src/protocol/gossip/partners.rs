@@ -39,7 +39,7 @@ struct Partner {
 #[derive(Debug, Clone)]
 pub(super) struct Partners {
     jitter: Jitter,
-    /// The nodes known to support gossip, and whether this node has a consensus connection to each.
+    /// The possible partners, and whether this node has a consensus connection to each.
     candidates: BTreeMap<NodeId, bool>,
     /// The current partners, in the order in which they will be contacted.
     current: VecDeque<Partner>,
@@ -53,20 +53,14 @@ impl Partners {
         Partners { jitter: Jitter::new(seed), candidates, current: chosen, failures: 0 }
     }
 
-    /// Records that a node supports gossip.
+    /// Adds a possible partner.
     pub(super) fn add(&mut self, id: NodeId) {
         self.candidates.entry(id).or_insert(false);
     }
 
-    /// Records that this node has a consensus connection to node `id`. `supports_gossip` is whether
-    /// that node supports gossip.
-    pub(super) fn linked(&mut self, id: NodeId, supports_gossip: bool) {
-        if supports_gossip {
-            self.candidates.insert(id, true);
-        } else {
-            self.candidates.remove(&id);
-            self.current.retain(|partner| partner.id != id);
-        }
+    /// Records that this node has a consensus connection to node `id`.
+    pub(super) fn linked(&mut self, id: NodeId) {
+        self.candidates.insert(id, true);
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
@@ -153,7 +147,7 @@ mod tests {
     #[test]
     fn a_node_that_reaches_no_others_turns_to_its_links() {
         let mut partners = partners(1000);
-        partners.linked(NodeId(2000), true);
+        partners.linked(NodeId(2000));
         let mut attempts = 0;
         let found = (0..500).map(|round| round * 2).find_map(|now| {
             attempts += 1;
@@ -161,9 +155,6 @@ mod tests {
         });
         assert!(found.is_some() && attempts < 30, "asked {attempts} others");
         assert!(partners.on_response(NodeId(2000)).is_some());
-        partners.linked(NodeId(2000), false);
-        let is_left = partners.current.iter().all(|partner| partner.id != NodeId(2000));
-        assert!(is_left, "the peer now runs an older version");
     }
 
     #[test]

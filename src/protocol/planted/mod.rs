@@ -386,9 +386,6 @@ mod switch {
         EmptyLeaseIsAnybodys = "empty-lease-is-anybodys",
         /// A renewal of a lease with many keys is refused.
         LargeLeaseNotRenewed = "large-lease-not-renewed",
-        /// A log entry includes the client's write permissions although the cluster version is
-        /// below 5, which introduced that field.
-        ScopeLoggedEarly = "scope-logged-early",
         /// A leader does not step down although its batch cannot reach a quorum.
         StuckLeaderStays = "stuck-leader-stays",
         /// A node that cannot send large messages campaigns as readily as any other node.

@@ -24,10 +24,9 @@ use super::past::Past;
 use super::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead};
 use super::request::{At, Page, Part, Record, Request, Response, Scan};
 use super::rows::split_key_value;
-use super::sessions;
 use super::txn::compares::Path;
 use super::txn::{Op, OpResult, Txn, TxnResult};
-use super::versions::{BUDGET_VERSION, HISTORY_VERSION};
+use super::versions::SERVING_VERSION;
 use super::view::{KeyValue, View};
 
 /// A response is full once its keys and values reach this size. The last value is included whole,
@@ -81,7 +80,7 @@ pub enum Answer {
         /// The cluster version of the responding store.
         cluster_version: u16,
     },
-    /// There is no space for the checked write, for the given reason. Requires cluster version 6.
+    /// There is no space for the checked write, for the given reason.
     NoSpace(String),
 }
 
@@ -123,33 +122,15 @@ impl<S: ReadEngine> View<S> {
     pub fn execute(&self, query: &Question, meter: &Meter<'_>) -> Option<Answer> {
         let reply = match &query.purpose {
             _ if !meter.allows(1 + query.request.part_count()) => return None,
-            // Queries rely on the history, transactions or leases, which this version added.
-            _ if self.cluster_version() < HISTORY_VERSION => {
+            _ if self.cluster_version() < SERVING_VERSION => {
                 Answer::Refused(Refusal::Version(self.cluster_version()))
             }
-            Purpose::Check { request_id } => {
-                let passed = |()| Answer::Passed { cluster_version: self.cluster_version() };
-                self.check(query, request_id.as_deref()).map_or_else(Answer::Refused, passed)
-            }
+            // The node has checked the free space. The store checks the rest when it applies the
+            // write.
+            Purpose::Check { .. } => Answer::Passed { cluster_version: self.cluster_version() },
             Purpose::Respond | Purpose::Results(_) => self.respond(query, meter).into(),
         };
         (!meter.has_stopped()).then_some(reply)
-    }
-
-    /// Checks a write's lease permissions and cost limits before it is proposed. Does nothing at
-    /// cluster version 5 and later, where the store makes these checks when it applies the write.
-    ///
-    /// If the store already knows `request_id`, the write is a retry, which normally only returns
-    /// the stored outcome. The cost limits are then skipped. The permissions are still checked,
-    /// because the store would execute the retry as a new write if the ID expired in the meantime.
-    fn check(&self, query: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
-        if self.cluster_version() >= BUDGET_VERSION {
-            return Ok(());
-        }
-        holders::check_leases(self.rows(), &query.request, &query.requester)?;
-        let is_retry = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
-        let Request::Txn { txn, .. } = &query.request else { return Ok(()) };
-        if is_retry { Ok(()) } else { check_budgets(txn, self.rows()) }
     }
 
     fn respond(&self, query: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {
@@ -243,7 +224,6 @@ impl<S: ReadEngine> View<S> {
                     (size.memory(context.row_overhead), context.free_bytes);
                 Ok(Response::ImportRoom { needed_bytes, free_bytes, cluster_version })
             }
-            _ if cluster_version < step.cluster_version() => Err(Refusal::Version(cluster_version)),
             ImportStep::Find(prefix) => {
                 let is_complete = !steps::sources(self.rows(), prefix.as_deref()).is_empty();
                 Ok(Response::ImportFound { is_complete, revision: self.revision() })

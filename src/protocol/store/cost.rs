@@ -104,19 +104,6 @@ pub(super) fn check_budgets(txn: &Txn, rows: &impl ReadEngine) -> Result<(), Ref
 }
 
 impl Txn {
-    /// Returns whether the transaction could exceed a cost limit, depending on what the store
-    /// contains. That is the case if it compares a range or has a kept value.
-    #[doc(hidden)]
-    pub fn may_exceed_budgets(&self) -> bool {
-        let has_range = self.compares.iter().any(|it| !matches!(it.keys, KeyRange::Key(_)));
-        has_range
-            || self.then.iter().chain(&self.otherwise).any(|operation| match operation {
-                Op::Put { value, .. } => value.is_none(),
-                Op::Txn(nested) => nested.may_exceed_budgets(),
-                Op::Delete { .. } | Op::Get(_) => false,
-            })
-    }
-
     /// Returns the number of comparisons and operations, including those of nested transactions.
     pub(crate) fn part_count(&self) -> u64 {
         let operations = self.then.iter().chain(&self.otherwise);

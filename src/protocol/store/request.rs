@@ -304,7 +304,7 @@ impl Request {
         }
     }
 
-    /// Returns whether this is a per-user or usage query, which older releases cannot decode.
+    /// Returns whether this is a per-user or usage query.
     pub fn is_about_tenants(&self) -> bool {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }

@@ -1,13 +1,36 @@
-//! The cluster version at which each feature is enabled.
+//! Cluster versions, and the rules by which the store applies entries at each of them.
 //!
-//! The cluster version is part of the replicated state. These numbers never change, and a new
-//! feature gets a new version. See `docs/internals/formats.md`.
+//! The cluster version is part of the replicated state. Every log begins at version 1, and the
+//! nodes raise it to [`SERVING_VERSION`] before they accept writes (see `node::raise`).
+//! Higher versions are the operator's decision. See `docs/internals/formats.md`.
+//!
+//! A node rebuilds its store by replaying the log, and must arrive at the same rows and digest as
+//! the release that wrote the entries. The rules of the lower versions are therefore part of the
+//! stored format, and must never change. This is the complete list:
+//!
+//! | below | rule | where |
+//! |---|---|---|
+//! | 2 | request IDs are dropped by count, and their age rows have no time | `sessions` |
+//! | 3 | earlier trust bundles are kept in memory, and not in rows | `bundles`, `writer` |
+//! | 3 | no snapshot is taken | `node::snapshots::{schedule, repair}` |
+//! | 4 | there is no history, and no request ID names a session | `machine`, `sessions` |
+//! | 4 | revision jumps are ignored | `upkeep` |
+//! | 4 | entries have no marks, so no entry is void | `order`, `node::state::applied` |
+//! | 4 | snapshots are due sooner, and never on request | `node::snapshots::schedule` |
+//! | 4 | a snapshot file has no history and no time | `disk::snapshots::file` |
+//! | 5 | outcomes are stored with the earlier codes | `outcome::code` |
+//! | 5 | the costs of transactions and the permissions for leases are not checked | `keys` |
+//! | 5 | a lease has no holder, and outlives the key that it was made for | `leases` |
+//! | 5 | limits on the history are ignored | `upkeep` |
+//! | 6 | sessions are limited only in total, and not per client | `sessions` |
+//! | 6 | the holder of a lease does not include the user of a sidecar | `leases` |
+//! | 8 | the time of the newest dropped request ID is not stored | `sessions` |
 
 /// Request IDs are retained for a minimum time. Earlier versions keep only a fixed number of the
 /// newest IDs.
 pub const TIMED_IDS_VERSION: u16 = 2;
 
-/// Snapshots, log truncation and membership changes are enabled.
+/// Nodes take snapshots, and truncate their logs.
 pub const SNAPSHOTS_VERSION: u16 = 3;
 
 /// The store keeps earlier trust bundles as well as the latest one.
@@ -31,12 +54,6 @@ pub const BUDGET_VERSION: u16 = 5;
 /// The steps of an import are recorded in the log.
 pub const IMPORT_STEPS_VERSION: u16 = 5;
 
-/// Every node can read sparse segments, the log file layout that is used for large values.
-pub const SPARSE_SEGMENTS_VERSION: u16 = 5;
-
-/// Nodes measure the links between them, and report the results to the leader.
-pub const SITES_VERSION: u16 = 6;
-
 /// A lease granted through a sidecar records which of the sidecar's users requested it.
 pub const TENANTS_VERSION: u16 = 6;
 
@@ -48,6 +65,10 @@ pub(crate) const CONTEND_VERSION: u16 = 6;
 
 /// Every node can read a trust bundle that revokes certificates by name.
 pub const REVOKED_NAMES_VERSION: u16 = 7;
+
+/// The lowest version at which a node accepts writes and queries. Every peer that a node connects
+/// to supports this version, so the node may raise the cluster to it without asking.
+pub const SERVING_VERSION: u16 = 7;
 
 /// The store refuses a delayed write if it may have dropped that write's request ID.
 pub const LATE_WRITES_VERSION: u16 = 8;

@@ -70,7 +70,7 @@ struct Process {
 #[derive(Clone, Copy)]
 enum Outgoing {
     /// The link is up. The value is the incarnation of the process at the other end, or `None` if
-    /// the peer runs an older version that does not send one.
+    /// the peer has not reported one.
     Up(Option<NonZeroU64>),
     Down {
         since: Duration,

@@ -29,36 +29,8 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - VERSION_AND_KIND_BYTES;
 pub const FRAME_VERSION: u8 = 1;
 
 /// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
-pub const PROTOCOL_VERSIONS: (u16, u16) = (1, TIME_PROTOCOL);
-
-/// The first protocol version with gossip messages, and with reports that a node is low on memory
-/// or disk space. These messages are not sent to older peers, which would reject them and log a
-/// warning.
-pub const GOSSIP_PROTOCOL: u16 = 2;
-
-/// The first protocol version with dedicated messages for forwarding a client's query to a node
-/// that stores the data.
-pub(crate) const QUERIES_PROTOCOL: u16 = 3;
-
-/// The first protocol version in which nodes report their own faults to each other.
-pub const CONDITIONS_PROTOCOL: u16 = 4;
-
-/// The first protocol version with the messages for choosing the leader's location in a multi-site
-/// cluster, such as reports of round-trip times.
-pub const SITES_PROTOCOL: u16 = 6;
-
-/// The first protocol version in which a query forwarded between nodes can include the name of the
-/// end user. This applies to users who connect through a shared proxy (a sidecar).
-pub(crate) const TENANTS_PROTOCOL: u16 = 5;
-
-/// The first protocol version with call-backs. If node A cannot connect to node B, for example
-/// because of NAT, A can ask B to open the connection instead.
-pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
-
-/// The first protocol version with extended fault reports. A node can then also report that its
-/// health probes are slow, that its log is damaged, which peers it cannot reach, and which peer
-/// relays its messages to the leader.
-pub const HEALTH_PROTOCOL: u16 = 7;
+/// Every release that speaks protocol 7 supports cluster version 7.
+pub const PROTOCOL_VERSIONS: (u16, u16) = (7, TIME_PROTOCOL);
 
 /// The first protocol version in which a node without a log can ask for the replicated time.
 pub const TIME_PROTOCOL: u16 = 8;
@@ -292,10 +264,7 @@ pub struct Hello {
 /// The encoded form of `Hello`. Fields: format version, oldest protocol, newest protocol, cluster
 /// id, node id, software version.
 ///
-/// Do not add a field while [`PROTOCOL_VERSIONS`] includes 1. The current decoder ignores extra
-/// fields, but the earliest releases reject them and close the link. If a new protocol version
-/// needs more handshake data, send it in a separate frame, once the hellos have shown that both
-/// nodes support that version.
+/// The decoder ignores extra fields, so a later release may add some.
 #[derive(Serialize)]
 struct HelloFields(u8, u16, u16, String, u64, String);
 
@@ -408,24 +377,18 @@ mod tests {
         assert_eq!(decode_hello(&body), Ok(hello));
     }
 
-    /// The hello as the earliest releases decode it, with no extra fields allowed.
-    #[derive(Serialize, Deserialize)]
-    struct FirstHelloFields(u8, u16, u16, String, u64, String);
-
     #[test]
-    fn a_hello_is_read_by_older_programs_and_may_be_longer_in_newer_ones() {
+    fn a_hello_may_be_longer_in_newer_programs() {
         let hello = Hello {
             protocol: PROTOCOL_VERSIONS,
             cluster: "ab".to_string(),
             node: 3,
             software: "0.1".to_string(),
         };
-        assert!(rmp_serde::from_slice::<FirstHelloFields>(&encode_hello(&hello)).is_ok());
         let (oldest, newest) = hello.protocol;
         let longer = (1, oldest, newest, "ab", 3, "0.1", "news", (1, vec![2, 3]));
         let longer = rmp_serde::to_vec(&longer).unwrap();
         assert_eq!(decode_hello(&longer), Ok(hello));
-        assert!(rmp_serde::from_slice::<FirstHelloFields>(&longer).is_err(), "it may grow");
         let shorter = rmp_serde::to_vec(&(1, oldest, newest, "ab", 3)).unwrap();
         assert!(decode_hello(&shorter).is_err());
     }

@@ -208,7 +208,8 @@ impl<B: Backend> Executor<B> {
 
     /// Raises the cluster version by one. The cluster version determines which formats nodes may
     /// write. The caller must give the new version as `to`, so that a retry cannot raise the
-    /// version twice.
+    /// version twice. It succeeds if the cluster is already further, because the nodes raise the
+    /// lower versions themselves, and may overtake the caller.
     async fn raise_version(
         &self,
         access: &Access,
@@ -229,7 +230,7 @@ impl<B: Backend> Executor<B> {
         let raise = self.backend().replicate(access.name(), operation, deadline);
         let outcome = with_deadline(deadline, raise, overdue).await;
         match outcome.map_err(|error| failure(error, Attempt::Other))? {
-            Outcome::ClusterVersion(version) if version == to => {
+            Outcome::ClusterVersion(version) if version >= to => {
                 Ok(CommandResult::Text { name: "cluster_version", text: version.to_string() })
             }
             Outcome::ClusterVersion(version) => {

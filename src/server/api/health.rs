@@ -141,7 +141,7 @@ fn caught_up(status: &NodeStatus) -> Check {
         (None, Some(behind @ Unready::Behind(_))) => Some(behind.to_string()),
         // A node that has just started cannot know whether it is behind until it finds a leader.
         // Until then this check passes, and the `leader` check reports the problem.
-        (None, Some(start @ Unready::Starting)) => {
+        (None, Some(start @ (Unready::Starting | Unready::Raising))) => {
             status.leader.as_ref().map(|_| start.to_string())
         }
         (None, _) => None,
@@ -228,6 +228,7 @@ mod tests {
         let mut status = healthy();
         for (unready, check) in [
             (Unready::Starting, "caught_up"),
+            (Unready::Raising, "caught_up"),
             (Unready::Behind(7), "caught_up"),
             (Unready::Stuck, "leader"),
         ] {

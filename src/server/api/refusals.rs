@@ -1,13 +1,11 @@
 //! Builds the error messages and hints for requests that the store rejects.
 
-use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use crate::store::outcome::Outcome;
 use crate::store::outcome::{Budget, Refusal};
 use crate::store::range::LeaseId;
 use crate::store::request::{Kind, Part, Request};
-use crate::store::versions::HISTORY_VERSION;
-use crate::wire::error::{Code, Failure, REPORT_DEFECT, Reason};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
@@ -17,12 +15,8 @@ use bytes::Bytes;
 pub(super) struct RequestSummary {
     pub(super) key: Bytes,
     kind: Kind,
-    /// The cluster version that the error names if the cluster's version is too low.
-    needs_version: u16,
     /// The lease that the request refers to, if there is exactly one.
     lease: Option<LeaseId>,
-    /// Whether a value exceeds `VALUE_BYTES_MAX`, the limit below `HISTORY_VERSION`.
-    has_large_value: bool,
     /// Whether the request concerns the resource usage of the cluster's users.
     is_about_tenants: bool,
 }
@@ -30,29 +24,21 @@ pub(super) struct RequestSummary {
 impl RequestSummary {
     pub(super) fn of(request: &Request) -> RequestSummary {
         let facts = request.properties();
-        let (mut lease, mut has_several, mut has_large_value) = (None, false, false);
-        // `facts.cluster_version` is the lowest cluster version that supports the request. Leases
-        // and large values require `HISTORY_VERSION`, so a request that needs less has neither.
-        if facts.cluster_version >= HISTORY_VERSION {
-            request.parts(&mut |part| match part {
-                Part::UsesLease(id) => has_several |= *lease.get_or_insert(id) != id,
-                Part::Adds(_, value) | Part::Compares(value) => {
-                    has_large_value |= value.len() > VALUE_BYTES_MAX;
-                }
-                _ => {}
-            });
-        }
+        let mut lease = None;
+        let mut has_several = false;
+        request.parts(&mut |part| {
+            if let Part::UsesLease(id) = part {
+                has_several |= *lease.get_or_insert(id) != id;
+            }
+        });
         if let Request::ShowLease { id, .. } = request {
             lease = Some(*id);
         }
         let lease = lease.filter(|_| !has_several);
-        let needs_version = facts.cluster_version.max(HISTORY_VERSION);
         RequestSummary {
             key: facts.key.clone(),
             kind: facts.kind,
-            needs_version,
             lease,
-            has_large_value,
             is_about_tenants: request.is_about_tenants(),
         }
     }
@@ -112,65 +98,17 @@ impl RequestSummary {
                 "use a lease of your own (`paxos lease grant 30s`), or a certificate with all the \
                  write permissions of the lease's holder",
             ),
-            Refusal::Version(version) => self.too_new(version),
+            Refusal::Version(version) => Failure::new(
+                Code::NoQuorum,
+                format!("the store is still at cluster version {version}; nothing was written"),
+                "retry, or use another node",
+            ),
             // The node reports `TooLate` as an error, and never as an outcome.
             Refusal::TooLate => unknown_result(),
             _ => unknown_result(),
         }
     }
-
-    /// Builds the error for a request that the cluster does not support at its current `version`.
-    fn too_new(&self, version: u16) -> Failure {
-        match self.kind {
-            // Transactions and lease requests need a higher version whatever the size of their
-            // values, so the advice to split the value would not help them.
-            kind if self.has_large_value && !matches!(kind, Kind::Txn | Kind::Lease) => {
-                let message = format!(
-                    "the value has more than {VALUE_BYTES_MAX} bytes, the limit of cluster version \
-                     {version}"
-                );
-                Failure::new(Code::TooLarge, message, format!("split it, or {RAISE}"))
-            }
-            // For these requests, the error has two possible causes: the cluster version is too
-            // low, or the node that served the request runs an older release. The message covers
-            // both.
-            kind if kind == Kind::History || self.is_about_tenants => {
-                let what = if self.is_about_tenants {
-                    "this request needs"
-                } else {
-                    "history and undo need"
-                };
-                let message = format!(
-                    "{what} cluster version {HISTORY_VERSION}, and a learner that runs this \
-                     release"
-                );
-                Failure::new(Code::ConditionFailed, message, format!("upgrade, and {RAISE}"))
-            }
-            // The version may be this low only because a running deployment has not raised it yet.
-            // `Reason::Deploying` tells the client that a retry may succeed.
-            _ if version < HISTORY_VERSION => {
-                let message = format!(
-                    "this request needs cluster version {}, and the cluster is at {version}: \
-                     {}; nothing was written",
-                    self.needs_version,
-                    Reason::Deploying.words()
-                );
-                let hint = format!("let the deployment finish; after an upgrade, {RAISE}");
-                Failure::because(Reason::Deploying, message, hint)
-            }
-            _ => {
-                let message = format!(
-                    "{} {}, and the cluster is at {version}; nothing was written",
-                    Reason::Version.words(),
-                    self.needs_version
-                );
-                Failure::because(Reason::Version, message, RAISE)
-            }
-        }
-    }
 }
-
-const RAISE: &str = "raise the version: paxos-ctl upgrade INVENTORY --raise";
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "a new variant needs its own arm")]
 fn over_budget(budget: Budget) -> Failure {

@@ -218,8 +218,7 @@ fn seconds(span: Duration) -> f64 {
     span.as_micros() as f64 / 1e6
 }
 
-/// Builds the report on history, watches and leases. Returns `None` if the node stores no data or
-/// if the cluster is below version 4, which introduced these features.
+/// Builds the report on history, watches and leases. Returns `None` if the node stores no data.
 pub(super) fn coordination(
     metrics: &CoordinationMetrics,
     is_admin: bool,

@@ -128,17 +128,16 @@ pub trait Log: Send {
     /// at another node. The default implementation drops every request.
     fn read_for_peer(&mut self, _read: LogRead) {}
 
-    /// Informs the log that the cluster version (which determines the formats that nodes may write)
-    /// allows truncation.
+    /// Informs the log that it will be truncated.
     ///
     /// From now on, each new segment starts with a *checkpoint*, a summary of the earlier segments.
     /// A segment can only be deleted if a later segment has a checkpoint. Checkpoints are written
     /// in advance because, when it is time to truncate, the disk may be too full for a new segment.
     fn expect_truncation(&mut self) {}
 
-    /// Informs the log that the cluster version allows *sparse* segments, which are faster for
-    /// large values. A regular segment is written twice: first with filler bytes that help to
-    /// detect torn writes, and then with the records. A sparse segment is not filled in advance.
+    /// Lets the log use *sparse* segments, which are faster for large values. A regular segment is
+    /// written twice: first with filler bytes that help to detect torn writes, and then with the
+    /// records. A sparse segment is not filled in advance.
     fn allow_sparse_segments(&mut self) {}
 
     /// Returns any known damage in a segment that the log still needs.

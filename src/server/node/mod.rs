@@ -16,6 +16,7 @@
 //! * [`start`] initializes the log.
 //! * [`observe`] produces status reports, metrics and traces.
 //! * `health` determines whether the node and its peers are healthy.
+//! * `raise` raises the version of a new or old cluster, and holds requests until then.
 //! * `admission` checks writes against resource limits before they are proposed.
 //! * `sites` chooses which node should lead in a cluster that spans several sites.
 
@@ -24,6 +25,7 @@ pub mod driver;
 pub(crate) mod health;
 pub mod members;
 pub mod observe;
+mod raise;
 pub mod requests;
 pub mod rollback;
 pub mod runtime;

@@ -25,7 +25,6 @@ const NODE: &str = "node1";
 const TTL_SECONDS: u64 = 4;
 // Parts of the expected error messages.
 const REPLACED: &str = "the cluster was replaced";
-const DEPLOYING: &str = "still being deployed";
 /// Advances the revision further than the clients do during a test.
 const MANY_WRITES: &str = "seq 200 | sed 's/^/put other /' | paxos batch --window 200";
 
@@ -61,8 +60,6 @@ enum Event {
     Restore,
     /// The cluster is destroyed and deployed again.
     NewCluster,
-    /// The clients start before the cluster's first deployment has finished.
-    FirstDeployment,
 }
 
 const KINDS: [ClientKind; 6] = [Command, Rust, Python, SidecarCommand, SidecarPython, SidecarHttp];
@@ -85,7 +82,6 @@ fn expected_error(kind: ClientKind, operation: Operation, event: Event) -> Optio
         }
         // An HTTP client manages its own lease, so the sidecar cannot queue again for it.
         (SidecarHttp, Lock, Event::Outage) => Some("the lease or lock is lost"),
-        (SidecarHttp, Lock, Event::FirstDeployment) => Some(DEPLOYING),
         _ => None,
     }
 }
@@ -164,14 +160,8 @@ fn inventory_at(port: u16) -> String {
     inventory(&[(NODE, ALL_ROLES)], &[port], Quorums::Majority)
 }
 
-/// With `paxos_binary`, a deployment omits its last step, which raises the cluster version.
-fn unfinished_inventory_at(port: u16) -> String {
-    let binary = concat!("  vars:\n    paxos_binary: ", env!("CARGO_BIN_EXE_paxos"));
-    inventory_at(port).replacen("  vars:", binary, 1)
-}
-
 impl Fixture {
-    fn deploy(inventory_at: fn(u16) -> String) -> Fixture {
+    fn deploy() -> Fixture {
         let (cluster, port, hidden_port) =
             (Cluster::undeployed(vec![NODE]), free_port(), free_port());
         cluster.deploy_inventory(&inventory_at(port));
@@ -300,16 +290,11 @@ impl Fixture {
     }
 
     /// Destroys the cluster, and runs `paxos-ctl` to create one that the clients cannot reach yet.
-    fn replace_cluster(&self, inventory_at: fn(u16) -> String, arguments: &[&str]) {
+    fn replace_cluster(&self, arguments: &[&str]) {
         self.signal_python(Signal::STOP);
         self.cluster.ctl(&["destroy", "--confirm", support::CLUSTER]).expect(0);
         self.cluster.edit_inventory(|_| inventory_at(self.hidden_port));
         self.cluster.ctl(arguments).expect(0);
-    }
-
-    /// Raises the cluster version, which is the step that an unfinished deployment lacks.
-    fn finish_deployment(&self) {
-        self.run_as_admin("for version in $(seq 2 7); do paxos version raise $version; done");
     }
 
     /// Makes the changes that the clients must notice: a new value, a new leader and free locks.
@@ -356,7 +341,7 @@ impl Drop for Fixture {
 #[test]
 fn clients_handle_an_outage_that_is_longer_than_the_ttl() {
     let _permit = permit::ordinary();
-    let fixture = Fixture::deploy(inventory_at).with_clients();
+    let fixture = Fixture::deploy().with_clients();
     fixture.disconnect();
     fixture.signal_python(Signal::CONT);
     // Nothing renews the HTTP client's lease, so its TTL is long and its expiry is simulated.
@@ -372,7 +357,7 @@ fn clients_handle_an_outage_that_is_longer_than_the_ttl() {
 #[test]
 fn clients_handle_a_compaction() {
     let _permit = permit::ordinary();
-    let fixture = Fixture::deploy(inventory_at).with_clients();
+    let fixture = Fixture::deploy().with_clients();
     fixture.disconnect();
     fixture.change_data();
     fixture.run_as_admin("paxos compact $(paxos put other v -o json | tr -dc 0-9)");
@@ -386,10 +371,10 @@ fn clients_handle_a_compaction() {
 #[test]
 fn clients_handle_a_restore() {
     let _permit = permit::ordinary();
-    let fixture = Fixture::deploy(inventory_at).with_clients();
+    let fixture = Fixture::deploy().with_clients();
     let backup = fixture.cluster.path("backup").display().to_string();
     fixture.cluster.ctl(&["backup", &backup]).expect(0);
-    fixture.replace_cluster(inventory_at, &["restore", &backup, "--yes"]);
+    fixture.replace_cluster(&["restore", &backup, "--yes"]);
     fixture.change_data();
     fixture.reconnect();
     fixture.check(Event::Restore);
@@ -399,8 +384,8 @@ fn clients_handle_a_restore() {
 #[ignore = "long, so .ci/run runs it; see clients_handle_a_restore"]
 fn clients_handle_a_new_cluster_with_a_higher_revision() {
     let _permit = permit::ordinary();
-    let fixture = Fixture::deploy(inventory_at).with_clients();
-    fixture.replace_cluster(inventory_at, &["deploy", "--yes"]);
+    let fixture = Fixture::deploy().with_clients();
+    fixture.replace_cluster(&["deploy", "--yes"]);
     // These leases get the IDs that the old cluster assigned first. No client may adopt one.
     fixture.run_as_admin("for n in $(seq 8); do paxos lease grant 1h; done >leases");
     fixture.change_data();
@@ -412,48 +397,26 @@ fn clients_handle_a_new_cluster_with_a_higher_revision() {
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see clients_handle_a_restore"]
-fn clients_handle_a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
+fn clients_handle_a_new_cluster_with_a_lower_revision() {
     let _permit = permit::ordinary();
-    let fixture = Fixture::deploy(inventory_at);
+    let fixture = Fixture::deploy();
     fixture.run_as_admin(MANY_WRITES);
     let fixture = fixture.with_clients();
-    fixture.replace_cluster(unfinished_inventory_at, &["deploy", "--yes"]);
+    fixture.replace_cluster(&["deploy", "--yes"]);
     fixture.reconnect();
-    // Give the clients time to meet the unfinished cluster. A slower client passes as well.
-    #[expect(clippy::disallowed_methods, reason = "the outcome does not depend on this wait")]
-    std::thread::sleep(Duration::from_secs(3));
-    fixture.finish_deployment();
     fixture.change_data();
     fixture.check(Event::NewCluster);
-}
-
-#[test]
-fn clients_wait_for_the_first_deployment() {
-    let _permit = permit::ordinary();
-    let mut fixture = Fixture::deploy(unfinished_inventory_at);
-    fixture.start_clients();
-    for (kind, operation) in combinations() {
-        let prints_message =
-            matches!((kind, operation), (Command | SidecarCommand, _) | (SidecarHttp, Lock));
-        fixture.wait_for_log(kind, operation, if prints_message { DEPLOYING } else { "" });
-    }
-    // The libraries wait silently. Give them time to send their first requests.
-    #[expect(clippy::disallowed_methods, reason = "the outcome does not depend on this wait")]
-    std::thread::sleep(Duration::from_secs(1));
-    fixture.finish_deployment();
-    fixture.change_data();
-    fixture.check(Event::FirstDeployment);
 }
 
 #[test]
 #[ignore = "long: the Rust client waits 30 s for new credentials"]
 fn clients_with_old_credentials_report_that_the_new_cluster_is_not_trusted() {
     let _permit = permit::ordinary();
-    let fixture = Fixture::deploy(inventory_at);
+    let fixture = Fixture::deploy();
     // Give the clients a copy of the credentials, which the new deployment does not replace.
     fixture.run_as_admin("cp -a keys copied; sed -i 's,/keys/,/copied/,' ssh_config");
     let fixture = fixture.with_clients();
-    fixture.replace_cluster(inventory_at, &["deploy", "--yes"]);
+    fixture.replace_cluster(&["deploy", "--yes"]);
     fixture.reconnect();
     for operation in [Watch, Lock, Observe] {
         for kind in [Command, Rust] {

@@ -3,7 +3,7 @@
 
 use super::{sh, with_edge};
 use crate::{exit, permit};
-use support::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
+use support::Cluster;
 
 #[test]
 fn a_free_lock_needs_no_transaction_and_a_put_needs_no_health_check() {
@@ -56,22 +56,4 @@ fn a_lease_grant_joins_a_lock_once_and_only_with_permission() {
     sh(&cluster, &format!("{paxos} lock app/m -- true")).expect(0);
     // No lease was left behind: only `a2` exists.
     assert_eq!(sh(&cluster, "paxos lease list -o json").json()["count"], 1);
-}
-
-#[test]
-fn locks_work_at_each_cluster_version_that_has_leases() {
-    let _permit = permit::ordinary();
-    let cluster = Cluster::undeployed(vec!["node1"]);
-    // If the inventory sets `paxos_binary`, a new cluster starts at cluster version 1.
-    let binary_setting = concat!("  vars:\n    paxos_binary: ", env!("CARGO_BIN_EXE_paxos"));
-    let inventory = inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
-    cluster.deploy_inventory(&inventory.replacen("  vars:", binary_setting, 1));
-    assert_eq!(cluster.status("node1").unwrap()["cluster_version"], 1);
-    // Each `upgrade --raise` raises the cluster version by one. Leases need version 4.
-    for version in 2..=7 {
-        cluster.ctl(&["upgrade", "--raise", "--yes"]).expect(0);
-        let locked = sh(&cluster, "paxos lock m --ttl 1h --wait 0s -- true");
-        let output = locked.expect(if version < 4 { exit::REJECTED } else { 0 }).output();
-        assert_eq!(output.contains("needs cluster version 4"), version < 4, "{output}");
-    }
 }

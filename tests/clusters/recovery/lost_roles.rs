@@ -5,7 +5,7 @@
 //! no revision may be reused, so a recovery makes the revision jump far ahead.
 
 use crate::{exit, permit};
-use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, inventory, paxos_ctl, poll_until};
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, poll_until};
 
 /// Writes `value` to the key `/k`, and returns the revision.
 fn put(cluster: &Cluster, node: &str, value: &str) -> u64 {
@@ -115,27 +115,6 @@ fn the_revision_of_a_lost_write_is_not_reused() {
     assert!(put(&cluster, "node1", "bob") > lost);
     // A client that remembers the lost write cannot overwrite the new value.
     cluster.paxos("node1", &format!("put /k alice --if-revision {lost}")).expect(exit::REJECTED);
-}
-
-#[test]
-#[ignore = "long, so .ci/run runs it; see the other tests of lost roles"]
-fn below_cluster_version_4_a_recovery_warns_that_revisions_cannot_jump() {
-    let _permit = permit::ordinary();
-    let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES)];
-    let cluster = Cluster::undeployed(vec!["node1", "node2"]);
-    // If the inventory sets `paxos_binary`, a new cluster stays at cluster version 1.
-    let binary = format!("  vars:\n    paxos_binary: {}\n", paxos_ctl().display());
-    let text = inventory(&nodes, &nodes.map(|_| free_port()), Quorums::Majority);
-    cluster.deploy_inventory(&text.replace("  vars:\n", &binary));
-    let before = put(&cluster, "node1", "kept");
-    cluster.destroy_node("node2");
-    let preview = cluster.ctl(&["recover"]).expect(exit::CHANGES_PENDING).stdout();
-    let output = cluster.run_suggested(&preview, "recover").expect(0).stdout();
-    assert!(
-        preview.contains("cannot be skipped") && output.contains("cannot be skipped"),
-        "{preview}{output}"
-    );
-    assert_eq!(put(&cluster, "node1", "new"), before + 1);
 }
 
 /// A restored cluster's log lacks the data from the backup, so a witness (a voter that stores only

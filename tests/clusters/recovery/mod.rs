@@ -8,4 +8,5 @@ mod descriptors;
 mod full_disk;
 mod lost_roles;
 mod old_copies;
+mod old_version;
 mod recover;

@@ -109,8 +109,7 @@ async fn a_value_from_standard_input_is_stored_byte_for_byte() {
 #[tokio::test]
 async fn a_large_value_is_stored_and_an_oversized_value_is_rejected() {
     let node = FakeNode::new();
-    // The fake node is at cluster version 1, where values are limited to 1 MiB. The oversized value
-    // is one byte above 1.5 MiB, the limit from cluster version 4 on, which `tests/clusters` tests.
+    // The oversized value is one byte above the limit of 1.5 MiB.
     let value = vec![7; (3 << 19) + 1];
     assert_eq!(run_with_input(&node, "paxos put k -", &value[..1 << 20]).await.exit, 0);
     assert_eq!(run(&node, "paxos get k --raw").await.stdout, value[..1 << 20]);

@@ -4,18 +4,20 @@
 //! its proposals are chosen. The test plays the other member.
 
 use crate::driver_fixture::{
-    Pending, TestDriver, all_roles, driver_parts, genesis, identity, new_disk, write_event,
+    Pending, TestDriver, all_roles, driver_parts, genesis, identity, is_raised, new_disk,
+    version_report, write_event,
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh_protocol::internal::wire::encode_command;
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_protocol::paxos::configuration::Roles;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
+use paxos_ssh_protocol::paxos::message::{Message, Payload, Statement};
 use paxos_ssh_protocol::store::Store;
 use paxos_ssh_protocol::store::command::{Condition, SessionId};
 use paxos_ssh_protocol::store::operation::{Command, Operation};
 use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::wire::log::command::decode_command;
 use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use paxos_ssh_protocol::wire::peer::member_call::{MemberMessage, MemberSpace};
 use paxos_ssh_server::config::StoreLimit;
@@ -25,6 +27,7 @@ use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::observe::node_status::NodeStatus;
 use paxos_ssh_server::node::state::events::{Event, RequestError};
 use paxos_ssh_server::node::state::world::{TICK, World};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
@@ -44,11 +47,17 @@ struct Node {
 
 impl Node {
     fn leader_with_store() -> Node {
-        Node::leader(all_roles(ME))
+        let mut node = Node::leader(all_roles(ME));
+        assert!(node.advance_until(|node| is_raised(&node.driver)));
+        // The next write frees the outcomes of the raises, which would shrink the store later.
+        node.write(delete("none")).unwrap();
+        node
     }
 
     fn leader_without_store() -> Node {
-        Node::leader(Roles { learner: false, ..all_roles(ME) })
+        let mut node = Node::leader(Roles { learner: false, ..all_roles(ME) });
+        node.handle(version_report(PEER));
+        node
     }
 
     fn leader(own_roles: Roles) -> Node {
@@ -131,6 +140,19 @@ impl Node {
     fn receive_full_report(&mut self, from: NodeId, store_bytes_max: u64) {
         let space = MemberSpace { store_bytes: store_bytes_max, store_bytes_max, has_disk: true };
         self.handle(Event::Members(from, MemberMessage::Space(space)));
+    }
+
+    /// Returns the sequence numbers of the commands that the node has proposed since the last call.
+    fn take_proposed(&mut self) -> BTreeSet<u64> {
+        let entries = self.peers.take().into_iter().flat_map(|sent| match sent.message {
+            PeerMessage::Paxos(Message::Statement(Statement::Accept { entries, .. })) => entries,
+            _ => Vec::new(),
+        });
+        let sequences = entries.filter_map(|entry| match &entry.payload {
+            Payload::Command(bytes) => Some(decode_command(bytes).ok()?.sequence),
+            _ => None,
+        });
+        sequences.collect()
     }
 
     /// Returns the space reports that the node has sent since the last call.
@@ -246,13 +268,7 @@ fn a_peers_full_store_blocks_writes_until_its_report_expires() {
 #[test]
 fn a_node_reports_its_space_to_peers_only_while_little_is_left() {
     let mut node = Node::leader_with_store();
-    node.set_free_space(1);
-    node.advance(WAIT_TIMEOUT);
-    assert_eq!(node.take_space_reports(), [], "cluster version 1 has no such reports");
     node.set_free_space(1 << 20);
-    for to in [2, 3] {
-        node.write(Operation::RaiseVersion { to }).unwrap();
-    }
     node.advance(WAIT_TIMEOUT);
     assert_eq!(node.take_space_reports(), []);
     node.set_free_space(1);
@@ -268,12 +284,12 @@ fn a_node_reports_its_space_to_peers_only_while_little_is_left() {
     assert!(reports.len() == 1 && reports[0].store_bytes_max > 1 << 20, "{reports:?}");
 }
 
-/// Nodes of older versions forward writes without checking for space.
+/// A node that has missed the reports about space forwards writes as usual.
 #[test]
 fn a_store_far_above_its_limit_drops_forwarded_writes_that_add_data() {
     let mut node = Node::leader_with_store();
     let mut sequence = 0;
-    // Forwards a put and a deletion from the peer, and returns how many of them are applied.
+    // Forwards a put and a deletion from the peer, and returns how many of them are proposed.
     let mut forward = |node: &mut Node| {
         let mut command = |operation| {
             sequence += 1;
@@ -287,15 +303,15 @@ fn a_store_far_above_its_limit_drops_forwarded_writes_that_add_data() {
                 operation,
             })
         };
-        let before = node.driver.applied().0;
+        node.peers.take();
         let commands = vec![command(put("x", 9)), command(delete("x"))];
         let forward = Statement::Forward { commands, hops: 0 };
         node.handle(Event::Peer(PEER, Message::Statement(forward)));
         node.advance(Duration::from_secs(1));
-        node.driver.applied().0 - before
+        node.take_proposed().len()
     };
     node.set_free_space(0);
     assert_eq!(forward(&mut node), 2, "a small excess is tolerated");
     node.set_limit(node.memory() / 2);
-    assert_eq!(forward(&mut node), 1, "only the deletion is applied");
+    assert_eq!(forward(&mut node), 1, "only the deletion is proposed");
 }

@@ -5,7 +5,7 @@
 //! frozen state of its store. The test plays the downstream nodes.
 
 use crate::driver_fixture::{
-    TestDriver, driver_parts, genesis, handle_and_sync, new_disk, write_event,
+    TestDriver, driver_parts, genesis, handle_and_sync, is_raised, new_disk, write_event,
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
@@ -81,7 +81,7 @@ impl Node {
         let mut node = Node::start(&[ME]);
         for _ in 0..1000 {
             node.advance(TICK);
-            if node.driver.replica().unwrap().status().leading.is_some() {
+            if is_raised(&node.driver) {
                 break;
             }
         }

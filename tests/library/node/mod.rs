@@ -3,6 +3,7 @@
 mod admission;
 mod cost;
 mod downstream;
+mod raise;
 mod snapshots;
 mod watchdog;
 mod without_store;

@@ -5,7 +5,7 @@
 //! expires after ten idle minutes. A forwarded write is identified by (session, sequence number).
 
 use crate::driver_fixture::{
-    Pending, TestDriver, driver_parts, genesis, identity, new_disk, write_event,
+    Pending, TestDriver, driver_parts, genesis, identity, new_disk, version_report, write_event,
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
@@ -72,6 +72,7 @@ impl Node {
         parts.bounds.max = Duration::from_secs(2);
         let driver = Driver::new(parts).unwrap();
         let mut node = Node { driver, clock, peers, nonce: 0 };
+        node.handle(version_report(L1));
         for learner in learners {
             node.handle(Event::LinkUp(*learner));
         }

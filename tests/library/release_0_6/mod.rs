@@ -14,6 +14,7 @@ use paxos_ssh_protocol::store::Store;
 use paxos_ssh_protocol::store::leases::holders::Visibility;
 use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::files::Kernel;
@@ -187,17 +188,21 @@ fn a_data_directory_of_each_version_opens_whole() {
 }
 
 #[test]
-fn a_node_of_each_version_is_raised_to_the_newest_and_continues() {
+fn a_node_of_each_version_raises_itself_and_continues() {
     for sample in single_nodes() {
         let directory = data_directory(&sample.folder);
         let mut node = StoredNode::start(directory.path(), CLUSTER);
-        for to in sample.version + 1..=NEWEST_VERSION {
+        // No request is needed, and the node leaves the later versions to the operator.
+        (0..1_000).for_each(|_| node.tick());
+        assert_eq!(node.driver.store().unwrap().cluster_version(), SERVING_VERSION);
+        for to in SERVING_VERSION + 1..=NEWEST_VERSION {
             let raised = node.write(None, Operation::RaiseVersion { to });
             assert_eq!(raised, Outcome::ClusterVersion(to));
         }
         let store = node.driver.store().unwrap();
         sample.assert_keys(store);
         sample.assert_leases(store);
+        sample.assert_history(store);
         let revision = store.revision() + 1;
         assert_eq!(node.write(None, put("new", "value")), Outcome::Written { revision });
     }

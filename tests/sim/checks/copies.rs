@@ -25,9 +25,6 @@ use paxos_ssh_protocol::paxos::configuration::Configuration;
 use paxos_ssh_protocol::paxos::message::{Entry, Payload};
 use std::collections::BTreeMap;
 
-/// The first cluster version at which learners report how far their stores are durable.
-const REPORTS_VERSION: u16 = 4;
-
 /// The highest slots that a machine ever reached.
 #[derive(Default, Clone, Copy)]
 struct Progress {
@@ -35,8 +32,6 @@ struct Progress {
     snapshot: Slot,
     /// The highest slot applied to the store.
     applied: Slot,
-    /// The highest slot that is applied or waiting to be applied.
-    learned: Slot,
     /// The highest slot that the log durably marks as chosen.
     logged: Slot,
 }
@@ -51,8 +46,6 @@ pub struct Copies {
     droppable: Slot,
     /// The highest slot up to which a leader has proposed dropping entries.
     proposed_droppable: Slot,
-    /// The highest cluster version of any store.
-    version: u16,
     /// This field and the next record the two exceptions under which one copy is enough.
     pub was_disk_full: bool,
     pub was_memory_damaged: bool,
@@ -71,12 +64,10 @@ impl Copies {
         progress.snapshot = progress.snapshot.max(slot);
     }
 
-    /// Records a machine's applied slot, learned slot and cluster version.
-    pub fn record_applied(&mut self, machine: Machine, slot: Slot, learned: Slot, version: u16) {
+    /// Records a machine's applied slot.
+    pub fn record_applied(&mut self, machine: Machine, slot: Slot) {
         let progress = self.machines.entry(machine).or_default();
         progress.applied = progress.applied.max(slot);
-        progress.learned = progress.learned.max(learned);
-        self.version = self.version.max(version);
     }
 
     /// Records that the machine's log durably marks `slot` as chosen.
@@ -138,13 +129,8 @@ impl Copies {
     fn check_learner_removal(&self, current: &Configuration, next: &Configuration) {
         let Some(removed) = current.learners().find(|id| !next.keeps_store(*id)) else { return };
         let has_copy = |id: &Machine| {
-            let Progress { snapshot, applied, learned, logged } = self.progress(*id);
-            let durable = if self.version < REPORTS_VERSION {
-                applied.max(learned.min(logged))
-            } else {
-                applied.min(logged)
-            };
-            snapshot.max(durable) >= self.droppable
+            let Progress { snapshot, applied, logged } = self.progress(*id);
+            snapshot.max(applied.min(logged)) >= self.droppable
         };
         let remaining = || next.learners().filter(|id| current.keeps_store(*id));
         let (copies, slot) = (remaining().filter(has_copy).count(), self.droppable);

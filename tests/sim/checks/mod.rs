@@ -25,7 +25,6 @@
 //!   from deposed leaders.
 //! * `coordination/`: transactions are strictly serialisable; watches are ordered, gapless and
 //!   atomic; leases expire neither early nor late; locks are exclusive.
-//! * `versions.rs`: no entry that needs cluster version 5 is chosen at a lower version.
 //! * `elections.rs`: few ballots are needed once all faults are healed.
 //! * `conduct/`: each step of a process follows the protocol's rules. These checks run in the
 //!   general randomized simulations.
@@ -60,7 +59,6 @@ pub mod snapshots;
 pub mod space;
 pub mod time;
 pub mod validity;
-pub mod versions;
 
 use crate::world::params::Params;
 use bytes::Bytes;
@@ -113,7 +111,6 @@ pub struct Checks {
     pub members: members::Members,
     pub space: space::Space,
     pub time: time::Time,
-    pub versions: versions::Versions,
 }
 
 impl Checks {
@@ -139,7 +136,6 @@ impl Checks {
             members: Default::default(),
             space: Default::default(),
             time: time::Time::new(params.drift_per_mille),
-            versions: Default::default(),
         }
     }
 
@@ -212,7 +208,6 @@ impl Checks {
                         self.members.check_learned(slot, &entry);
                         self.chosen.check_learned(machine, slot, digest);
                         self.validity.check_learned(slot, &entry);
-                        self.versions.check_learned(slot, &entry);
                         self.snapshots.record_learned(slot, &entry);
                         self.coordination.borrow_mut().leases.record_renewals(slot, &entry);
                         // This is true once per slot, and not for an ignored entry of an old

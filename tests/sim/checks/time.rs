@@ -56,12 +56,6 @@ impl Time {
         }
     }
 
-    /// Returns whether an entry with a mark has been chosen, which implies cluster version 4 or
-    /// later.
-    pub fn has_leader_marks(&self) -> bool {
-        self.newest_leader.is_some()
-    }
-
     /// Checks a learned entry. Returns true if no node had learned it before and it is not void.
     pub fn check_learned(&mut self, slot: Slot, digest: EntryDigest, entry: &Entry<Bytes>) -> bool {
         if slot.0 != self.times.len() as u64 + 1 {

@@ -1,5 +1,6 @@
 //! Checks validity: every chosen command was requested by a client. The only exceptions are
-//! internal entries, such as no-ops and the commands with which nodes open their sessions.
+//! internal entries, such as no-ops and the commands with which nodes open their sessions and raise
+//! a new cluster to the version at which they serve.
 //!
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.1: only a value that has been proposed may be
 //! chosen. No-ops fill gaps (§3).
@@ -10,6 +11,7 @@ use paxos_ssh_protocol::paxos::ballot::Slot;
 use paxos_ssh_protocol::paxos::message::{Entry, Payload};
 use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::wire::log::command::{decode_command, refuses_request_id};
 use paxos_ssh_protocol::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
 use std::collections::{BTreeSet, HashSet};
@@ -77,6 +79,9 @@ impl Validity {
         let Ok(command) = decode_command(bytes) else {
             violated("validity", &format!("slot {slot} holds no command: {bytes:?}"));
         };
+        if matches!(command.operation, Operation::RaiseVersion { to: ..=SERVING_VERSION }) {
+            return;
+        }
         let made_by_node = matches!(command.operation, Operation::OpenSession { .. });
         if made_by_node {
             self.sessions.insert(slot);

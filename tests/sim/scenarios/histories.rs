@@ -7,7 +7,9 @@ use crate::scenarios::health::partial_failures;
 use crate::stats::{Stats, distribution, percentile};
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::params::Params;
+use crate::world::faults::raise::CRASH_DURING_RAISE;
+use crate::world::node::SimNode;
+use crate::world::params::{NEWEST_VERSION, Params};
 use std::time::Instant;
 use support::random::Random;
 
@@ -32,6 +34,8 @@ pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
     world.run_faults();
     world.heal_and_check();
     world.run_final_tests();
+    let stores = world.nodes.values().filter_map(SimNode::store);
+    let version = stores.map(|store| store.cluster_version()).max();
     let checks = &world.checks;
     let coordination = checks.coordination.borrow().counts.clone();
     Stats {
@@ -51,7 +55,7 @@ pub fn history(seed: u64, params: Params, trace: &Trace) -> Stats {
         clashes: if is_cloned { world.clashes } else { 0 },
         false_clashes: if is_cloned { 0 } else { world.clashes },
         clones: u64::from(is_cloned),
-        at_newest_version: u64::from(checks.time.has_leader_marks()),
+        at_newest_version: u64::from(version == Some(NEWEST_VERSION)),
         void: checks.time.void,
         joined: world.joined_voters(),
         deepest: checks.queues.deepest(),
@@ -106,6 +110,7 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
             total.at_newest_version * 2 > total.seeds,
             "few histories reach the newest version"
         );
+        assert!(total.faults.contains_key(CRASH_DURING_RAISE), "no crash hit the raise");
         assert!(total.joined > 0, "no node joined");
         assert!(total.coordination.contains_key("large leases"), "no lease grew large");
         assert!(total.faults.contains_key("damage at rest"), "no log was damaged at rest");

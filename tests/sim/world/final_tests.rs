@@ -78,10 +78,8 @@ impl World {
                     self.check_log_recovery(learner);
                 }
                 FinalTest::SecondHistory => self.check_second_history(),
-                // The other tests need a store at the target cluster version, and that version must
-                // be at least 4. Leaders mark their entries with their ballot only from version 4,
-                // so `has_leader_marks` tests for it.
-                _ if !has_store || !self.checks.time.has_leader_marks() => {}
+                // The other tests need a store at the target cluster version.
+                _ if !has_store => {}
                 FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),
                 FinalTest::LongDelay(delay) => self.check_long_delay(delay),
                 FinalTest::ExpensiveUser => {

@@ -197,10 +197,7 @@ impl World {
         for (millis, episode) in world.params.episodes.clone() {
             world.schedule(millis * 1000, Action::Episode(EpisodeStep::Begin(episode)));
         }
-        // Every cluster starts at version 1, and a simulated operator raises it.
-        if world.params.version > 1 {
-            world.schedule(world.params.raise_version_at_millis * 1000, Action::OperatorStep);
-        }
+        world.schedule(world.params.raise_version_at_millis * 1000, Action::OperatorStep);
         if world.params.joining_nodes > 0 {
             world.schedule(0, Action::JoinStep);
         }

@@ -64,6 +64,7 @@ impl World {
                 violated("durability", &format!("{machine} writes to its log after a wipe"));
             }
             self.check_truncation(machine, &records);
+            self.maybe_crash_during_raise(machine, &records);
             self.checks.on_appended(machine, records);
         }
         let Some(driver) = &self.nodes[&machine].driver else { return };
@@ -71,15 +72,7 @@ impl World {
             violated("histories", &format!("{machine} sees a second history, but there is none"));
         }
         if let Some(store) = driver.store() {
-            let learned =
-                driver.replica().map_or(store.applied(), |replica| replica.status().chosen);
-            self.checks.copies.record_applied(
-                machine,
-                store.applied(),
-                learned,
-                store.cluster_version(),
-            );
-            self.checks.versions.check_store(machine, store.applied(), store.cluster_version());
+            self.checks.copies.record_applied(machine, store.applied());
             self.stats.history_bytes_max = self.stats.history_bytes_max.max(store.history_memory());
             self.checks.space.check_store(store);
             self.checks.digests.check_store(machine, store.applied(), store.digest());

@@ -16,9 +16,6 @@ use std::time::Duration;
 /// The range of intervals between the operator's steps.
 const STEP_MICROS: (u64, u64) = (20_000, 200_000);
 
-/// The first cluster version that supports membership changes.
-const MEMBERS_VERSION: u16 = 3;
-
 /// The probability that a step requests a membership change.
 const CHANGE_PER_MILLE: u64 = 300;
 
@@ -57,7 +54,6 @@ impl World {
             return;
         }
         match self.params.member_changes {
-            Some(_) if version < MEMBERS_VERSION => {}
             Some(MemberChanges::Any) if self.random.per_mille(CHANGE_PER_MILLE) => {
                 let change = self.draw_change();
                 self.request_change_at_random_node(change);

@@ -27,12 +27,6 @@ const TIMEOUT_SYNCS: u32 = 5;
 /// With large values on slow links, it is also extended by the time to send this many of them.
 const TIMEOUT_TRANSFERS: u64 = 8;
 
-/// Replaces `TIMEOUT_SYNCS` while the leader does not know the deadlines of requests. Such a leader
-/// also proposes requests that have already timed out. If the timeout were shorter than the wait in
-/// its queue, clients would keep refilling the queue, and every request would time out. That wait
-/// can be long: with the smallest proposal window, a dozen clients need six syncs.
-const TIMEOUT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
-
 /// A handle that receives a node's response.
 pub struct Pending<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
@@ -136,11 +130,7 @@ impl World {
         let rate = self.params.bytes_per_second.filter(|_| self.params.large_value_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
         let transfers = Duration::from_micros(transfer * TIMEOUT_TRANSFERS);
-        // Cluster version 4 adds two features: the leader learns the deadlines of requests, and it
-        // marks its log entries with its ballot. Only the marks are easy to observe.
-        let has_deadlines = self.checks.time.has_leader_marks();
-        let syncs = if has_deadlines { TIMEOUT_SYNCS } else { TIMEOUT_SYNCS_WITHOUT_DEADLINES };
-        BASE_TIMEOUT + self.slowest_sync() * syncs + transfers
+        BASE_TIMEOUT + self.slowest_sync() * TIMEOUT_SYNCS + transfers
     }
 
     /// Returns the deadline, on the machine's clock, for a request that is sent now with

@@ -69,6 +69,8 @@ pub enum Action {
     BreakConnection { link: Link, duration_micros: u64 },
     /// A random fault is injected.
     Fault,
+    /// A machine crashes while the nodes are raising the cluster version.
+    CrashDuringRaise(Machine),
     /// A scripted fault sequence starts or continues.
     Episode(EpisodeStep),
     /// The operator checks whether to raise the cluster version or change the membership.
@@ -200,6 +202,7 @@ impl World {
             }
             Action::Restore(restore) => self.restore(*restore),
             Action::Fault => self.inject_random_fault(),
+            Action::CrashDuringRaise(machine) => self.crash_during_raise(machine),
             Action::Episode(step) => self.step_episode(step),
             Action::OperatorStep => self.step_operator(),
             Action::RequestChange(machine) => self.request_concurrent_change(machine),

@@ -99,8 +99,7 @@ impl World {
             && self.is_intact()
             && is_majority(quorums.phase1())
             && is_majority(quorums.phase2())
-            && members.member(restored).is_some_and(has_all_roles)
-            && !self.params.has_old_protocol();
+            && members.member(restored).is_some_and(has_all_roles);
         let laggards = acceptors[quorums.phase2()..].to_vec();
         let witnesses = self.peers_of(restored).into_iter().filter(|it| !laggards.contains(it));
         let witnesses = witnesses.collect();

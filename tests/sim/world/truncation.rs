@@ -8,7 +8,6 @@ use crate::world::node::snapshots::snapshot_slot;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
 use bytes::Bytes;
 use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::wire::build::SNAPSHOTS_VERSION;
 use std::path::Path;
 use std::time::Duration;
 
@@ -46,8 +45,7 @@ impl World {
         }
     }
 
-    /// Returns the size of each learner's log, as a percentage of its expected size. Skips cluster
-    /// versions without snapshots.
+    /// Returns the size of each learner's log, as a percentage of its expected size.
     fn log_percents(&self) -> impl Iterator<Item = u64> {
         // A membership change adds a burst of no-ops, which may all fall between two snapshots.
         let (_, newest) = self.checks.members.newest();
@@ -57,8 +55,7 @@ impl World {
         self.nodes.values().filter_map(move |node| {
             let store = node.store()?;
             let log = node.disk.used_bytes(Path::new(LOG_DIRECTORY));
-            let percent = log * 100 / (store.bytes() + allowance);
-            (store.cluster_version() >= SNAPSHOTS_VERSION).then_some(percent)
+            Some(log * 100 / (store.bytes() + allowance))
         })
     }
 

@@ -36,6 +36,8 @@ pub(super) struct PreparedRecovery<'a> {
     pub(super) grants: RoleGrants,
     /// The last slot recovered from the survivors' logs.
     pub(super) last: u64,
+    /// The revision to which the recovery tells the store to jump.
+    pub(super) revision: Option<u64>,
 }
 
 /// The cluster version and revision of the surviving key-value store that is furthest ahead.
@@ -106,7 +108,7 @@ impl<'a> Recovery<'a> {
             recovery.last = recovery.last.next();
             recovery.votes.push(known_chosen(recovery.last, Arc::new(entry)));
         }
-        Ok(Some(PreparedRecovery { from, decision, grants, last }))
+        Ok(Some(PreparedRecovery { from, decision, grants, last, revision }))
     }
 
     /// Stops the survivors, and returns a summary of each one's log.

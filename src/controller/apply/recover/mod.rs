@@ -40,7 +40,6 @@ use crate::host::wait::STOP_GRACE;
 use crate::host::{NodePaths, Wanted, names};
 use crate::keys::Issuer;
 use crate::keys::issued::Target;
-use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
 use decision::PreparedRecovery;
@@ -203,7 +202,7 @@ impl<'a> Recovery<'a> {
             on_step(&format!("{}: write configuration {number}", from.name))?;
             self.send_recovery(from, decision)?;
         }
-        let revision = self.start_survivors(from, &seen.nodes, on_step)?;
+        let revision = self.start_survivors(from, &seen.nodes, decided.as_ref(), on_step)?;
         for recovery in &mut self.state.recoveries {
             recovery.done = true;
         }
@@ -297,6 +296,7 @@ impl<'a> Recovery<'a> {
         &self,
         from: &NodeSpec,
         survivors: &[&NodeSpec],
+        decided: Option<&PreparedRecovery<'_>>,
         on_step: StepCallback<'_>,
     ) -> Result<Option<u64>, Failure> {
         let mut order = survivors.to_vec();
@@ -317,10 +317,13 @@ impl<'a> Recovery<'a> {
             manager.wait_caught_up(&NodeSpec { learner, ..(*node).clone() })?;
         }
         let responses = manager.client.query(&order, QUERY_TIMEOUT);
-        let stores = responses.values().flatten();
-        // Only clusters at `COORDINATION_VERSION` or later can skip revisions.
-        let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
-        let revision = jumped.filter_map(|status| status.revision).max();
+        // An old cluster ignores the jump, and has raised its version since. If an earlier run
+        // chose the revision, a jump shows in the store having more revisions than slots.
+        let jumped = responses.values().flatten().filter_map(|status| {
+            let least = decided.map_or(Some(status.chosen_slot + 1), |decided| decided.revision)?;
+            status.revision.filter(|revision| *revision >= least)
+        });
+        let revision = jumped.max();
         // Verify that the new configuration contains only survivors.
         let reported = Membership::reported(&responses);
         let mut reported = reported.into_iter().flat_map(|reported| reported.members);

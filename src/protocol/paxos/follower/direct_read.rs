@@ -1,5 +1,4 @@
-//! Direct reads: linearizable reads at a follower without a round of heartbeats. They require
-//! cluster version 4.
+//! Direct reads: linearizable reads at a follower without a round of heartbeats.
 //!
 //! Before a read, the leader must confirm that no newer leader exists. Normally it sends
 //! heartbeats, and waits until more than N − Q1 acceptors report that they have promised no higher
@@ -36,7 +35,7 @@ pub fn token_in(round: u64) -> Option<u64> {
 }
 
 impl<V: Value> Replica<V> {
-    /// Enables direct reads. Call this once every member runs a release that supports them.
+    /// Enables direct reads.
     pub fn allow_direct_reads(&mut self) {
         self.has_direct_reads = true;
     }

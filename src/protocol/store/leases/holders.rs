@@ -309,7 +309,7 @@ fn has_all(rows: &impl ReadEngine, id: LeaseId, keys: u64, scope: &Scope) -> boo
 }
 
 /// Returns the leases that a request renews, revokes or attaches keys to, in any of its branches.
-pub fn used_by(request: &Request) -> BTreeSet<LeaseId> {
+fn used_by(request: &Request) -> BTreeSet<LeaseId> {
     let mut leases = BTreeSet::new();
     request.parts(&mut |part| {
         if let Part::UsesLease(id) = part {

@@ -25,9 +25,7 @@ use crate::transport::processes::Processes;
 use crate::transport::server::PeerEvents;
 use crate::transport::settings::Settings;
 use crate::transport::{Lane, LocalNode};
-use crate::wire::frame::{
-    self, CALL_BACKS_PROTOCOL, Frame, FrameDecoder, FrameKind, HEALTH_PROTOCOL,
-};
+use crate::wire::frame::{self, Frame, FrameDecoder, FrameKind};
 use crate::wire::peer::call_back::DIALLED_MAX;
 use crate::wire::peer::presence::{DialFault, Presence, decode_presence};
 use arc_swap::ArcSwap;
@@ -58,10 +56,8 @@ pub(crate) struct OpenLink {
     /// Reports changes to the trusted CAs and revocations. The subscription starts before the peer
     /// is verified, so no change is missed.
     pub(crate) changes: Changes,
-    /// Whether the peer's protocol version supports call-backs.
-    pub(super) takes_offers: bool,
     /// The *presence* message, which the peer sends after its hello frame to identify its process.
-    /// `None` if the peer's version is too old to send this message.
+    /// `None` on a gossip connection.
     pub(super) presence: Option<Presence>,
 }
 
@@ -236,10 +232,7 @@ impl LinkContext {
         connection.count(&self.counters, &address.name);
         let greeting = self.greet(&connection, address.id, subsystem);
         match tokio::time::timeout(settings.dial_timeout, greeting).await {
-            Ok(Ok((channel, protocol, presence))) => {
-                let takes_offers = protocol >= Some(CALL_BACKS_PROTOCOL);
-                Ok(OpenLink { connection, channel, changes, takes_offers, presence })
-            }
+            Ok(Ok((channel, presence))) => Ok(OpenLink { connection, channel, changes, presence }),
             Ok(Err(text)) => {
                 connection.cut();
                 Err(LinkFailure::other(format!("{endpoint}: {text}")))
@@ -253,14 +246,13 @@ impl LinkContext {
         }
     }
 
-    /// Opens the subsystem and exchanges hello frames. Returns the channel, the negotiated
-    /// protocol version, and the peer's presence.
+    /// Opens the subsystem and exchanges hello frames. Returns the channel and the peer's presence.
     async fn greet(
         &self,
         connection: &Connection,
         peer: NodeId,
         subsystem: &'static str,
-    ) -> Result<(RawChannel, Option<u16>, Option<Presence>), String> {
+    ) -> Result<(RawChannel, Option<Presence>), String> {
         let request = Request::Subsystem(subsystem);
         let channel = connection.open(request).await.map_err(|e| e.to_string())?;
         let ours = our_hello(&self.local);
@@ -273,19 +265,15 @@ impl LinkContext {
             return Err("its first frame is not a hello".to_string());
         }
         let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
-        check_hello(&ours, &theirs, peer)?;
-        let (protocol, mut presence) = (ours.common_protocol(&theirs), None);
-        // For a permanent link, read the presence message, and report the negotiated protocol
-        // version to this node's event handler. Skip both for a short-lived gossip connection.
-        if let Some(protocol) = protocol.filter(|_| Lane::from_subsystem(subsystem).is_some()) {
-            // Older protocol versions have no presence message.
-            if protocol >= HEALTH_PROTOCOL {
-                let second = read_frame(&channel, &mut unread).await?;
-                presence = Some(decode_presence(&second.body).map_err(|e| e.to_string())?);
-            }
-            self.events.speaks(peer, protocol);
+        let protocol = check_hello(&ours, &theirs, peer)?;
+        // Only a permanent link has a presence message, and not a short-lived gossip connection.
+        if Lane::from_subsystem(subsystem).is_none() {
+            return Ok((channel, None));
         }
-        Ok((channel, protocol, presence))
+        let second = read_frame(&channel, &mut unread).await?;
+        let presence = decode_presence(&second.body).map_err(|e| e.to_string())?;
+        self.events.speaks(peer, protocol);
+        Ok((channel, Some(presence)))
     }
 }
 

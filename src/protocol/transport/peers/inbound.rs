@@ -17,7 +17,7 @@ use crate::paxos::ballot::NodeId;
 use crate::transport::call_backs::{OfferRecorder, PER_PEER_MAX};
 use crate::transport::server::context::ServerContext;
 use crate::transport::{Lane, LocalNode};
-use crate::wire::frame::{self, FrameDecoder, FrameKind, HEALTH_PROTOCOL, Hello};
+use crate::wire::frame::{self, FrameDecoder, FrameKind, Hello};
 use crate::wire::peer::call_back::{Offer, decode_offer, is_offer};
 use crate::wire::peer::presence::{
     Location, Presence, decode_presence, encode_presence, is_presence,
@@ -168,8 +168,8 @@ impl Link {
         check_hello(&ours, theirs, self.from)?;
         let mut out = BytesMut::new();
         frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
-        // Protocol versions that have presence messages expect one directly after the hello.
-        if self.lane.is_some() && ours.common_protocol(theirs) >= Some(HEALTH_PROTOCOL) {
+        // On a permanent link, the peer expects a presence message directly after the hello.
+        if self.lane.is_some() {
             let presence = context.processes.get().map(|it| it.presence(self.from, 0));
             let body = encode_presence(&presence.unwrap_or_default());
             frame::put_frame(&mut out, FrameKind::Message, &body);
@@ -210,8 +210,8 @@ pub(super) fn our_hello(local: &LocalNode) -> Hello {
 }
 
 /// Checks the node ID, cluster ID and protocol versions in a peer's hello frame. `certified` is the
-/// node ID in the peer's certificate.
-pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<(), String> {
+/// node ID in the peer's certificate. Returns the protocol version that the link will use.
+pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<u16, String> {
     if theirs.node != certified.0 {
         let claimed = NodeId(theirs.node);
         return Err(format!("it claims to be {claimed}, but its certificate is for {certified}"));
@@ -220,13 +220,15 @@ pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Re
         let (here, there) = (&ours.cluster, loggable(&theirs.cluster));
         return Err(format!("it belongs to the cluster {there}, not to {here}"));
     }
-    if ours.common_protocol(theirs).is_none() {
-        let (a, b) = (ours.protocol, theirs.protocol);
-        return Err(format!(
-            "it supports protocol versions {} to {}, but this node supports {} to {}; upgrade the \
-             older node",
-            b.0, b.1, a.0, a.1
-        ));
-    }
-    Ok(())
+    ours.common_protocol(theirs).ok_or_else(|| {
+        let advice = if theirs.protocol.1 < ours.protocol.0 {
+            "upgrade the whole cluster to release 0.6.0 first"
+        } else {
+            "upgrade this node"
+        };
+        format!(
+            "it supports peer protocols {} to {}, but this node supports {} to {}; {advice}",
+            theirs.protocol.0, theirs.protocol.1, ours.protocol.0, ours.protocol.1
+        )
+    })
 }

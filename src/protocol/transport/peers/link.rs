@@ -244,19 +244,18 @@ impl LinkTask {
         info!(peer = %self.name(), ?lane, call_back, "link up");
         self.context.events.link_up(peer, lane);
         let incarnation = link.incarnation();
-        let OpenLink { connection, channel, changes, takes_offers, presence } = link;
+        let OpenLink { connection, channel, changes, presence } = link;
         let exchange = Exchange::new(&self.context.processes, peer, connection.address);
         presence.inspect(|presence| exchange.received(*presence));
-        if lane == Lane::Consensus {
+        let is_consensus = lane == Lane::Consensus;
+        if is_consensus {
             self.context.processes.link_up(peer, incarnation);
         }
-        let sends_presence = presence.is_some() && lane == Lane::Consensus;
         let configured = self.address.borrow().clone();
         // A link that was not dialled at the peer's configured address may lead to a clone.
         let is_elsewhere = self.last.as_ref().is_none_or(|(own, used)| own != used);
         let replacement = find_replacement(&self.context, &configured, lane, incarnation);
-        let may_offer = takes_offers && lane == Lane::Consensus;
-        let call_at = connection.address.filter(|_| may_offer);
+        let call_at = connection.address.filter(|_| is_consensus);
         let (beat, limit) = (&self.beat, settings.send_timeout);
         let writer = Writer::new(lane, &connection, &channel, &self.outbox);
         let listening = self.caller.listen(&channel, &exchange, call_at, settings.dial_timeout);
@@ -264,7 +263,7 @@ impl LinkTask {
         let why = tokio::select! {
             why = writer.run(limit, beat) => why,
             why = when_woken(listening) => why,
-            why = when_woken(exchange.keep_sending(&self.outbox)), if sends_presence => why,
+            why = when_woken(exchange.keep_sending(&self.outbox)), if is_consensus => why,
             link = replacement, if is_elsewhere && incarnation.is_some() => {
                 let address = || configured.address.clone();
                 self.last = (!link.is_call_back()).then(|| (address(), address()));
@@ -272,7 +271,7 @@ impl LinkTask {
                 "the link was connected to a clone of the peer, and the original is responding \
                  again".to_owned()
             }
-            why = when_woken(offering), if may_offer => why,
+            why = when_woken(offering), if is_consensus => why,
             why = when_woken(until_untrusted(&self.context, &connection, changes)) => why,
             _changed = when_woken(self.address.changed()) => "the peer's address changed".into(),
         };

@@ -1,8 +1,7 @@
 //! Fetches statistics (*samples*) from peers while `paxos top` is running.
 //!
-//! The requests use dedicated connections, so a peer that is slow or runs an older version cannot
-//! delay other traffic. A request opens the subsystem [`SAMPLE_SUBSYSTEM`], and the peer responds
-//! with one JSON object.
+//! The requests use dedicated connections, so a peer that is slow cannot delay other traffic. A
+//! request opens the subsystem [`SAMPLE_SUBSYSTEM`], and the peer responds with one JSON object.
 
 use super::PeerAddress;
 use super::call_back::DialMode;

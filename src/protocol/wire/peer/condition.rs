@@ -1,24 +1,17 @@
 //! The message in which a node reports its own faults to its peers, and the padding message that
 //! tests a link's bandwidth. A node with nothing to report sends no message.
-//!
-//! These messages are sent only to peers that support peer protocol 4. Protocol 7 adds a second
-//! layout of the report, with more fields.
 
 use super::message::{disk_kind, disk_of};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
-use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::{DecodeError, decode, encode, split};
 use serde::{Deserialize, Serialize};
 
 const WHAT: &str = "report of a node's condition";
 
-/// The format version of padding messages. Reports also use it if the recipient's protocol is older
-/// than [`HEALTH_PROTOCOL`].
-const VERSION: u8 = 1;
-
-/// The format version of a report that consists of a [`WireCondition`] and a [`WireExtension`].
-const EXTENDED_VERSION: u8 = 2;
+/// The format versions of padding messages and of reports.
+const PADDING_VERSION: u8 = 1;
+const REPORT_VERSION: u8 = 2;
 
 /// The kind byte, which must be unique among all peer messages.
 pub(crate) const CONDITION: u8 = 82;
@@ -90,7 +83,7 @@ impl Condition {
     }
 }
 
-/// The fields of [`Condition`] that both layouts have, in order.
+/// The first fields of [`Condition`], in order. A report is a pair of this and [`WireExtension`].
 #[derive(Serialize, Deserialize)]
 struct WireCondition(
     u8,
@@ -106,8 +99,8 @@ struct WireCondition(
     Option<u64>,
 );
 
-/// The fields of [`Condition`] that only the second layout has. They are encoded in order.
-#[derive(Default, Serialize, Deserialize)]
+/// The remaining fields of [`Condition`]. They are encoded in order.
+#[derive(Serialize, Deserialize)]
 struct WireExtension {
     is_log_damaged: bool,
     unreachable_peers: Vec<u64>,
@@ -119,7 +112,7 @@ struct WireExtension {
     has_queued_writes: bool,
 }
 
-pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>) {
+pub(super) fn encode_condition(it: &Condition, out: &mut Vec<u8>) {
     let fields = WireCondition(
         disk_kind(it.disk),
         it.sync_millis,
@@ -133,10 +126,6 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
         it.has_stepped_down,
         it.link_rate,
     );
-    // A peer that is older than protocol 7 gets the first layout.
-    if protocol < HEALTH_PROTOCOL {
-        return encode(VERSION, CONDITION, &fields, out);
-    }
     let extension = WireExtension {
         is_log_damaged: it.is_log_damaged,
         unreachable_peers: it.unreachable_peers.iter().map(|id| id.0).collect(),
@@ -147,27 +136,24 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
         has_moving_batches: it.has_moving_batches,
         has_queued_writes: it.has_queued_writes,
     };
-    encode(EXTENDED_VERSION, CONDITION, &(fields, extension), out);
+    encode(REPORT_VERSION, CONDITION, &(fields, extension), out);
 }
 
 pub(super) fn encode_padding(bytes: usize, out: &mut Vec<u8>) {
-    encode(VERSION, PADDING, &(bytes as u64), out);
+    encode(PADDING_VERSION, PADDING, &(bytes as u64), out);
     out.resize(out.len() + bytes, 0);
 }
 
 /// Reads a message of the kind [`CONDITION`].
 pub(crate) fn decode_condition(input: &[u8]) -> Result<Condition, DecodeError> {
-    if let Ok((_, fields)) = split(WHAT, VERSION, input) {
-        return decode::<WireCondition>(WHAT, fields)?.check(WireExtension::default());
-    }
-    let (_, fields) = split(WHAT, EXTENDED_VERSION, input)?;
+    let (_, fields) = split(WHAT, REPORT_VERSION, input)?;
     let (fields, extension) = decode::<(WireCondition, WireExtension)>(WHAT, fields)?;
     fields.check(extension)
 }
 
 /// Reads a message of the kind [`PADDING`], and returns the length of the padding.
 pub(crate) fn decode_padding(input: &[u8]) -> Result<usize, DecodeError> {
-    let (_, mut rest) = split(WHAT, VERSION, input)?;
+    let (_, mut rest) = split(WHAT, PADDING_VERSION, input)?;
     match rmp_serde::from_read::<_, u64>(&mut rest) {
         Ok(bytes) if bytes == rest.len() as u64 => Ok(rest.len()),
         _ => Err(DecodeError::invalid(WHAT, "its padding does not have the declared length")),
@@ -206,23 +192,7 @@ impl WireCondition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::frame::CONDITIONS_PROTOCOL;
     use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
-
-    #[test]
-    fn an_extended_report_keeps_its_layout() {
-        let report = PeerMessage::Condition(Condition {
-            is_log_damaged: true,
-            unreachable_peers: vec![NodeId(3)],
-            slow_read_millis: Some(4),
-            slow_write_millis: Some(5),
-            relay: Some(NodeId(6)),
-            ..Condition::default()
-        });
-        let layout: &[u8] = b"\x02\x52\x92\x9b\x00\xc0\xc0\xc0\xc2\xc0\x90\xc2\xc2\xc2\xc0\
-                              \x98\xc3\x91\x03\x04\x05\x06\xc2\xc2\xc2";
-        assert_eq!(encode_peer(&report, HEALTH_PROTOCOL), layout);
-    }
 
     #[test]
     fn a_report_keeps_its_layout() {
@@ -238,17 +208,23 @@ mod tests {
             is_stuck: true,
             has_stepped_down: false,
             link_rate: Some(5),
+            is_log_damaged: true,
+            unreachable_peers: vec![NodeId(3)],
+            slow_read_millis: Some(4),
+            slow_write_millis: Some(5),
+            relay: Some(NodeId(6)),
             ..Condition::default()
         };
         let layouts: [(PeerMessage, &[u8]); 2] = [
             (
                 PeerMessage::Condition(condition),
-                b"\x01\x52\x9b\x02\x5a\x50\x07\xc3\xc0\x91\x03\xc2\xc3\xc2\x05",
+                b"\x02\x52\x92\x9b\x02\x5a\x50\x07\xc3\xc0\x91\x03\xc2\xc3\xc2\x05\
+                  \x98\xc3\x91\x03\x04\x05\x06\xc2\xc2\xc2",
             ),
             (PeerMessage::Padding(3), b"\x01\x53\x03\0\0\0"),
         ];
         for (report, layout) in layouts {
-            let bytes = encode_peer(&report, CONDITIONS_PROTOCOL);
+            let bytes = encode_peer(&report);
             assert_eq!(bytes, layout);
             assert_eq!(decode_peer(&bytes), Ok(report));
             assert!(decode_peer(&bytes.slice(..bytes.len() - 1)).is_err());

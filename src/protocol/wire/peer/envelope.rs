@@ -48,22 +48,22 @@ pub enum PeerMessage {
     Sites(SiteMessage),
 }
 
-/// Encodes a message for a peer that uses version `protocol` of the peer protocol.
-pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
+/// Encodes a message for a peer.
+pub fn encode_peer(message: &PeerMessage) -> Bytes {
     let mut out = Vec::new();
     match message {
         PeerMessage::Paxos(message) => return encode_message(message),
         PeerMessage::RollbackCheck(seen) => rollback::encode_rollback_check(*seen, &mut out),
         PeerMessage::History(message) => history::encode_history(*message, &mut out),
-        PeerMessage::Call(call) => store_call::encode_call(call, protocol, &mut out),
-        PeerMessage::Answer(answer) => store_call::encode_response(answer, protocol, &mut out),
+        PeerMessage::Call(call) => store_call::encode_call(call, &mut out),
+        PeerMessage::Answer(answer) => store_call::encode_response(answer, &mut out),
         PeerMessage::Trace(message) => trace_call::encode_trace(message, &mut out),
         PeerMessage::Snapshot(message) => snapshot_call::encode_snapshot(message, &mut out),
         PeerMessage::Members(message) => member_call::encode_members(message, &mut out),
-        PeerMessage::Condition(report) => condition::encode_condition(report, protocol, &mut out),
+        PeerMessage::Condition(report) => condition::encode_condition(report, &mut out),
         PeerMessage::LinkTest(test) => link_test::encode_test(*test, &mut out),
         PeerMessage::Padding(bytes) => condition::encode_padding(*bytes, &mut out),
-        PeerMessage::Sites(message) => sites::encode_sites(message, protocol, &mut out),
+        PeerMessage::Sites(message) => sites::encode_sites(message, &mut out),
     }
     Bytes::from(out)
 }

@@ -1,10 +1,7 @@
 //! The encoding of gossip messages, which spread the status of non-voting nodes. Each message is
 //! the body of a frame on a dedicated gossip connection.
 //!
-//! Gossip is sent only to nodes that support peer protocol 2; see [`GOSSIP_PROTOCOL`]. If a message
-//! is too long or any part of it is invalid, the whole message is rejected.
-//!
-//! [`GOSSIP_PROTOCOL`]: crate::wire::frame::GOSSIP_PROTOCOL
+//! If a message is too long or any part of it is invalid, the whole message is rejected.
 
 use crate::gossip::message::{AgedRecord, Ages, Buckets, Digest, GossipMessage, Version};
 use crate::gossip::record::{ADDRESS_BYTES_MAX, Health, PROGRAM_BYTES_MAX, Record, Report, Stamp};

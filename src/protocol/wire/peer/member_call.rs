@@ -2,9 +2,7 @@
 //! and reports that a node is low on memory or disk space.
 //!
 //! These messages are not part of Paxos, and may be lost or duplicated. They can request a
-//! membership change, but a change takes effect only through the replicated log. Older nodes cannot
-//! decode these messages, so they are sent only after the cluster has been upgraded to cluster
-//! version 3.
+//! membership change, but a change takes effect only through the replicated log.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -24,7 +22,6 @@ const KNOWN: u8 = 64;
 const CHANGE: u8 = 65;
 const PROGRESS: u8 = 66;
 const BECOME_VOTER: u8 = 67;
-// Sent only to nodes that support peer protocol 2. Older nodes would log a warning for each one.
 const SPACE: u8 = 68;
 
 /// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].

@@ -1,22 +1,15 @@
 //! The encoding of the peer messages that help to choose a good leader in a cluster that spans
 //! several sites. They measure round-trip times, and report why leadership was transferred.
-//!
-//! These messages require version 6 of the peer protocol. Version 7 adds fields to `Distances` and
-//! `Placed`. These two messages therefore have an original layout and an extended layout, which is
-//! encoded as `(original fields, new fields)`.
 
 use crate::paxos::ballot::{Ballot, NodeId};
-use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::log::entry::WireBallot;
 use crate::wire::{DecodeError, decode, encode, split};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const WHAT: &str = "message about sites";
 
-/// The version bytes of the original layout and the extended layout.
+/// The format versions. `Distances` and `Placed` have the second, and all other messages the first.
 const VERSION: u8 = 1;
 const EXTENDED_VERSION: u8 = 2;
 
@@ -54,7 +47,7 @@ pub enum SiteMessage {
     /// The reason why leadership was transferred to the current leader.
     Placed(Placed),
     /// The survey response of a node that cannot reach the leader directly. Another node relays the
-    /// response to the leader. Requires peer protocol 7.
+    /// response to the leader.
     Relayed(NodeId, Distances),
 }
 
@@ -137,8 +130,7 @@ fn checked_times(times: WireTimes) -> Result<BTreeMap<NodeId, Duration>, DecodeE
     Ok(times.into_iter().map(|(id, it)| (NodeId(id), time(it))).collect())
 }
 
-/// The encoded form of [`Distances`]: a tuple of the original fields, and a tuple of the fields
-/// that the extended layout adds.
+/// The encoded form of [`Distances`]: its fields in order, grouped into two tuples.
 type WireDistances = ((WireTimes, u64, u64, bool), (WireTimes, Option<(u64, u32, u32)>));
 
 fn wire_distances(it: &Distances) -> WireDistances {
@@ -158,44 +150,17 @@ fn checked_distances(fields: WireDistances) -> Result<Distances, DecodeError> {
     Ok(Distances { round_trips, writes, reads, has_slow_links, tail_round_trips, comparison })
 }
 
-/// Encodes `fields`, which is the pair `(original fields, new fields)`. The new fields are omitted
-/// if the peer's `protocol` version is too old for them.
-fn encode_parts(
-    kind: u8,
-    fields: &(impl Serialize, impl Serialize),
-    protocol: u16,
-    out: &mut Vec<u8>,
-) {
-    if protocol >= HEALTH_PROTOCOL {
-        encode(EXTENDED_VERSION, kind, fields, out);
-    } else {
-        encode(VERSION, kind, &fields.0, out);
-    }
-}
-
-fn decode_parts<A: DeserializeOwned, B: DeserializeOwned + Default>(
-    version: u8,
-    fields: &[u8],
-) -> Result<(A, B), DecodeError> {
-    if version == VERSION {
-        Ok((decode(WHAT, fields)?, B::default()))
-    } else {
-        decode(WHAT, fields)
-    }
-}
-
-pub(super) fn encode_sites(message: &SiteMessage, protocol: u16, out: &mut Vec<u8>) {
+pub(super) fn encode_sites(message: &SiteMessage, out: &mut Vec<u8>) {
     match message {
         SiteMessage::Survey { are_lines_long } => encode(VERSION, SURVEY, are_lines_long, out),
         SiteMessage::Probe(sent) => encode(VERSION, PROBE, sent, out),
         SiteMessage::Echo(sent) => encode(VERSION, ECHO, sent, out),
-        SiteMessage::Distances(it) => encode_parts(DISTANCES, &wire_distances(it), protocol, out),
+        SiteMessage::Distances(it) => encode(EXTENDED_VERSION, DISTANCES, &wire_distances(it), out),
         SiteMessage::Relayed(origin, it) => {
             encode(VERSION, RELAYED, &(origin.0, wire_distances(it)), out);
         }
         SiteMessage::Placed(it) => {
-            // A reason is encoded as its kind, the previous leader, and the two latencies. Only the
-            // extended layout has the basis.
+            // A reason is encoded as its kind, the previous leader, and the two latencies.
             let (reason, basis) = match it.reason {
                 Reason::Operator => ((0_u8, 0, 0, 0), 0),
                 Reason::Zone { from } => ((1, from.0, 0, 0), 0),
@@ -204,27 +169,27 @@ pub(super) fn encode_sites(message: &SiteMessage, protocol: u16, out: &mut Vec<u
                 }
             };
             let first = (WireBallot::from(it.ballot), reason, it.age_seconds);
-            encode_parts(PLACED, &(first, basis), protocol, out);
+            encode(EXTENDED_VERSION, PLACED, &(first, basis), out);
         }
     }
 }
 
 pub(crate) fn decode_sites(input: &[u8]) -> Result<SiteMessage, DecodeError> {
-    let is_extended = matches!(input, [EXTENDED_VERSION, DISTANCES | PLACED, ..]);
+    let is_extended = matches!(input, [_, DISTANCES | PLACED, ..]);
     let version = if is_extended { EXTENDED_VERSION } else { VERSION };
     let (kind, fields) = split(WHAT, version, input)?;
     Ok(match kind {
         SURVEY => SiteMessage::Survey { are_lines_long: decode(WHAT, fields)? },
         PROBE => SiteMessage::Probe(decode(WHAT, fields)?),
         ECHO => SiteMessage::Echo(decode(WHAT, fields)?),
-        DISTANCES => SiteMessage::Distances(checked_distances(decode_parts(version, fields)?)?),
+        DISTANCES => SiteMessage::Distances(checked_distances(decode(WHAT, fields)?)?),
         RELAYED => {
             let (origin, distances) = decode(WHAT, fields)?;
             SiteMessage::Relayed(NodeId(origin), checked_distances(distances)?)
         }
         PLACED => {
             let ((ballot, (reason, from, before, after), age_seconds), basis) =
-                decode_parts::<(WireBallot, (u8, u64, u32, u32), u32), u8>(version, fields)?;
+                decode::<((WireBallot, (u8, u64, u32, u32), u32), u8)>(WHAT, fields)?;
             let (from, before, after) = (NodeId(from), time(before), time(after));
             let reason = match (reason, basis) {
                 (0, 0) => Reason::Operator,
@@ -243,57 +208,41 @@ pub(crate) fn decode_sites(input: &[u8]) -> Result<SiteMessage, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::frame::SITES_PROTOCOL;
     use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
     use bytes::Bytes;
 
     #[test]
-    fn extended_messages_keep_their_layout() {
+    fn messages_keep_their_layout() {
         let (before, after) = (time(9), time(3));
         let distances = Distances {
-            tail_round_trips: BTreeMap::from([(NodeId(2), time(8))]),
-            comparison: Some(Comparison { requests: 7, before, after }),
-            ..Distances::default()
-        };
-        let reason = Reason::Latency { from: NodeId(2), before, after, basis: Basis::MovedBack };
-        let placed = Placed { ballot: Ballot::ZERO, reason, age_seconds: 5 };
-        let encoded = |message| encode_peer(&PeerMessage::Sites(message), HEALTH_PROTOCOL);
-        let layout = b"\x02\x57\x92\x94\x90\0\0\xc2\x92\x91\x92\x02\x08\x93\x07\x09\x03";
-        assert_eq!(encoded(SiteMessage::Distances(distances.clone())), layout[..]);
-        let relayed = [b"\x01\x59\x92\x03", &layout[2..]].concat();
-        assert_eq!(encoded(SiteMessage::Relayed(NodeId(3), distances)), relayed);
-        let layout = b"\x02\x58\x92\x93\x92\0\0\x94\x02\x02\x09\x03\x05\x02";
-        assert_eq!(encoded(SiteMessage::Placed(placed)), layout[..]);
-    }
-
-    #[test]
-    fn messages_keep_their_layout() {
-        let round_trips = BTreeMap::from([(NodeId(2), time(9))]);
-        let distances = Distances {
-            round_trips,
+            round_trips: BTreeMap::from([(NodeId(2), time(9))]),
             writes: 3,
             reads: 4,
             has_slow_links: true,
-            ..Distances::default()
+            tail_round_trips: BTreeMap::from([(NodeId(2), time(8))]),
+            comparison: Some(Comparison { requests: 7, before, after }),
         };
-        let reason = Reason::Latency {
-            from: NodeId(2),
-            before: time(9),
-            after: time(3),
-            basis: Basis::Estimated,
-        };
+        let reason = Reason::Latency { from: NodeId(2), before, after, basis: Basis::MovedBack };
         let placed = Placed { ballot: Ballot::ZERO, reason, age_seconds: 5 };
-        let layouts: [(SiteMessage, &[u8]); 5] = [
+        let layouts: [(SiteMessage, &[u8]); 6] = [
             (SiteMessage::Survey { are_lines_long: true }, b"\x01\x54\xc3"),
             (SiteMessage::Probe(7), b"\x01\x55\x07"),
             (SiteMessage::Echo(7), b"\x01\x56\x07"),
-            (SiteMessage::Distances(distances), b"\x01\x57\x94\x91\x92\x02\x09\x03\x04\xc3"),
-            (SiteMessage::Placed(placed), b"\x01\x58\x93\x92\0\0\x94\x02\x02\x09\x03\x05"),
+            (
+                SiteMessage::Distances(distances.clone()),
+                b"\x02\x57\x92\x94\x91\x92\x02\x09\x03\x04\xc3\x92\x91\x92\x02\x08\x93\x07\x09\x03",
+            ),
+            (
+                SiteMessage::Relayed(NodeId(3), distances),
+                b"\x01\x59\x92\x03\
+                  \x92\x94\x91\x92\x02\x09\x03\x04\xc3\x92\x91\x92\x02\x08\x93\x07\x09\x03",
+            ),
+            (SiteMessage::Placed(placed), b"\x02\x58\x92\x93\x92\0\0\x94\x02\x02\x09\x03\x05\x02"),
         ];
         for (message, layout) in layouts {
             let bytes = Bytes::from_static(layout);
             assert!(decode_peer(&bytes.slice(..2)).is_err());
-            assert_eq!(encode_peer(&PeerMessage::Sites(message.clone()), SITES_PROTOCOL), bytes);
+            assert_eq!(encode_peer(&PeerMessage::Sites(message.clone())), bytes);
             assert_eq!(decode_peer(&bytes), Ok(PeerMessage::Sites(message)));
         }
     }

@@ -9,14 +9,11 @@
 //! the log, so every learner reports the same outcome. A learner serves a forwarded read by the
 //! same rules as its own reads.
 
-use super::store_question::{self, WireQuery, WireResponse};
+use super::store_question::{WireQuery, WireResponse};
 use crate::paxos::ballot::ClusterTime;
 use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
-use crate::store::outcome::Refusal;
 use crate::store::outcome::code::OutcomeCode;
-use crate::store::versions::TENANTS_VERSION;
-use crate::wire::frame::{QUERIES_PROTOCOL, TENANTS_PROTOCOL};
 use crate::wire::show::answer::Record;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -50,12 +47,11 @@ const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
+pub(super) const REQUEST: u8 = 80;
+pub(super) const RESPONSE: u8 = 81;
 /// `GET_TIME` and `TIME` require peer protocol 8.
 pub(super) const GET_TIME: u8 = 46;
 pub(super) const TIME: u8 = 47;
-/// `REQUEST` and `RESPONSE` require peer protocol 3.
-pub(super) const REQUEST: u8 = 80;
-pub(super) const RESPONSE: u8 = 81;
 
 /// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], and the four kinds above.
 pub(super) const FIRST_KIND: u8 = GET_OUTCOMES;
@@ -291,7 +287,7 @@ fn text(bytes: &Bytes) -> Text<'_> {
     serde_bytes::Bytes::new(bytes)
 }
 
-pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
+pub(super) fn encode_call(call: &StoreCall, out: &mut Vec<u8>) {
     match call {
         StoreCall::AskOutcomes { nonce, session, sequences } => {
             let (high, low) = halves(*nonce);
@@ -312,22 +308,9 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
-        // This peer is too old to decode the `Ask`, and would never respond. All versions respond
-        // to a `Read`, so embed the request in the fields of a `Read` (see `store_question`).
-        StoreCall::Ask { token, patience, question }
-            if protocol < QUERIES_PROTOCOL
-                || (protocol < TENANTS_PROTOCOL
-                    && (question.request.is_about_tenants()
-                        || question.request.properties().cluster_version >= TENANTS_VERSION)) =>
-        {
-            let (token, patience, query) =
-                (*token, *patience, store_question::to_legacy_query(question));
-            let call = StoreCall::Read { token, page: 0, linearizable: true, patience, query };
-            encode_call(&call, protocol, out);
-        }
         StoreCall::Ask { token, patience, question } => {
             let micros = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
-            encode(VERSION, REQUEST, &(token, micros, WireQuery::new(question, protocol)), out);
+            encode(VERSION, REQUEST, &(token, micros, WireQuery::new(question)), out);
         }
         StoreCall::Keep { token } => encode(VERSION, KEEP, token, out),
         StoreCall::Leave { token } => encode(VERSION, RELEASE, token, out),
@@ -335,7 +318,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u8>) {
+pub(crate) fn encode_response(answer: &StoreAnswer, out: &mut Vec<u8>) {
     match answer {
         StoreAnswer::Outcomes { nonce, session, outcomes } => {
             let (high, low) = halves(*nonce);
@@ -352,20 +335,8 @@ pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec
             let fields = WireFound(*token, *page, found.revision, records.collect(), found.ended);
             encode(VERSION, FOUND, &fields, out);
         }
-        // Protocols 1 and 2 cannot express this refusal, so report it as a `busy` failure.
-        StoreAnswer::Answered { token, answer: Answer::Refused(Refusal::OverBudget(_)) }
-            if protocol < QUERIES_PROTOCOL =>
-        {
-            let why = "the transaction compares too many keys or values; split it";
-            encode(VERSION, UNREADABLE, &(token, 0, true, why), out);
-        }
-        // Those protocols have no `Answered` either, so embed the answer in a `Found`.
-        StoreAnswer::Answered { token, answer } if protocol < QUERIES_PROTOCOL => {
-            let (token, found) = (*token, store_question::to_legacy_result(answer));
-            encode_response(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
-        }
         StoreAnswer::Answered { token, answer } => {
-            encode(VERSION, RESPONSE, &(token, WireResponse::new(answer, protocol)), out);
+            encode(VERSION, RESPONSE, &(token, WireResponse::new(answer)), out);
         }
         StoreAnswer::Unreadable { token, page, busy, why } => {
             encode(VERSION, UNREADABLE, &(token, page, busy, why), out);
@@ -418,7 +389,7 @@ pub(super) fn decode_either(input: &Bytes) -> Result<CallOrResponse, DecodeError
             let WireFound(token, page, revision, records, ended) = decode(STORE_CALL, fields)?;
             let records = records.into_iter().map(|record| record.check(input)).collect();
             let found = Found { revision, records, ended };
-            CallOrResponse::Response(StoreAnswer::found(token, page, found))
+            CallOrResponse::Response(StoreAnswer::Found { token, page, found })
         }
         UNREADABLE => {
             let (token, page, busy, why) = decode(STORE_CALL, fields)?;
@@ -449,31 +420,7 @@ impl WireRead<'_> {
             }
         };
         let patience = Duration::from_micros(micros);
-        StoreCall::Read { token, page, linearizable, patience, query }.unwrapped()
-    }
-}
-
-impl StoreCall {
-    /// Converts a `Read` with an embedded request to an `Ask`, and returns any other call
-    /// unchanged. Requests are embedded in this way because peer protocols 1 and 2 have no `Ask`.
-    pub(crate) fn unwrapped(self) -> StoreCall {
-        if let StoreCall::Read { token, patience, query, .. } = &self
-            && let Some(question) = store_question::from_legacy_query(query)
-        {
-            return StoreCall::Ask { token: *token, patience: *patience, question };
-        }
-        self
-    }
-}
-
-impl StoreAnswer {
-    /// Returns `Answered` if `found` holds an embedded response, and `Found` otherwise. Responses
-    /// are embedded in this way because peer protocols 1 and 2 have no `Answered`.
-    pub(crate) fn found(token: u64, page: u64, found: Found) -> StoreAnswer {
-        match store_question::from_legacy_result(&found) {
-            Some(answer) => StoreAnswer::Answered { token, answer },
-            None => StoreAnswer::Found { token, page, found },
-        }
+        StoreCall::Read { token, page, linearizable, patience, query }
     }
 }
 

@@ -2,8 +2,8 @@
 //! digests in these reports to detect a corrupt store.
 //!
 //! A `Held` message has only two fields: a log slot and a digest. Slot 0 means that the sender has
-//! no snapshot of the store. Since cluster version 4, the four highest bits of the slot are used as
-//! flags. Real slot numbers never grow large enough to need those bits.
+//! no snapshot of the store. The four highest bits of the slot are used as flags. Real slot numbers
+//! never grow large enough to need those bits.
 
 use super::snapshot_call::SnapshotMessage;
 use crate::paxos::ballot::Slot;
@@ -69,11 +69,6 @@ impl StoreClaim {
         }
     }
 
-    /// Returns whether the encoding uses flag bits, and therefore requires cluster version 4.
-    pub fn has_flags(self) -> bool {
-        self.fields().0 & FLAGS != 0
-    }
-
     pub fn message(self) -> SnapshotMessage {
         let (slot, digest) = self.fields();
         SnapshotMessage::Held { slot: Slot(slot), digest }
@@ -99,7 +94,6 @@ mod tests {
         ] {
             assert_eq!(claim.message(), SnapshotMessage::Held { slot: Slot(slot), digest });
             assert_eq!(StoreClaim::of(Slot(slot), digest), claim);
-            assert_eq!(claim.has_flags(), slot > 7);
         }
     }
 }

@@ -11,7 +11,6 @@ use super::written;
 use crate::store::operation::Command;
 use crate::store::request::Response;
 use crate::wire::error::Failure;
-use crate::wire::frame::PROTOCOL_VERSIONS;
 use crate::wire::log::command::encode_command;
 use crate::wire::log::marks::{encode_renewal, encode_upkeep, marked};
 use crate::wire::log::record::{encode_checkpoint, encode_record};
@@ -102,7 +101,7 @@ fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     seeds.add(RESPONSE, "response", |(id, response): (_, Result<Response, Failure>)| {
         Some(written(|out| encode_response(id, response.as_ref(), out)))
     });
-    seeds.add(PEER, "peer", |message| Some(encode_peer(&message, PROTOCOL_VERSIONS.1)));
+    seeds.add(PEER, "peer", |message| Some(encode_peer(&message)));
     seeds.add(("gossip", &[]), "gossip", |message| Some(encode_gossip(&message)));
     seeds.add(("call_back", &[]), "offer", |offer| Some(encode_offer(&offer)));
     seeds.files

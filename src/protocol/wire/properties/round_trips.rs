@@ -11,16 +11,14 @@ use crate::store::leases::Renewal;
 use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::Requester;
 use crate::store::operation::{Command, Operation};
+use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
-use crate::store::outcome::{Outcome, Refusal};
 use crate::store::range::{Item, Items, KeyRange, RangeRead};
 use crate::store::request::{Request, Response};
 use crate::store::txn::{Attach, Op, OpResult, TXN_DEPTH_MAX, Txn, TxnResult};
-use crate::store::versions::{NEWEST, TENANTS_VERSION};
+use crate::store::versions::NEWEST;
 use crate::wire::error::Failure;
-use crate::wire::frame::{
-    HEADER_BYTES, HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUERIES_PROTOCOL, TENANTS_PROTOCOL,
-};
+use crate::wire::frame::HEADER_BYTES;
 use crate::wire::log::command::{decode_command, encode_command, request_number};
 use crate::wire::log::marks::*;
 use crate::wire::log::record::{
@@ -31,7 +29,6 @@ use crate::wire::peer::call_back::{decode_offer, encode_offer};
 use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 use crate::wire::peer::gossip::{decode_gossip, encode_gossip};
 use crate::wire::peer::message::{decode_message, encode_message};
-use crate::wire::peer::sites::{Basis, Reason, SiteMessage};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use crate::wire::peer::store_claim::StoreClaim;
@@ -148,63 +145,8 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
     }
 }
 
-/// Checks a message in every version of the protocol between nodes.
 fn check_peer_message(message: &PeerMessage) {
-    let mut checked = None;
-    for protocol in PROTOCOL_VERSIONS.0..=PROTOCOL_VERSIONS.1 {
-        let case = (encode_peer(message, protocol), as_received(message.clone(), protocol));
-        match &case {
-            // Skip a version whose encoding and expected value equal those of the previous one.
-            _ if checked.as_ref() == Some(&case) => {}
-            (bytes, Some(expected)) => check_decoding(bytes, decode_peer, expected),
-            (bytes, None) => assert!(decode_peer(bytes).is_ok(), "{message:?}"),
-        }
-        checked = Some(case);
-    }
-}
-
-/// Returns `message` as a peer should decode it under version `protocol`. Fields that this version
-/// lacks are reset to their defaults. Returns `None` for a response that this version cannot
-/// represent.
-fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
-    match &mut message {
-        PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {
-            let Question { request, purpose, requester, visibility, .. } = question;
-            requester.login = None;
-            let is_sent_as_list = protocol < QUERIES_PROTOCOL
-                || request.is_about_tenants()
-                || request.properties().cluster_version >= TENANTS_VERSION;
-            if is_sent_as_list {
-                (*requester, *visibility) = Default::default();
-                if matches!(purpose, Purpose::Check { .. }) {
-                    (*request, *purpose) = (Request::txn(Txn::default()), Purpose::Respond);
-                }
-            }
-        }
-        PeerMessage::Answer(StoreAnswer::Answered {
-            answer:
-                Answer::Passed { .. }
-                | Answer::NoSpace(_)
-                | Answer::Refused(Refusal::OverBudget(_) | Refusal::ForeignLease(_)),
-            ..
-        }) if protocol < QUERIES_PROTOCOL => return None,
-        PeerMessage::Sites(SiteMessage::Distances(it)) if protocol < HEALTH_PROTOCOL => {
-            (it.tail_round_trips, it.comparison) = Default::default();
-        }
-        PeerMessage::Sites(SiteMessage::Placed(it)) if protocol < HEALTH_PROTOCOL => {
-            if let Reason::Latency { basis, .. } = &mut it.reason {
-                *basis = Basis::Estimated;
-            }
-        }
-        PeerMessage::Condition(it) if protocol < HEALTH_PROTOCOL => {
-            (it.is_log_damaged, it.unreachable_peers) = Default::default();
-            (it.slow_read_millis, it.slow_write_millis, it.relay) = Default::default();
-            (it.applies_large_slot, it.has_moving_batches) = Default::default();
-            it.has_queued_writes = false;
-        }
-        _ => {}
-    }
-    Some(message)
+    check_decoding(&encode_peer(message), decode_peer, message);
 }
 
 // Proptest picks the seed, and stores it after a failure. Each seed gives thousands of values.

@@ -184,8 +184,8 @@ const FIRST_VERBS: &[VerbSpec] = &[
             option("--phase2", "N", "with quorums: acceptors needed for a write"),
         ],
         operands: (0, 3),
-        details: "Changes require the admin permission and cluster version 3, and are made one at\n\
-                  a time. The command returns once the change is in effect, and is safe to retry.\n\
+        details: "Changes require the admin permission, and are made one at a time. The command\n\
+                  returns once the change is in effect, and is safe to retry.\n\
                   promote adds roles, and demote keeps only the given roles. A new node starts as\n\
                   a client: promote it to learner and, when it has caught up, to acceptor and\n\
                   proposer. replace lets an acceptor that has lost its log vote again.\n\

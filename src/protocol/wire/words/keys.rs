@@ -40,8 +40,7 @@ pub(super) const PUT: VerbSpec = VerbSpec {
         REQUEST_ID,
     ],
     operands: (2, 2),
-    details: "A key can have 1 to 4096 bytes. A value can have up to 1.5 MiB, or 1 MiB before\n\
-              cluster version 4.",
+    details: "A key can have 1 to 4096 bytes. A value can have up to 1.5 MiB.",
 };
 
 pub(super) const GET: VerbSpec = VerbSpec {

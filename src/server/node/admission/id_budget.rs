@@ -9,10 +9,6 @@
 //! The node that receives a write enforces the budget. The state machine must not enforce it,
 //! because nodes with different settings would diverge.
 //!
-//! Cluster versions below 4 are an exception. There, only a new write can evict old ids, so
-//! refusing all writes would keep the budget full forever. At those versions, ids therefore do not
-//! count towards the store limit, and a new id is always admitted if it evicts an old id.
-//!
 //! A *tenant* is a client certificate, or one of several users who share a certificate. The ids are
 //! limited both in bytes and in number. As they approach either limit, writes are refused in this
 //! order (see [`TableUsage`]):
@@ -33,13 +29,10 @@
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::events::RequestError;
-use crate::paxos::ballot::ClusterTime;
 use crate::store::Store;
 use crate::store::request::Request;
-use crate::store::sessions::REQUEST_IDS_FULL;
-use crate::store::sessions::{ClientSequence, REQUEST_IDS_MAX};
+use crate::store::sessions::{ClientSequence, REQUEST_IDS_FULL};
 use crate::store::tenant::TableUsage;
-use crate::store::versions::COORDINATION_VERSION;
 use crate::tenants::{Resource, Tenant};
 use crate::wire::show::report::mebibytes;
 
@@ -48,10 +41,6 @@ const OWN_DIVISOR: u64 = 8;
 
 /// Ids may borrow up to the store limit divided by this number.
 const BORROW_DIVISOR: u64 = 2;
-
-/// Several nodes can admit writes at the same time, and together exceed the budget. The tolerated
-/// excess is `store limit / EXCESS_DIVISOR`.
-const EXCESS_DIVISOR: u64 = 16;
 
 /// Writes that add data are refused before data and ids have used up their combined memory. This
 /// keeps `store limit / RESERVE_DIVISOR` bytes free for new ids.
@@ -103,16 +92,11 @@ impl<'a> IdBudget<'a> {
         IdBudget { store, limit, data: store.memory() - ids, ids }
     }
 
-    /// Returns whether old ids expire even without new writes, which requires cluster version 4.
-    fn can_drop_all(&self) -> bool {
-        self.store.cluster_version() >= COORDINATION_VERSION
-    }
-
     /// Returns the memory that counts towards the limit: the data plus the bytes borrowed by ids.
     pub(crate) fn counted(&self) -> u64 {
         let borrowed =
             self.ids.saturating_sub(self.limit / OWN_DIVISOR - self.limit / RESERVE_DIVISOR);
-        self.data + if self.can_drop_all() { borrowed } else { 0 }
+        self.data + borrowed
     }
 
     /// Returns whether ids use over half of their own allowance. If so, ids are dropped as soon as
@@ -146,13 +130,12 @@ impl<'a> IdBudget<'a> {
     }
 
     /// Returns the exhausted resource that prevents this write, if any. `pending` is the number
-    /// of writes pending on this node, or `None` if another node forwarded the write.
+    /// of writes pending on this node, or 0 if another node forwarded the write.
     pub(super) fn exhausted(
         &self,
         (tenant, request, id): (&Tenant, &Request, &str),
-        pending: Option<usize>,
+        pending: usize,
         ledger: &Ledger,
-        now: ClusterTime,
     ) -> Option<Resource> {
         // The id budget does not apply to a retry, or to a write in a client's own session, because
         // neither adds an id. A client can thus always retry to learn the outcome of a write that
@@ -163,30 +146,14 @@ impl<'a> IdBudget<'a> {
                 self.has_far_too_many_outcomes() || (self.has_too_many_outcomes() && has_many);
             return (is_full && self.runs_ahead(id)).then_some(Resource::Outcomes);
         }
-        let has_space = match pending {
-            _ if self.can_drop_all() => {
-                let usage = ledger.ids(tenant, self.store);
-                let factor = match usage.own {
-                    ..LIGHT_USER_IDS => LIGHT_USER_FACTOR,
-                    _ if request.is_release() => RELEASE_FACTOR,
-                    _ => TableUsage::USUAL_FACTOR,
-                };
-                usage.is_below(factor, self.free(pending.unwrap_or(0)))
-            }
-            // The last two arms are for cluster versions below 4.
-            Some(writes) => self.admits(self.ids + (writes as u64 + 1) * ID_BYTES, now),
-            None => self.admits(self.ids.saturating_sub(self.limit / EXCESS_DIVISOR), now),
+        let usage = ledger.ids(tenant, self.store);
+        let factor = match usage.own {
+            ..LIGHT_USER_IDS => LIGHT_USER_FACTOR,
+            _ if request.is_release() => RELEASE_FACTOR,
+            _ => TableUsage::USUAL_FACTOR,
         };
+        let has_space = usage.is_below(factor, self.free(pending));
         (!has_space).then_some(Resource::RequestIds)
-    }
-
-    /// Returns whether ids may grow to `ids` bytes, under the rule for cluster versions below 4.
-    /// Beyond the capacity, a new id is still admitted if the store has few ids, or has an old one
-    /// to evict.
-    fn admits(&self, ids: u64, now: ClusterTime) -> bool {
-        ids <= self.capacity()
-            || self.store.request_ids().0 <= REQUEST_IDS_MAX
-            || self.store.has_old_request_ids(now)
     }
 
     /// Returns whether outcomes use enough memory that they must be tracked per tenant.

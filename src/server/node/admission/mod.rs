@@ -29,8 +29,7 @@
 //!
 //! **How far a limit can be exceeded.** A node compares the limit with its store's size plus the
 //! pending writes of its own clients. It cannot see the writes that other nodes admitted in the
-//! last few milliseconds. These are usually few, and total at most 64 MiB per node. Also, nodes
-//! that run older versions admit every write.
+//! last few milliseconds. These are usually few, and total at most 64 MiB per node.
 //!
 //! As a safeguard, a node also checks the writes that other nodes forward to it. Once the store
 //! exceeds the limit by one eighth, the node drops forwarded writes that add data. The default
@@ -40,9 +39,9 @@
 //!
 //! **Request ids of forwarded writes.** A node without a store cannot check the budget for request
 //! ids. When it forwards a write, the receiving node does that check. If the budget is used up, the
-//! receiving node proposes a `RefuseId` command in place of the write (from cluster version 4 on).
-//! Any later copy of the write then counts as a duplicate of that command, and is not applied. The
-//! client can therefore be given the definite error `busy`.
+//! receiving node proposes a `RefuseId` command in place of the write. Any later copy of the write
+//! then counts as a duplicate of that command, and is not applied. The client can therefore be
+//! given the definite error `busy`.
 
 pub(crate) mod gate;
 mod id_budget;
@@ -281,12 +280,10 @@ impl Admission {
         own.is_some_and(|(store, limit)| IdBudget::new(store, limit).is_half_used())
     }
 
-    /// Checks the free space, and reports a shortage to the peers. `can_report` is false if the
-    /// cluster version is too old to support these reports.
+    /// Checks the free space, and reports a shortage to the peers.
     pub(crate) fn tick(
         &mut self,
         has_disk: bool,
-        can_report: bool,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -310,7 +307,7 @@ impl Admission {
         self.reported = is_low.then_some((space, now));
         let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
         let others: Vec<NodeId> = members.copied().filter(|id| *id != node.id()).collect();
-        if can_report && !others.is_empty() {
+        if !others.is_empty() {
             network.send(&others, PeerMessage::Members(MemberMessage::Space(space)));
         }
     }
@@ -347,7 +344,7 @@ impl Admission {
                 && let Some(id) = write.scoped_id()
             {
                 let candidate = (caller.tenant(), request, &*id);
-                let lacking = budget.exhausted(candidate, Some(pending), &self.ledger, node.time());
+                let lacking = budget.exhausted(candidate, pending, &self.ledger);
                 match lacking.inspect(|it| caller.activity().refused(*it)) {
                     Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
                     Some(_) => return Err(budget.refusal()),
@@ -432,8 +429,7 @@ impl Admission {
     /// Filters the commands that another node has forwarded.
     ///
     /// If the store is far over its limit, commands that add data are dropped. If there is no
-    /// memory for a command's request id, the command is replaced with `RefuseId`. Below cluster
-    /// version 4, it is dropped instead.
+    /// memory for a command's request id, the command is replaced with `RefuseId`.
     pub(crate) fn filter_forwarded(
         &self,
         commands: &mut Vec<Bytes>,
@@ -453,16 +449,14 @@ impl Admission {
             let Ok(proposal) = decode_command(command) else { return true };
             let Some(request) = proposal.operation.request() else { return true };
             let tenant = proposal.tenant();
-            let lacks =
-                |id| budget.exhausted((&tenant, request, id), None, &self.ledger, node.time());
+            let lacks = |id| budget.exhausted((&tenant, request, id), 0, &self.ledger);
             if let Some(resource) = proposal.request_id.as_deref().and_then(lacks) {
                 Activity::of(&tenant).refused(resource);
                 let (requester, request_id, operation) = (None, None, Operation::RefuseId);
                 let refusal = Command { requester, request_id, operation, ..proposal };
                 // Keep the deadline, so that the leader drops the refusal once it is too late.
                 *command = encode_command(&refusal, split_time_left(command).0);
-                // Keep the `RefuseId` command only from cluster version 4 on.
-                return node.applied.has_marks();
+                return true;
             }
             !(has_too_much && growth(request, &Requester::default(), Some(store)) > 0)
         });

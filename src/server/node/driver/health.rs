@@ -5,6 +5,7 @@ use super::Driver;
 use crate::disk::Log;
 use crate::node::health::comparison::reported;
 use crate::node::health::faults::Evidence;
+use crate::node::health::readiness::Unready;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::report::{self, Identity};
 use crate::node::state::peers::Peers;
@@ -30,6 +31,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         if let Some(obstacle) = self.log.obstacle() {
             status.add_problem(&obstacle.why, obstacle.next);
+        }
+        if status.has_quorum() && !self.node.applied.is_raised() {
+            let next = "wait for the raise; it needs a quorum that can write, and a learner";
+            status.add_problem(&Unready::Raising.to_string(), next);
         }
         self.evidence().report_slow_service(&mut status);
         if self.readiness.reads_fail().is_some() {

@@ -34,6 +34,7 @@ use crate::node::members::contacts::Contacts;
 use crate::node::observe::measures::DriverObserver;
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::trace::Traces;
+use crate::node::raise::{Raise, held::HeldRequests};
 use crate::node::requests::compaction::{HISTORY_BYTES_DEFAULT, HISTORY_KEEP_DEFAULT};
 use crate::node::requests::cooldown::Cooldown;
 use crate::node::requests::downstream::Downstreams;
@@ -91,6 +92,8 @@ pub struct Driver<L, P, W> {
     doubts: rollback::Doubts,
     histories: Histories,
     network: Network<P>,
+    raise: Raise,
+    held: HeldRequests,
     proposals: ProposalQueue,
     cooldown: Cooldown,
     transfers: Transfers,
@@ -157,6 +160,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             doubts: rollback::Doubts::default(),
             histories: Histories::default(),
             network,
+            raise: Raise::default(),
+            held: HeldRequests::default(),
             proposals,
             cooldown: Cooldown::default(),
             transfers: Transfers::default(),
@@ -238,7 +243,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Returns the number of requests that await a response.
     pub fn pending(&self) -> usize {
-        self.proposals.requests.pending() + self.upstream.pending() + self.gate.pending()
+        let unsubmitted = self.held.depth().length + self.gate.pending();
+        unsubmitted + self.proposals.requests.pending() + self.upstream.pending()
     }
 
     /// Returns the length and the limit of each queue, including the queues of the Paxos core.
@@ -250,6 +256,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         depths.extend(self.snapshots.depths());
         depths.extend([
             self.proposals.depth(),
+            self.held.depth(),
             self.recorder.depth(),
             self.traces.depth(),
             self.observer.depth(),
@@ -394,6 +401,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub fn finish(&mut self) {
         self.build_store();
         self.proposals.follow_leadership(&mut self.node, &mut self.network.peers);
+        self.follow_version();
         self.serve_reads();
         self.run_follow_ups();
         self.submit_and_serve();
@@ -411,7 +419,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn submit_and_serve(&mut self) {
-        self.throttle_for_history();
         self.update_cooldown();
         self.proposals.submit_held(&mut self.node);
         self.proposals.submit_new_reads(&mut self.node);
@@ -525,11 +532,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         self.members.tick(&mut self.node, &mut self.network);
         self.members.expire(now);
-        let can_report = self.members.can_report(&self.node);
-        self.admission.tick(self.log.has_space(), can_report, &self.node, &mut self.network);
+        self.admission.tick(self.log.has_space(), &self.node, &mut self.network);
         let Driver { autopilot, members, node, network, recorder, .. } = self;
         autopilot.tick(members, node, network, recorder);
-        self.snapshots.tick(&mut self.log, can_report, &mut self.node, &mut self.network);
+        self.snapshots.tick(&self.log, &mut self.node, &mut self.network);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
         self.proposals.resubmit(retry, &backlogged, &mut self.node);
     }

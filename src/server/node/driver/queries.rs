@@ -3,16 +3,16 @@
 use super::Driver;
 use crate::disk::Log;
 use crate::node::health::stale_polls::has_better_peer;
+use crate::node::raise::held::HeldRequest;
 use crate::node::requests::compaction::HistoryBudget;
 use crate::node::requests::job::Job;
-use crate::node::requests::queries::{FollowUp, needs_check};
+use crate::node::requests::queries::FollowUp;
 use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::store::request::Request;
-use crate::store::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::wire::peer::store_call::StoreCall;
 use std::time::Duration;
@@ -28,7 +28,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Driver { node, network, proposals, downstreams, .. } = self;
         network.peers.alive(from, now);
         if let StoreCall::Ask { token, patience: timeout, question: query } = call {
-            if let Some(job) = downstreams.start_query(from, token, timeout, query, node) {
+            // Until the cluster has been raised, the query is dropped, and the peer resends it.
+            if node.applied.is_raised()
+                && let Some(job) = downstreams.start_query(from, token, timeout, query, node)
+            {
                 self.on_peer_query(job);
             }
         } else if let Some(response) =
@@ -42,15 +45,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if call.request.properties().writes() {
             return self.on_write(self.queries.write_of(call), now);
         }
-        let has_store = self.store().is_some();
-        // Below `BUDGET_VERSION`, the peer that serves a forwarded renewal may not check the
-        // client's permission for the lease, so this node has it checked first.
-        let must_check = !has_store
-            && self.node.applied.writable_version() < BUDGET_VERSION
-            && matches!(call.request, Request::RenewLease(_))
-            && needs_check(&call.request, &call.caller);
-        if must_check {
-            self.queries.check_renewal(Job::of(call));
+        if self.held.must_hold(&self.node) {
+            self.held.hold(HeldRequest::Query(Job::of(call)), now);
         } else {
             self.query_store(Job::of(call));
         }
@@ -81,8 +77,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             match next {
                 FollowUp::Route(job) => self.query_store(job),
                 FollowUp::Serve(job) => self.queries.serve(job, &self.node, &mut self.upstream),
-                FollowUp::Version(version) => self.node.applied.learn_version(version),
-                FollowUp::Write(write) => self.enter_gate(write, self.now()),
                 FollowUp::SpaceChecked(ticket, result) => {
                     self.gate.on_check_result(ticket, result);
                     self.leave_gate(self.now());
@@ -98,17 +92,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn history_budget(&self) -> Option<HistoryBudget<'_>> {
         let memory = self.admission.store(&self.node);
         Some(HistoryBudget::new(self.store()?, self.history_limit, memory))
-    }
-
-    /// Delays expensive writes while the history uses far more memory than its budget. This keeps
-    /// the history from growing further while a compaction is proposed and applied.
-    ///
-    /// This is needed only until a history limit has been replicated through the log. From then on,
-    /// the store enforces that limit itself, by compacting the history as it applies writes.
-    pub(super) fn throttle_for_history(&mut self) {
-        let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
-        let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());
-        self.proposals.requests.wait_for_history(is_over);
     }
 
     /// Drives the periodic maintenance, such as tracking the time and compacting the history.
@@ -143,8 +126,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Updates the metrics for the history, watches, leases and quotas.
     pub(crate) fn measure(&self, metrics: &CoordinationMetrics) {
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let has_history = self.store().is_some_and(|s| s.cluster_version() >= HISTORY_VERSION);
-        let (budget, now) = (self.history_budget().filter(|_| has_history), self.node.time());
+        let (budget, now) = (self.history_budget(), self.node.time());
         let of_budget =
             |number: &dyn Fn(&HistoryBudget<'_>) -> u64| count(budget.as_ref().map_or(0, number));
         metrics.history_bytes.set(of_budget(&|budget| budget.bytes()));

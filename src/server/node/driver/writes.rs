@@ -4,16 +4,14 @@
 use super::Driver;
 use crate::config::tenants::TenantLimits;
 use crate::disk::Log;
+use crate::node::raise::held::HeldRequest;
 use crate::node::requests::job::Job;
-use crate::node::requests::queries::needs_check;
 use crate::node::requests::write_window::Demand;
+use crate::node::rollback::comparison::Standing;
 use crate::node::state::events::{RequestError, Write};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::store::answer::Answer;
-use crate::store::outcome::Refusal;
-use crate::store::versions::BUDGET_VERSION;
-use crate::store::versions::TENANTS_VERSION;
 use crate::wire::client_request::is_stored_id;
 use std::time::Duration;
 
@@ -24,16 +22,26 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             let own_date = self.proposals.arrivals.date(&write.caller);
             write.sent_after = Some(write.sent_after.map_or(own_date, |date| date.min(own_date)));
         }
-        let version = self.node.applied.writable_version();
-        // Below `BUDGET_VERSION`, the state machine enforces neither transaction costs nor lease
-        // permissions, so a store must check such a write first. A store is also asked if the write
-        // needs a higher cluster version, because this node may not know the current one yet.
-        let must_check = version < BUDGET_VERSION
-            && write.operation.request().is_some_and(|it| needs_check(it, &write.caller));
-        if must_check || write.needs_version() > version {
-            self.queries.check(write);
+        if self.held.must_hold(&self.node) {
+            self.held.hold(HeldRequest::Write(write), now);
         } else {
             self.enter_gate(write, now);
+        }
+    }
+
+    /// Raises the cluster version if it is too low, and then continues the held requests.
+    pub(super) fn follow_version(&mut self) {
+        if !self.held.must_hold(&self.node) || self.histories.standing() != Standing::Serving {
+            return;
+        }
+        if let Some(job) = self.raise.advance(&mut self.node, &mut self.proposals) {
+            self.query_store(job);
+        }
+        for request in self.held.release(&self.node) {
+            match request {
+                HeldRequest::Write(write) => self.enter_gate(write, self.now()),
+                HeldRequest::Query(job) => self.query_store(job),
+            }
         }
     }
 
@@ -54,18 +62,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_limits(&mut self, now: Duration) {
         self.node.applied.count_prefixes(self.admission.quotas.prefixes());
+        self.held.expire(&self.node);
         self.gate.expire(now);
         self.leave_gate(now);
     }
 
-    /// Admits a write, or queues it if it must wait. The checks of `on_write` must already have
-    /// passed.
+    /// Admits a write, or queues it if it must wait.
     ///
     /// A write waits if its client is over the rate limit. It may also wait if this node has no
     /// store (copy of the data). Such a node cannot tell whether the write would exceed a quota or
     /// the free space, so it first asks a peer that has a store.
     #[inline]
-    pub(super) fn enter_gate(&mut self, write: Write, now: Duration) {
+    fn enter_gate(&mut self, write: Write, now: Duration) {
         let Driver { node, gate, admission, network, .. } = self;
         let store = node.applied.store();
         let needs_peer_check = store.is_none()
@@ -92,12 +100,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Handles a query from a peer that has no store. Such a peer may ask whether there is enough
     /// space for a write (see `enter_gate`). This node then checks the space on the peer's behalf.
     pub(super) fn on_peer_query(&mut self, job: Job) {
-        // Below `TENANTS_VERSION`, the peer may not know `Answer::NoSpace`, so it gets `Busy`
-        // instead.
-        let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.check_for_peer(&job, &self.node, &self.network.peers) {
             Ok(()) => self.query_store(job),
-            Err(error @ RequestError::NoSpace { .. }) if is_understood => {
+            Err(error @ RequestError::NoSpace { .. }) => {
                 (job.reply)(Ok(Answer::NoSpace(error.to_string())))
             }
             Err(error) => (job.reply)(Err(RequestError::Busy(error.to_string()))),
@@ -105,13 +110,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn admit(&mut self, write: Write, now: Duration) {
-        let version = self.node.applied.writable_version();
-        if write.needs_version() > version {
-            // The write needs a feature that the current cluster version does not enable. Refuse
-            // it, because nodes that run an older release would skip the write, and their stores
-            // would diverge.
-            (write.reply)(Ok(Refusal::Version(version).into()));
-        } else if self.snapshots.stops_writes() {
+        if self.snapshots.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
             (write.reply)(Err(RequestError::Busy(

@@ -83,8 +83,7 @@ pub(crate) fn reported<'a>(
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
     // Discard a node's reported bandwidth if a peer has reported that sending to that node stalls.
-    // The node's own test may have missed the problem, because older versions measure only outgoing
-    // bandwidth.
+    // The node's own test may have missed the problem.
     reported.rates.retain(|id, _| !reported.unreached.contains(id));
     reported
 }

@@ -100,8 +100,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// Returns the state of a peer's disk.
     ///
     /// A follower takes the state from the peer's report about itself. The leader uses the peer's
-    /// heartbeat acknowledgements instead, because they arrive sooner, and because peers that run
-    /// older versions send acknowledgements but no reports.
+    /// heartbeat acknowledgements instead, because they arrive sooner.
     pub(super) fn disk_of(&self, id: NodeId) -> Option<DiskHealth> {
         if self.leads() {
             Some(self.network.peers.peer(id)?.disk)
@@ -123,10 +122,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let roles = newest.member(self.node.id())?.roles;
         let sync = |peer| self.condition(peer).and_then(|it| it.sync_millis);
         let Evidence { node, network, .. } = self;
-        let would_report = |peer: &NodeId| {
-            *peer == node.id()
-                || (network.peers.link(*peer) != Some(false) && network.takes_reports(*peer))
-        };
+        let would_report = |peer: &NodeId| *peer == node.id() || network.is_linked(*peer);
         let others = newest.acceptors().filter(|peer| *peer != id).filter(would_report);
         let mut times: Vec<u64> =
             others.map(|peer| sync(peer).unwrap_or(SYNC_REPORTED_MIN.as_millis() as u64)).collect();

@@ -17,7 +17,6 @@ use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::{BULK_BYTES, SPEEDUP_MIN};
-use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::link_test::{TEST_BYTES_MAX, TestTransfer};
 use std::time::Duration;
@@ -183,8 +182,7 @@ fn begin(
     let own_vote = governing.acceptors().filter(|id| *id == node.id()).count();
     let needed = governing.quorums().phase2() - own_vote;
     let others = governing.acceptors().filter(|id| *id != node.id() && Some(*id) != left_out);
-    let linked =
-        others.filter(|id| network.peers.link(*id) != Some(false) && network.takes_reports(*id));
+    let linked = others.filter(|id| network.is_linked(*id));
     let peers: Vec<_> =
         linked.filter_map(|id| Some((id, network.bulk_lane(id)?.receipts))).collect();
     if needed == 0 || peers.len() < needed {
@@ -192,13 +190,10 @@ fn begin(
     }
     let to: Vec<NodeId> = peers.iter().map(|(id, _)| *id).collect();
     network.send(&to, PeerMessage::Padding(bytes));
-    // Older peers cannot send padding back, so only the outgoing direction is tested with them.
-    let awaited: Vec<NodeId> =
-        to.into_iter().filter(|id| network.supports(*id, HEALTH_PROTOCOL)).collect();
     let began = node.now();
     let request = TestTransfer { id: round_id(began), bytes, is_response: false };
-    network.send(&awaited, PeerMessage::LinkTest(request));
-    Some(Round { bytes, began, peers, awaited, needed, left_out })
+    network.send(&to, PeerMessage::LinkTest(request));
+    Some(Round { bytes, began, peers, awaited: to, needed, left_out })
 }
 
 fn round_id(began: Duration) -> u64 {

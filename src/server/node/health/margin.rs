@@ -1,6 +1,5 @@
 //! Computes the cluster's *margin*: how many more nodes can fail before the cluster becomes
-//! unavailable. The computation uses the faults that this node knows of. Peers that run older
-//! versions do not report every kind of fault, and unreported faults are ignored.
+//! unavailable. The computation uses the faults that this node knows of.
 
 use super::faults::Evidence;
 use crate::node::observe::status::{MemberStatus, PeerState};

@@ -15,6 +15,7 @@ use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
+use crate::store::versions::SERVING_VERSION;
 use crate::wire::peer::condition::Condition;
 use std::fmt;
 use std::time::Duration;
@@ -27,6 +28,8 @@ const LATE_FOR: Duration = Duration::from_secs(2);
 pub enum Unready {
     /// The node has not caught up since it started.
     Starting,
+    /// The node holds requests, because it has not seen the cluster reach `SERVING_VERSION`.
+    Raising,
     /// The node lacks a slot that was chosen this many seconds ago.
     Behind(u64),
     /// The node is the leader, and cannot deliver a batch to a quorum.
@@ -45,6 +48,9 @@ impl fmt::Display for Unready {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unready::Starting => f.write_str("this node has not caught up since it started"),
+            Unready::Raising => {
+                write!(f, "requests wait until the cluster has reached version {SERVING_VERSION}")
+            }
             Unready::Behind(seconds) => write!(f, "this node is {seconds} s behind the others"),
             Unready::Stuck => {
                 f.write_str("this node is the leader, but its large messages do not reach a quorum")
@@ -135,7 +141,9 @@ impl Readiness {
             .or(service.late_read(was_failing, now))
             .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
         self.reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
-        self.unready = obstacle(node, network).or_else(|| self.evaluate(now)).or(self.reads_fail);
+        let raising = (!node.applied.is_raised()).then_some(Unready::Raising);
+        self.unready =
+            obstacle(node, network).or_else(|| self.evaluate(now)).or(raising).or(self.reads_fail);
     }
 
     fn update(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {

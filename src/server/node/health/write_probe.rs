@@ -5,11 +5,8 @@
 //! links and the disks like any write, but it needs no session, changes no data, and is accepted
 //! when the store is full.
 //!
-//! In two cases no-ops cannot be used, and the latency of the clients' own writes is measured
-//! instead:
-//!
-//! * The cluster version is below 4, so the log does not support renewals.
-//! * This node has no Paxos role, so it would not see its no-op being applied.
+//! A node without a Paxos role would not see its no-op being applied, so it measures the latency of
+//! its clients' own writes instead.
 
 use super::series::{CLIENT_RESULT_TTL, FAILS_AFTER, LONG_TIMEOUT, RESULTS, Series};
 use crate::node::requests::latencies::Latencies;
@@ -84,8 +81,7 @@ impl WriteProbe {
         // `clients.write` is also set by a write that timed out, so it alone does not show success.
         let has_succeeded = clients.write.is_some() && clients.write_timeout.is_none();
         self.unserved.take_if(|when| has_succeeded || now >= *when + CLIENT_RESULT_TTL);
-        // The two cases without no-ops. `has_marks` is true from cluster version 4 on.
-        if replica.is_client() || !node.applied.has_marks() {
+        if replica.is_client() {
             return self.time_clients(clients, bound, now);
         }
         let was_slow = clients.write.max(Some(waited)) >= Some(bound);

@@ -19,7 +19,6 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::replica::Replica;
-use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::telemetry::log::info;
 use crate::telemetry::metrics::AutopilotMetrics;
 use crate::wire::peer::member_call::ChangeProgress;
@@ -133,7 +132,7 @@ impl Autopilot {
         self.observe(replica.configurations().newest(), node, network);
         if !replica.is_leading() {
             self.decision = "no leader is known".to_owned();
-        } else if members.may_change(node) == Some(true) {
+        } else {
             match self.evaluate(replica, node, network) {
                 Ok(replacement) => self.replace(replacement, members, node, network, recorder),
                 Err(why) => {
@@ -144,9 +143,6 @@ impl Autopilot {
                     self.reported.take_if(|_| !continues);
                 }
             }
-        } else {
-            self.decision =
-                format!("membership changes require cluster version {SNAPSHOTS_VERSION} or later");
         }
     }
 

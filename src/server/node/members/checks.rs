@@ -224,19 +224,9 @@ fn last_store(
 }
 
 /// Returns whether a learner has applied `slot`, and would not lose that slot in a crash.
-///
-/// Below cluster version 4, a learner reports only the slot of its latest snapshot as durable, even
-/// if later slots are durable in its log. At those versions, `slot` is also assumed to be durable
-/// if the learner knows that it is chosen and the learner's disk is healthy.
 fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
-    let is_durable = network.copies.durable(id) >= slot;
-    if id == node.id() {
-        return is_durable;
-    }
-    network.peers.peer(id).is_some_and(|peer| {
-        let keeps_up = !network.copies.are_reported && peer.disk == DiskHealth::Healthy;
-        peer.chosen >= Some(slot) && (is_durable || keeps_up)
-    })
+    let has_chosen = || network.peers.peer(id).is_some_and(|peer| peer.chosen >= Some(slot));
+    network.copies.durable(id) >= slot && (id == node.id() || has_chosen())
 }
 
 /// Returns an error if `next` has no responsive proposer. A leader that loses the proposer role

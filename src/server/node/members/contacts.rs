@@ -20,8 +20,6 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member};
 use crate::paxos::replica::Replica;
-use crate::store::Store;
-use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::transport::peers::PeerAddress;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{KnownMembers, MemberAddress, MemberMessage};
@@ -66,10 +64,6 @@ pub(crate) struct ContactList {
     /// When this node last reported whether it has a store, and its newest configuration at the
     /// time.
     reported: (Duration, Option<ConfigurationNumber>),
-    /// Whether a peer has sent a membership message, which proves that the cluster version is 3 or
-    /// later. A node without a store needs this evidence, because the cluster version is recorded
-    /// in the store.
-    is_version_confirmed: bool,
 }
 
 impl ContactList {
@@ -84,7 +78,6 @@ impl ContactList {
             last_fetch: (Duration::ZERO, None),
             keeps_store: false,
             reported: (Duration::ZERO, None),
-            is_version_confirmed: false,
         };
         list.publish(node);
         list
@@ -93,20 +86,6 @@ impl ContactList {
     /// Subscribes to the list of nodes to stay connected to.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Contacts> {
         self.published.subscribe()
-    }
-
-    /// Returns whether the cluster version supports membership changes, or `None` if this node does
-    /// not know the version yet.
-    pub(super) fn may_change(&self, node: &Node<impl World>) -> Option<bool> {
-        let version = node.applied.store().map(Store::cluster_version);
-        let by_store = version.map(|version| version >= SNAPSHOTS_VERSION);
-        if self.is_version_confirmed { Some(true) } else { by_store }
-    }
-
-    /// Records that a membership message has arrived, which proves that the cluster version
-    /// supports such messages.
-    pub(crate) fn heard(&mut self) {
-        self.is_version_confirmed = true;
     }
 
     /// Handles a peer's announcement of its newest configuration.
@@ -155,13 +134,11 @@ impl ContactList {
             network.peers.announce_to_all();
         }
         self.report_store(node, network);
-        if self.may_change(node) == Some(true) {
-            let recipients = network.peers.take_unnotified();
-            if !recipients.is_empty()
-                && let Some(known) = known_members(node)
-            {
-                network.send(&recipients, PeerMessage::Members(MemberMessage::Known(known)));
-            }
+        let recipients = network.peers.take_unnotified();
+        if !recipients.is_empty()
+            && let Some(known) = known_members(node)
+        {
+            network.send(&recipients, PeerMessage::Members(MemberMessage::Known(known)));
         }
         self.fetch_from_next(node, network);
     }

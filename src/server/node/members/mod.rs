@@ -29,7 +29,6 @@ use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member};
 use crate::paxos::depths::Depth;
 use crate::paxos::leadership_transfer::Stays;
 use crate::paxos::members::change::{ChangeError, MemberChange};
-use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::telemetry::log::info;
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::envelope::PeerMessage;
@@ -90,19 +89,9 @@ impl Members {
         }
     }
 
-    /// Returns whether the cluster version supports membership changes, or `None` if it is unknown.
-    pub(crate) fn may_change(&self, node: &Node<impl World>) -> Option<bool> {
-        self.contacts.may_change(node)
-    }
-
     /// Subscribes to the list of nodes to stay connected to.
     pub(crate) fn contacts(&self) -> watch::Receiver<Contacts> {
         self.contacts.subscribe()
-    }
-
-    /// Returns whether the cluster version is known to support membership messages.
-    pub(crate) fn can_report(&self, node: &Node<impl World>) -> bool {
-        self.contacts.may_change(node) == Some(true)
     }
 
     /// Returns the number of pending requests, and its limit.
@@ -119,8 +108,6 @@ impl Members {
     ) {
         if node.replica().is_none() {
             (request.reply)(Err(RequestError::no_genesis()));
-        } else if self.contacts.may_change(node) == Some(false) {
-            (request.reply)(Ok(Err(too_old())));
         } else if self.waiting.is_full() {
             (request.reply)(Err(RequestError::Busy(format!(
                 "{CHANGES_WAITING_MAX} membership changes are already queued on this node; \
@@ -145,7 +132,6 @@ impl Members {
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        self.contacts.heard();
         match message {
             MemberMessage::Known(known) => self.contacts.on_known(from, known, node, network),
             // Ignore non-members: a removed node may not know of its removal yet.
@@ -187,15 +173,10 @@ impl Members {
         network: &mut Network<impl Peers>,
     ) {
         let leader = node.replica().and_then(|replica| replica.status().leader);
-        let may_change = self.contacts.may_change(node) == Some(true);
         let Some(waiting) = self.waiting.get_mut(&token) else { return };
         waiting.tried = Some(node.now());
-        let Some(leader) = leader.filter(|_| may_change) else {
-            waiting.why = if may_change {
-                "no leader is known".to_owned()
-            } else {
-                "this node does not know the cluster's version yet".to_owned()
-            };
+        let Some(leader) = leader else {
+            waiting.why = "no leader is known".to_owned();
             return;
         };
         let (follows, change) = (waiting.follows, waiting.request.change.clone());
@@ -358,12 +339,6 @@ fn obstacle(stays: Stays) -> String {
             format!("an election needs {needed} acceptors, but only {heard} responded")
         }
     }
-}
-
-fn too_old() -> Failure {
-    let message =
-        format!("membership changes require cluster version {SNAPSHOTS_VERSION} or later");
-    Failure::new(Code::ConditionFailed, message, "raise the version: `paxos-ctl upgrade --raise`")
 }
 
 /// Builds the refusal for a change that conflicts with another change.

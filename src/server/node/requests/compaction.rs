@@ -5,9 +5,8 @@
 //! compaction applies to all nodes, so the strictest settings in the cluster prevail.
 //!
 //! A compaction takes effect only once it has been chosen and applied, and a burst of writes can
-//! add a lot of history in the meantime. So from cluster version 5 on, the nodes also agree on a
-//! memory limit through the log, called the *replicated limit*. Each store enforces that limit
-//! itself whenever it applies a slot.
+//! add a lot of history in the meantime. So the nodes also agree on a memory limit through the log,
+//! called the *replicated limit*. Each store enforces that limit itself whenever it applies a slot.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::node::Node;
@@ -18,7 +17,6 @@ use crate::store::engine::Engine;
 use crate::store::history::FREED_DIVISOR;
 use crate::store::history::lookback::NodeContext;
 use crate::store::upkeep::{HistoryLimit, Upkeep};
-use crate::store::versions::BUDGET_VERSION;
 use crate::tenants::Tenant;
 use crate::tenants::shares::Shares;
 use std::time::Duration;
@@ -47,16 +45,8 @@ const RESERVE_DIVISOR: u64 = 16;
 /// are spread evenly over the history's bytes, so that a large change is more likely to be sampled.
 const SAMPLES: u64 = 61;
 
-/// Expensive writes must wait while the history exceeds its budget by this many bytes. This applies
-/// only while there is no replicated limit.
-const EXCESS_BYTES_MAX: u64 = 16 << 20;
-
 /// When the history exceeds its budget by this many bytes, compactions run back to back.
-///
-/// This threshold is well below `EXCESS_BYTES_MAX`, because delaying writes at that point does not
-/// stop all growth. Writes that are already in flight, and writes from nodes without a store, are
-/// not delayed.
-const URGENT_BYTES: u64 = EXCESS_BYTES_MAX / 4;
+const URGENT_BYTES: u64 = 4 << 20;
 
 /// The default of `history_bytes_max`.
 pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
@@ -146,10 +136,6 @@ impl<'a> HistoryBudget<'a> {
         self.bytes() > self.bytes_max.saturating_add(URGENT_BYTES)
     }
 
-    pub(crate) fn is_far_exceeded(&self) -> bool {
-        self.bytes() > self.bytes_max.saturating_add(EXCESS_BYTES_MAX)
-    }
-
     /// Returns the entry to propose now, if any: a new replicated limit or a compaction.
     pub(crate) fn upkeep(&self, keep: Duration, node: &Node<impl World>) -> Option<Upkeep> {
         let limit = self.limit_to_propose(node).map(Upkeep::HistoryLimit);
@@ -169,7 +155,7 @@ impl<'a> HistoryBudget<'a> {
             let is_stale = logged.node == own.node || !newest.keeps_store(logged.node);
             own.bytes < logged.bytes || (is_stale && logged != own)
         });
-        (is_due && self.store.cluster_version() >= BUDGET_VERSION).then_some(own)
+        is_due.then_some(own)
     }
 
     /// Returns the oldest revision to keep, if the history is due for compaction by size or by age.

@@ -18,7 +18,7 @@ pub(crate) struct Job {
 impl Job {
     /// Creates a job. The caller's *visibility* is how much it may see about lease holders. It is
     /// included only in requests about leases and usage, whose responses depend on it.
-    pub(super) fn new(
+    pub(crate) fn new(
         request: Request,
         purpose: Purpose,
         caller: Caller,

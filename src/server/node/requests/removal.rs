@@ -68,8 +68,8 @@ impl Removal {
 /// Prevents the ids of removed nodes from being reused, because certificates, votes and sessions
 /// refer to these ids.
 ///
-/// From cluster version 4 on, each configuration lists all removed ids. At lower versions, reuse is
-/// detected only for an id that occurs in the first configuration or in a recent configuration.
+/// Each new configuration lists all removed ids. A configuration that was chosen below cluster
+/// version 4 has no such list, so the first configuration and the recent ones are searched too.
 pub(crate) struct RemovedIds {
     /// The members of the cluster's first configuration.
     founders: Vec<NodeId>,
@@ -99,10 +99,7 @@ impl RemovedIds {
             let hint = "give the node an id that has never been used, and an empty data directory";
             return Err(Failure::new(Code::ConditionFailed, message, hint));
         }
-        // `has_marks` is true from cluster version 4 on. A list that is already in use shows that
-        // the cluster has reached that version too.
-        let may_list = node.applied.has_marks();
-        Ok(if may_list || !newest.removed().is_empty() { next.with_removed(ever) } else { next })
+        Ok(next.with_removed(ever))
     }
 }
 

@@ -18,12 +18,12 @@ use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::Rejection;
 use crate::store::command::SessionId;
-use crate::store::leases::scope::{Requester, Scope};
+use crate::store::leases::scope::Requester;
 use crate::store::operation::{Command, Operation};
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::outcome::{Outcome, Refusal};
 use crate::store::request::Request;
-use crate::store::versions::{BUDGET_VERSION, COORDINATION_VERSION, LATE_WRITES_VERSION};
+use crate::store::versions::LATE_WRITES_VERSION;
 use crate::wire::log::command::{encode_command, encode_dated_command};
 use crate::wire::log::marks::mark_exclusive;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
@@ -32,29 +32,11 @@ use std::time::Duration;
 
 /// Returns the client's identity to record in the log entry. The client's permissions (its scope)
 /// are included only for requests about leases, which the store authorizes when it applies them.
-/// The scope and the login name are omitted below `BUDGET_VERSION`, which introduced them.
-fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
+fn requester_in_log(write: &Write) -> Requester {
     let Requester { user, scope, login } = write.caller.requester();
-    let is_checked = |_: &&Scope| {
-        (node.applied.writable_version() >= BUDGET_VERSION || planted!(ScopeLoggedEarly))
-            && write.operation.request().is_some_and(Request::is_about_leases)
-    };
-    let login = login.clone().filter(|_| node.applied.writable_version() >= BUDGET_VERSION);
-    Requester { user: user.clone(), scope: scope.as_ref().filter(is_checked).cloned(), login }
-}
-
-/// Returns the operation to record in the log entry.
-///
-/// A request for a new lease may include a note that describes the client. Below cluster version 5,
-/// this note is removed, because older nodes would skip the whole entry if it contained a note.
-fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
-    let mut operation = write.operation.clone();
-    if let Operation::Request(request) = &mut operation
-        && node.applied.writable_version() < BUDGET_VERSION
-    {
-        request.drop_note();
-    }
-    operation
+    let is_about_leases = write.operation.request().is_some_and(Request::is_about_leases);
+    let scope = if is_about_leases { scope.clone() } else { None };
+    Requester { user: user.clone(), scope, login: login.clone() }
 }
 
 /// The pending requests of this node's clients, and the session under which writes are submitted.
@@ -269,23 +251,19 @@ impl ProposalQueue {
         waiting.first_tried.get_or_insert(now);
         waiting.attempts += 1;
         let request_id = waiting.write.scoped_id();
-        // Send the remaining time only from cluster version 4 on. Older nodes would misread it as
-        // part of the command.
-        let has_deadlines = node.applied.writable_version() >= COORDINATION_VERSION;
-        let left = has_deadlines.then(|| waiting.propose_by().saturating_sub(now));
-        let left = left.map(|left| if was_sent { left } else { self.late.shorten(left) });
-        let (requester, operation) =
-            (requester_in_log(&waiting.write, node), operation_in_log(&waiting.write, node));
+        let left = waiting.propose_by().saturating_sub(now);
+        let left = if was_sent { left } else { self.late.shorten(left) };
+        let requester = requester_in_log(&waiting.write);
+        let operation = waiting.write.operation.clone();
         // The leader proposes an exclusive write only after the previous one has been applied.
-        let goes_alone =
-            waiting.demand.fills_window() && node.applied.writable_version() >= BUDGET_VERSION;
+        let goes_alone = waiting.demand.fills_window();
         let has_dates = node.applied.writable_version() >= LATE_WRITES_VERSION;
         let sent_after = if has_dates { waiting.write.sent_after } else { None };
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.set_sequence(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
-        let command = encode_dated_command(&command, left, sent_after);
+        let command = encode_dated_command(&command, Some(left), sent_after);
         node.propose(token, if goes_alone { mark_exclusive(command) } else { command });
     }
 

@@ -1,5 +1,5 @@
-//! Maintenance entries that nodes propose without a client's request, from cluster version 4 on.
-//! They bypass admission control.
+//! Maintenance entries that nodes propose without a client's request. They bypass admission
+//! control.
 //!
 //! * **Tick entries.** Leases and sessions expire according to *replicated time*, which is the
 //!   timestamp of the latest log entry. A tick entry advances this time when clients write nothing.
@@ -48,7 +48,7 @@ const PROPOSE_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Needs {
     /// A compaction of the history or a new history limit, if either is due.
     pub(crate) history: Option<Upkeep>,
-    /// Whether the history is so large that writes will soon have to wait for a compaction.
+    /// Whether the history is so large that compactions should run without a pause.
     pub(crate) is_urgent: bool,
     /// Whether old request ids should be dropped, to free memory for new ids.
     pub(crate) needs_memory_of_ids: bool,
@@ -65,8 +65,7 @@ impl UpkeepTimer {
     /// Proposes the entries that are due. Called on each tick of the driver.
     pub(crate) fn tick(&mut self, needs: Needs, node: &mut Node<impl World>) {
         let Needs { history, is_urgent, needs_memory_of_ids } = needs;
-        // `has_marks` is true from cluster version 4 on.
-        if !node.applied.has_marks() {
+        if !node.applied.is_raised() {
             return;
         }
         let now = node.now();

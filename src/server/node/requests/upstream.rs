@@ -25,9 +25,7 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
 use crate::store::answer::{Answer, Question};
-use crate::store::outcome::Refusal;
 use crate::store::request::Request;
-use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::tenants::Resource;
 use crate::tenants::pool::{Permit, Pool, with_reserve};
 use crate::wire::peer::envelope::PeerMessage;
@@ -461,16 +459,15 @@ impl Upstream {
     }
 
     fn on_found(&mut self, token: u64, found: Found, proposals: &mut ProposalQueue) {
-        match self.lookups.remove(&token).map(|waiting| waiting.wanted) {
-            Some(Wanted::Page { reply, linearizable, .. }) => {
-                proposals.requests.latencies.has_served_read |= linearizable;
-                reply(Ok(found));
-            }
-            // The upstream's version does not support `StoreCall::Ask`.
-            Some(Wanted::Query { reply, .. }) => {
-                reply(Ok(Answer::Refused(Refusal::Version(SNAPSHOTS_VERSION))));
-            }
-            None => {}
+        // A peer of 0.6.0 also responds to a query with `Found`, until it has dialled this node and
+        // knows its protocol. The query then stays pending, and is sent again.
+        let is_page = |waiting: &Forwarded| matches!(waiting.wanted, Wanted::Page { .. });
+        if self.lookups.get(&token).is_some_and(|it| is_page(it))
+            && let Some(Wanted::Page { reply, linearizable, .. }) =
+                self.lookups.remove(&token).map(|it| it.wanted)
+        {
+            proposals.requests.latencies.has_served_read |= linearizable;
+            reply(Ok(found));
         }
     }
 
@@ -601,6 +598,7 @@ pub(crate) fn list_lost() -> RequestError {
 mod tests {
     use super::*;
     use crate::store::answer::Purpose;
+    use crate::store::outcome::Refusal;
     use crate::store::range::LeaseId;
 
     /// Returns whether the upstream counts as stuck after this request has waited for ten seconds.

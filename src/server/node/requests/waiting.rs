@@ -37,7 +37,7 @@ const WRITES_WAITING_BYTES_MAX: usize = with_reserve(pools::BYTES_MAX) + (8 << 2
 
 /// The maximum number of pending reads. It is twice the limit for local clients, to leave room for
 /// the reads that other nodes forward.
-pub(super) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
+pub(crate) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
 
 /// A write with a request id must be proposed within this time of its arrival, even if its deadline
 /// is later. After that, the store might have forgotten the id, and would miss a duplicate.
@@ -234,11 +234,6 @@ impl Requests {
         let waited = longest.map(|held| now.saturating_sub(held.arrived));
         is_limited(write)
             && waited.is_some_and(|waited| now + waited + self.window.needed() > write.deadline)
-    }
-
-    /// Sets whether writes that cost more than a plain put must wait for a history compaction.
-    pub(crate) fn wait_for_history(&mut self, waits: bool) {
-        self.window.waits_for_history = waits;
     }
 
     /// Sets whether expensive writes must wait, because the store has just applied another

@@ -95,8 +95,6 @@ pub(crate) struct WriteWindow {
     /// While the read requested by `begin_clearing` is in progress, the value that `abandoned` had
     /// when the read started. This amount is subtracted from `abandoned` if the read succeeds.
     clearing: Option<u64>,
-    /// Whether writes with nonzero work must wait for a compaction of the history.
-    pub(super) waits_for_history: bool,
     /// Whether expensive writes must wait, because this node is in the cooldown period that follows
     /// an expensive write. See [`cooldown`](super::cooldown).
     pub(super) in_cooldown: bool,
@@ -112,7 +110,6 @@ impl Default for WriteWindow {
             work: 0,
             abandoned: 0,
             clearing: None,
-            waits_for_history: false,
             in_cooldown: false,
             latency: Duration::ZERO,
         }
@@ -131,7 +128,7 @@ impl WriteWindow {
     /// however much work it needs. Plain writes are exempt from the limit, and so can overtake
     /// expensive writes.
     pub(super) fn fits(&self, demand: Demand) -> bool {
-        let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
+        let takes_work = self.work + self.abandoned < WINDOW_WORK;
         let must_wait = self.in_cooldown && demand.work > LARGE_WORK;
         self.has_capacity() && (demand.work == 0 || takes_work) && !must_wait
     }

@@ -13,7 +13,6 @@ use crate::transport::Lane;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
 use crate::transport::processes::LinkFindings;
-use crate::wire::frame::PROTOCOL_VERSIONS;
 use crate::wire::peer::envelope::{PeerMessage, encode_peer};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
@@ -32,30 +31,12 @@ pub struct Departures {
     pub arrivals: Arc<Arrivals>,
 }
 
-impl Departures {
-    /// Encodes the message once, and sends it to each peer that supports its kind.
-    fn send_encoded(&self, to: &[NodeId], message: &PeerMessage, protocol: Option<u16>) {
-        let body = encode_peer(message, protocol.unwrap_or(PROTOCOL_VERSIONS.0));
-        let lane = lane(message, body.len());
-        for peer in to.iter().filter(|peer| self.arrivals.supports(**peer, message)) {
-            self.links.send(*peer, lane, body.clone());
-        }
-    }
-}
-
 impl Peers for Departures {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        match message {
-            // The encoding of these messages depends on the recipient's protocol version.
-            PeerMessage::Call(_)
-            | PeerMessage::Answer(_)
-            | PeerMessage::Condition(_)
-            | PeerMessage::Sites(_) => {
-                for peer in to {
-                    self.send_encoded(&[*peer], &message, self.protocol(*peer));
-                }
-            }
-            _ => self.send_encoded(to, &message, None),
+        let body = encode_peer(&message);
+        let lane = lane(&message, body.len());
+        for peer in to.iter().filter(|peer| self.arrivals.supports(**peer, &message)) {
+            self.links.send(*peer, lane, body.clone());
         }
     }
 
@@ -116,9 +97,8 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         {
             Lane::Bulk
         }
-        // A lease may expire if its renewal waits behind large responses. The next two arms
-        // therefore use the consensus lane. The first matches the result of the permission check
-        // that precedes a renewal, and the second matches the response to the renewal.
+        // A write waits for the result of its check, and a lease may expire if the response to its
+        // renewal is delayed. Neither may wait behind large responses.
         PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
             Lane::Consensus
         }

@@ -21,11 +21,10 @@ use crate::telemetry::gossip_metrics::{GossipMetrics, STATES};
 use crate::telemetry::log::debug;
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::gossip::{GossipArrival, GossipLinks};
-use crate::wire::frame::GOSSIP_PROTOCOL;
 use crate::wire::peer::gossip::{decode_gossip, encode_gossip};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -49,8 +48,8 @@ pub type GossipView = ArcSwap<BTreeMap<NodeId, Gossiped>>;
 #[derive(Debug)]
 pub struct GossipInbox {
     queue: mpsc::Sender<GossipArrival>,
-    /// The peers that connected recently, and whether each supports gossip.
-    linked: Mutex<BTreeMap<NodeId, bool>>,
+    /// The peers that connected recently.
+    linked: Mutex<BTreeSet<NodeId>>,
     metrics: GossipMetrics,
 }
 
@@ -62,12 +61,12 @@ impl GossipInbox {
         }
     }
 
-    /// Records the protocol version negotiated on a new connection to a peer.
-    pub(crate) fn linked(&self, peer: NodeId, protocol: u16) {
-        self.lock_linked().insert(peer, protocol >= GOSSIP_PROTOCOL);
+    /// Records a new connection to a peer.
+    pub(crate) fn linked(&self, peer: NodeId) {
+        self.lock_linked().insert(peer);
     }
 
-    fn lock_linked(&self) -> MutexGuard<'_, BTreeMap<NodeId, bool>> {
+    fn lock_linked(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
         self.linked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -141,7 +140,7 @@ impl Exchanges {
         let votes = |roles: &[RoleName]| roles.contains(&RoleName::Acceptor);
         let members = status.members.iter().map(|member| (member.id, votes(&member.roles)));
         self.core.set_members(members.collect());
-        self.inbox.lock_linked().retain(|peer, is_able| !self.core.linked(*peer, *is_able));
+        self.inbox.lock_linked().retain(|peer| !self.core.linked(*peer));
         self.core.report(report(&status, &self.listening));
         if let Some((partner, message)) = self.core.tick()
             && let Some(member) = status.members.iter().find(|member| member.id == partner)

@@ -19,13 +19,8 @@ use crate::transport::Lane;
 use crate::transport::peers::Peers as SshLinks;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::server::{LinkDown, PeerEvents};
-use crate::wire::frame::{
-    CONDITIONS_PROTOCOL, GOSSIP_PROTOCOL, HEADER_BYTES, HISTORIES_PROTOCOL, PROTOCOL_VERSIONS,
-    SITES_PROTOCOL,
-};
+use crate::wire::frame::{HEADER_BYTES, HISTORIES_PROTOCOL};
 use crate::wire::peer::envelope::{PeerMessage, decode_peer};
-use crate::wire::peer::member_call::MemberMessage;
-use crate::wire::peer::store_call::StoreCall;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -76,20 +71,12 @@ impl Arrivals {
 
     /// Returns whether the peer's protocol version supports this kind of message.
     pub(super) fn supports(&self, peer: NodeId, message: &PeerMessage) -> bool {
-        let least = match message {
-            PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
-            // This message can be encoded for any peer, but only once the peer's version is known.
-            // Requiring the lowest version achieves that, because the check below fails for a peer
-            // whose version is unknown.
-            PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
-            PeerMessage::Condition(_) | PeerMessage::Padding(_) => CONDITIONS_PROTOCOL,
-            PeerMessage::Sites(_) => SITES_PROTOCOL,
+        match message {
             PeerMessage::Paxos(Message::Statement(Statement::StateRequest { .. })) => {
-                HISTORIES_PROTOCOL
+                self.protocols().get(&peer) >= Some(&HISTORIES_PROTOCOL)
             }
-            _ => return true,
-        };
-        self.protocols().get(&peer).is_some_and(|version| *version >= least)
+            _ => true,
+        }
     }
 
     /// Fills in the receive counters of a peer's `BulkLane`.
@@ -165,7 +152,7 @@ impl PeerEvents for Arrivals {
 
     fn speaks(&self, peer: NodeId, protocol: u16) {
         self.protocols().insert(peer, protocol);
-        self.gossip.linked(peer, protocol);
+        self.gossip.linked(peer);
     }
 
     fn gossip(&self, message: GossipArrival) {
@@ -188,43 +175,6 @@ impl PeerEvents for Arrivals {
             self.metrics.recent.add(&name, format!("link to {name} is down"));
             let LinkDown { refused, error } = why;
             self.inbox.push_news(Event::LinkDown { peer, refused, error });
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::gossip::GossipTask;
-    use super::*;
-    use crate::wire::peer::condition::Condition;
-    use crate::wire::peer::member_call::MemberSpace;
-    use crate::wire::peer::sites::SiteMessage;
-
-    /// A node must not send a message that the peer is too old to decode, because the peer would
-    /// log a warning for each such message.
-    #[test]
-    fn older_programs_get_no_messages_that_they_do_not_know() {
-        let metrics = Arc::new(Metrics::new("c", "n1"));
-        let gossip = GossipTask::new(metrics.gossip.clone()).inbox();
-        let arrivals = Arrivals::new(Arc::default(), gossip, metrics);
-        arrivals.speaks(NodeId(2), 1);
-        arrivals.speaks(NodeId(3), GOSSIP_PROTOCOL);
-        let space = MemberSpace { store_bytes: 9, store_bytes_max: 10, has_disk: true };
-        let messages = [MemberMessage::BecomeVoter, MemberMessage::Space(space)];
-        let messages = messages.map(PeerMessage::Members);
-        let known = |peer| [0, 1].map(|at: usize| arrivals.supports(NodeId(peer), &messages[at]));
-        assert_eq!([1, 2, 3].map(known), [[true, false], [true, false], [true, true]]);
-        arrivals.speaks(NodeId(4), CONDITIONS_PROTOCOL);
-        arrivals.speaks(NodeId(5), SITES_PROTOCOL);
-        for (message, first) in [
-            (PeerMessage::Condition(Condition::default()), 4),
-            (PeerMessage::Padding(1), 4),
-            (PeerMessage::Sites(SiteMessage::Probe(1)), 5),
-        ] {
-            assert_eq!(
-                (1..=5).find(|peer| arrivals.supports(NodeId(*peer), &message)),
-                Some(first)
-            );
         }
     }
 }

@@ -21,8 +21,6 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::message::{Message, Statement};
-use crate::store::versions::SITES_VERSION;
-use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::sites::{Distances, SiteMessage};
 use bytes::Bytes;
@@ -90,14 +88,10 @@ pub(super) fn proposers(configuration: &Configuration) -> impl Iterator<Item = N
     configuration.participants().filter(proposes)
 }
 
-/// Returns this node's relay and the leader, if the relay is new enough to forward survey results.
-fn relay_and_leader(
-    node: &Node<impl World>,
-    network: &Network<impl Peers>,
-) -> Option<(NodeId, NodeId)> {
+/// Returns this node's relay and the leader, if this node has a relay.
+fn relay_and_leader(node: &Node<impl World>) -> Option<(NodeId, NodeId)> {
     let replica = node.replica()?;
-    let relay = replica.relay().filter(|relay| network.supports(*relay, HEALTH_PROTOCOL))?;
-    Some((relay, replica.status().leader.or_else(|| replica.relayed_leader())?))
+    Some((replica.relay()?, replica.status().leader.or_else(|| replica.relayed_leader())?))
 }
 
 fn is_recent(when: Option<Duration>, now: Duration) -> bool {
@@ -155,13 +149,11 @@ impl Survey {
         self.ticked_at = now;
         self.sites.retain(|_, site| is_recent(Some(site.responded), now));
         self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_TTL);
-        // Below this cluster version, some nodes may not understand survey messages.
-        let is_understood = node.applied.cluster_version() >= SITES_VERSION;
-        if let Some((relay, leader)) = relay_and_leader(node, network).filter(|_| is_understood) {
+        if let Some((relay, leader)) = relay_and_leader(node) {
             let own = self.measure(leader, Some(relay), arrived, node, network);
             network.send(&[relay], PeerMessage::Sites(SiteMessage::Relayed(me, own)));
         }
-        let Some(replica) = node.replica().filter(|it| it.is_leading() && is_understood) else {
+        let Some(replica) = node.replica().filter(|it| it.is_leading()) else {
             self.last_clients.clear();
             return;
         };
@@ -206,7 +198,7 @@ impl Survey {
                 if replica.status().leader == Some(from) =>
             {
                 self.high_latency_at = is_high_latency.then_some(now);
-                if relay_and_leader(node, network).is_none() {
+                if relay_and_leader(node).is_none() {
                     let own = self.measure(from, None, arrived, node, network);
                     network.send(&[from], PeerMessage::Sites(SiteMessage::Distances(own)));
                 }
@@ -231,8 +223,7 @@ impl Survey {
             // Act as a relay. Forward only results that come directly from the node that measured
             // them, so that a message cannot be forwarded in a loop.
             SiteMessage::Relayed(origin, _) if origin == from => {
-                let leader =
-                    replica.status().leader.filter(|id| network.supports(*id, HEALTH_PROTOCOL));
+                let leader = replica.status().leader;
                 network.send(leader.as_slice(), PeerMessage::Sites(message));
             }
             _ => {}

@@ -5,9 +5,9 @@
 //! shared by a majority of the stores, the stores are *in dispute*. [`super::dispute`] handles that
 //! case.
 //!
-//! From cluster version 4 on, a node persists the comparison state that must survive a restart
-//! (`StoreNotes`). The leader also requests extra snapshots, so that stores are compared even when
-//! the log grows too slowly to trigger a snapshot.
+//! A node persists the comparison state that must survive a restart (`StoreNotes`). The leader also
+//! requests extra snapshots, so that stores are compared even when the log grows too slowly to
+//! trigger a snapshot.
 
 use super::digests::{HeldSnapshots, REPORT_INTERVAL};
 use super::dispute::Dispute;
@@ -21,10 +21,9 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber};
 use crate::paxos::replica::Replica;
-use crate::store::versions::COORDINATION_VERSION;
 use crate::telemetry::log::error;
 use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::store_claim::{HeldSnapshot, StoreClaim};
+use crate::wire::peer::store_claim::StoreClaim;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -47,9 +46,6 @@ pub(super) struct DigestExchange {
     dispute: Dispute,
     /// When the last periodic report was sent.
     reported: Duration,
-    /// Whether the cluster is known to be at version 4 or later. Only then may reports carry the
-    /// flags `is_copy` and `is_disputed`, state a durable slot, or request a snapshot.
-    has_flags: bool,
     /// The number of the configuration from which `held` got its list of learners (the nodes that
     /// have a store).
     members: Option<ConfigurationNumber>,
@@ -69,8 +65,7 @@ pub(super) struct DigestExchange {
 
 impl DigestExchange {
     /// Restores the state at startup, from the persisted state `saved` and the loaded snapshot, if
-    /// any. State is persisted only at cluster version 4 or later, so a non-empty `saved` shows
-    /// that the cluster has reached that version.
+    /// any.
     pub(super) fn new(me: NodeId, saved: StoreNotes, loaded: Option<&Loaded>) -> DigestExchange {
         let mut held = HeldSnapshots::new(me, saved.clone());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
@@ -80,7 +75,6 @@ impl DigestExchange {
             dispute: Dispute::new(held.is_in_doubt()),
             held,
             reported: Duration::ZERO,
-            has_flags: saved != StoreNotes::default(),
             members: None,
             saved,
             claim: None,
@@ -114,11 +108,6 @@ impl DigestExchange {
         self.held.forget_own();
     }
 
-    /// Records the cluster version found in a peer's snapshot.
-    pub(super) fn saw_version(&mut self, version: u16) {
-        self.has_flags |= version >= COORDINATION_VERSION;
-    }
-
     /// Handles a peer's report about its store. Returns whether the known digests may have changed.
     pub(super) fn on_claim(
         &mut self,
@@ -132,7 +121,6 @@ impl DigestExchange {
             return false;
         }
         self.follow_learners(node, disk);
-        self.has_flags |= claim.has_flags();
         match claim {
             StoreClaim::Durable(slot) => {
                 network.copies.set_durable(from, slot);
@@ -148,7 +136,6 @@ impl DigestExchange {
             }
             StoreClaim::Snapshot(held) => {
                 network.copies.has_snapshot(from, held.slot);
-                self.dispute.heard(from, node.now());
                 if self.held.on_report(from, held) {
                     differs(&node.name(from), held.slot);
                 }
@@ -171,9 +158,8 @@ impl DigestExchange {
         }
     }
 
-    /// Updates the set of learners and the known cluster version.
+    /// Updates the set of learners.
     fn follow_learners(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
-        self.has_flags |= node.applied.has_marks();
         let Some(newest) = node.newest() else { return };
         if self.members.replace(newest.number) != Some(newest.number) {
             self.held.set_stores(newest.learners().collect());
@@ -183,13 +169,13 @@ impl DigestExchange {
 
     /// Re-evaluates the dispute after the digests have changed, and persists the result.
     pub(super) fn update_dispute(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
-        self.dispute.update(&self.held, self.has_flags, node.now());
+        self.dispute.update(&self.held, node.now());
         self.persist(disk);
     }
 
     fn persist(&mut self, disk: &mut dyn Snapshots) {
         let saved = self.held.saved_state();
-        if self.has_flags && saved != self.saved {
+        if saved != self.saved {
             self.saved = saved.clone();
             disk.note(saved);
         }
@@ -218,7 +204,6 @@ impl DigestExchange {
         }
         let copies = &mut network.copies;
         copies.set_durable(node.id(), node.applied.store().map_or(Slot(0), |_| durable));
-        copies.are_reported = self.has_flags;
         copies.disputed.clone_from(self.dispute.parties());
         let dropped = copies.dropped(node);
         // Report at once when this store's durable slot passes the slots that other nodes may have
@@ -240,16 +225,7 @@ impl DigestExchange {
         match self.held.newest().filter(|_| has_store) {
             // A crash could still undo the installation of this snapshot.
             Some(_) if own.is_install_unlogged() => None,
-            Some(held) if self.has_flags => Some(StoreClaim::Snapshot(held)),
-            // This store was copied from a peer, so it has any corruption that the peer's store
-            // has. Below cluster version 4, a report cannot mark a store as a copy. Send no report,
-            // because other nodes would count it as independent confirmation of the peer's data.
-            Some(_) if self.held.may_echo_source() => None,
-            Some(held) => Some(StoreClaim::Snapshot(HeldSnapshot {
-                is_copy: false,
-                is_disputed: false,
-                ..held
-            })),
+            Some(held) => Some(StoreClaim::Snapshot(held)),
             None => {
                 // `Nothing` withdraws the previous report, or tells the peers that the store is
                 // missing or outdated.
@@ -260,14 +236,13 @@ impl DigestExchange {
         }
     }
 
-    /// Returns the durable slot to report, if this node has a store and may send such reports.
+    /// Returns the durable slot to report, if this node has a store.
     fn durable_claim(
         &self,
         node: &Node<impl World>,
         network: &Network<impl Peers>,
     ) -> Option<Slot> {
-        let is_due = self.has_flags && node.applied.store().is_some();
-        is_due.then(|| network.copies.durable(node.id()))
+        node.applied.store().map(|_| network.copies.durable(node.id()))
     }
 
     /// Sends the periodic report if it is due, and returns whether it was due.
@@ -332,7 +307,7 @@ impl DigestExchange {
     ) {
         let wanted = std::mem::take(&mut self.wanted).max(own.unwrap_or_default());
         let leader = node.replica().and_then(|replica| replica.status().leader);
-        let Some(leader) = leader.filter(|_| self.has_flags) else { return };
+        let Some(leader) = leader else { return };
         if leader != node.id() {
             if let Some(slot) = own {
                 network.send(&[leader], PeerMessage::Snapshot(StoreClaim::Wanted(slot).message()));
@@ -378,9 +353,8 @@ impl DigestExchange {
         network: &Network<impl Peers>,
     ) -> bool {
         let is_learner = node.newest().is_some_and(|newest| newest.keeps_store(to));
-        let is_contested = self.dispute.is_open()
-            || (self.has_flags && self.held.is_in_doubt())
-            || self.held.outvoted_at().is_some();
+        let is_contested =
+            self.dispute.is_open() || self.held.is_in_doubt() || self.held.outvoted_at().is_some();
         let needs_rows = is_learner || !network.lacks_store(to);
         is_contested && needs_rows && !planted!(DisputedSnapshotSent)
     }
@@ -424,8 +398,7 @@ impl DigestExchange {
         network: &Network<impl Peers>,
     ) -> bool {
         let may_report = |id| network.peers.link(id) == Some(true) && !network.lacks_store(id);
-        self.has_flags
-            && node.applied.store().is_some()
+        node.applied.store().is_some()
             && self.held.undecided(slot).any(may_report)
             && !planted!(DisputedEntriesDropped)
     }

@@ -122,17 +122,6 @@ impl HeldSnapshots {
         others.filter(move |id| self.confirmed_at < slot && !has_reported(id))
     }
 
-    /// Returns whether this node's store is a copy that could create a false majority if peers
-    /// mistook it for an ordinary store. For example, suppose that there are three stores and the
-    /// source is corrupted. The copy and its source would then outvote the only correct store.
-    pub(super) fn may_echo_source(&self) -> bool {
-        let Some((copied, source)) = self.copy.filter(|_| self.stores.len() > 2) else {
-            return false;
-        };
-        self.own.back().is_some_and(|(slot, _)| *slot == copied)
-            || self.differing.keys().any(|peer| *peer != source)
-    }
-
     /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
     pub(crate) fn begin_copy(&mut self, slot: Slot, source: NodeId) {
         self.copy_before.get_or_insert(self.copy);
@@ -203,18 +192,17 @@ impl HeldSnapshots {
     }
 
     /// Returns the learners that are in dispute. Two learners are in dispute if their stores differ
-    /// at some slot, and no majority has agreed at that slot or a later one. Reports from peers for
-    /// which `counts` returns false are ignored.
-    pub(super) fn disputing(&self, counts: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
-        let is_open = |id: NodeId, slot| slot > self.settled_at && (id == self.me || counts(id));
-        let open: Vec<_> = self.all().filter(|(id, held)| is_open(*id, held.slot)).collect();
+    /// at some slot, and no majority has agreed at that slot or a later one.
+    pub(super) fn disputing(&self) -> BTreeSet<NodeId> {
+        let is_open = |slot| slot > self.settled_at;
+        let open: Vec<_> = self.all().filter(|(_, held)| is_open(held.slot)).collect();
         let is_party = |(id, held): &&(NodeId, HeldSnapshot)| {
             (held.is_disputed && *id != self.me)
                 || open.iter().any(|(_, o)| o.slot == held.slot && o.digest != held.digest)
         };
         let mut parties: BTreeSet<NodeId> = open.iter().filter(is_party).map(|p| p.0).collect();
         if self.stores.contains(&self.me) {
-            let differing = self.differing.iter().filter(|(id, slot)| is_open(**id, **slot));
+            let differing = self.differing.iter().filter(|(_, slot)| is_open(**slot));
             parties.extend(differing.flat_map(|(id, _)| [*id, self.me]));
         }
         parties
@@ -368,7 +356,7 @@ mod tests {
         held.taken(Slot(20), 8);
         held.on_report(PEER, at(20, 9));
         held.on_report(PEER, at(10, 7));
-        assert_eq!(held.disputing(|_| true), BTreeSet::from([ME, PEER]));
+        assert_eq!(held.disputing(), BTreeSet::from([ME, PEER]));
     }
 
     #[test]
@@ -377,9 +365,9 @@ mod tests {
         held.taken(Slot(10), 7);
         held.on_report(PEER, at(10, 9));
         held.on_report(OTHER, copy_at(10, 9));
-        assert_eq!((held.outvoted_at(), held.disputing(|_| true).len()), (None, 3));
+        assert_eq!((held.outvoted_at(), held.disputing().len()), (None, 3));
         held.on_report(OTHER, at(10, 9));
-        assert_eq!((held.outvoted_at(), held.disputing(|_| true).len()), (Some(Slot(10)), 0));
+        assert_eq!((held.outvoted_at(), held.disputing().len()), (Some(Slot(10)), 0));
     }
 
     #[test]
@@ -394,7 +382,7 @@ mod tests {
             held.on_report(OTHER, at(20, 5));
             assert!(held.is_in_doubt());
             held.on_report(PEER, copy_at(20, 5));
-            assert_eq!(!held.disputing(|_| true).is_empty(), is_open, "{differed:?}");
+            assert_eq!(!held.disputing().is_empty(), is_open, "{differed:?}");
         }
     }
 

@@ -13,25 +13,16 @@ use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::RoleSet;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long writes are still accepted after a dispute begins. When two stores differ, a third store
 /// usually reports its digest within seconds, which produces a majority and ends the dispute.
 const GRACE: Duration = REPORT_INTERVAL;
 
-/// A peer's digest expires if the peer has not reported it again for this long. An expired digest
-/// cannot keep a dispute open. The value tolerates the loss of two consecutive reports.
-///
-/// Digests expire only below cluster version 4, where a peer that discards its store just stops
-/// reporting. From version 4 on, such a peer explicitly withdraws its digest.
-const DIGEST_TTL: Duration = REPORT_INTERVAL.saturating_mul(3);
-
 /// The state of a dispute between stores.
 #[derive(Debug, Default)]
 pub(crate) struct Dispute {
-    /// When each peer last reported a digest.
-    heard: BTreeMap<NodeId, Duration>,
     /// The learners whose stores are in dispute.
     parties: BTreeSet<NodeId>,
     /// The time from which writes are refused, or `None` if there is no dispute.
@@ -60,15 +51,9 @@ impl Dispute {
         &self.parties
     }
 
-    pub(crate) fn heard(&mut self, from: NodeId, now: Duration) {
-        self.heard.insert(from, now);
-    }
-
-    /// Re-evaluates the dispute. If `keeps_digests` is true, a peer's last digest stays valid even
-    /// if the peer has not repeated it within `DIGEST_TTL`.
-    pub(crate) fn update(&mut self, held: &HeldSnapshots, keeps_digests: bool, now: Duration) {
-        self.heard.retain(|_, when| now < *when + DIGEST_TTL);
-        self.parties = held.disputing(|id| keeps_digests || self.heard.contains_key(&id));
+    /// Re-evaluates the dispute.
+    pub(crate) fn update(&mut self, held: &HeldSnapshots, now: Duration) {
+        self.parties = held.disputing();
         let stops_at = self.stops_at.unwrap_or(now + GRACE);
         self.stops_at = (!self.parties.is_empty()).then_some(stops_at);
         self.stops_writes = self.stops_at.is_some_and(|at| now >= at);

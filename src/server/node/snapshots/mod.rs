@@ -24,7 +24,6 @@ mod store_changes;
 mod store_rebuild;
 
 use crate::disk::engine::old_views::ViewOrigin;
-use crate::disk::snapshots::reader::head_in;
 use crate::disk::snapshots::{
     Loaded, PieceWanted, RebuildStep, SnapshotEvent, SnapshotPiece, Snapshots,
 };
@@ -38,7 +37,6 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
-use crate::store::versions::SPARSE_SEGMENTS_VERSION;
 use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::envelope::PeerMessage;
@@ -176,22 +174,14 @@ impl NodeSnapshots {
         self.own.persisted(position, &mut *self.disk);
     }
 
-    /// Advances all state machines. `can_truncate` is true if the cluster version is known to
-    /// support snapshots and log truncation.
+    /// Advances all state machines.
     pub(crate) fn tick(
         &mut self,
-        log: &mut AcceptorLog<impl Log>,
-        can_truncate: bool,
+        log: &AcceptorLog<impl Log>,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         let now = node.now();
-        if can_truncate {
-            log.expect_truncation();
-        }
-        if node.applied.writable_version() >= SPARSE_SEGMENTS_VERSION {
-            log.allow_sparse_segments();
-        }
         self.follow_role(node);
         let received = self.transfer.progress().map(|progress| progress.received_bytes);
         if self.changes.drop_for_download(received, node, &mut *self.disk) {
@@ -336,10 +326,6 @@ impl NodeSnapshots {
         network: &mut Network<impl Peers>,
     ) {
         let chunks = self.transfer.on_chunk(from, chunk, node, network);
-        let first = chunks.first().filter(|chunk| chunk.offset == 0);
-        if let Some(head) = first.and_then(|chunk| head_in(&chunk.bytes)) {
-            self.comparison.saw_version(head.cluster_version);
-        }
         if let Some((slot, source)) = self.transfer.take_source() {
             self.comparison.begin_copy(slot, source, &mut *self.disk);
         }

@@ -18,7 +18,6 @@ use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
 use crate::store::engine::Engine;
-use crate::store::versions::COORDINATION_VERSION;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -42,12 +41,10 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns how many consecutive snapshots may be skipped. Skipping a snapshot delays truncation,
 /// and the log of a large store must stay within twice the store's size.
 ///
-/// From cluster version 4 on, a snapshot is due each time the log has grown by the size of the
-/// store. After one skipped snapshot, the log therefore grows to twice that size. At older
-/// versions, snapshots are due four times as often, so more of them may be skipped.
-fn skipped_max(cluster_version: u16, store_bytes: u64) -> u32 {
-    let is_long = cluster_version >= COORDINATION_VERSION && store_bytes >= LARGE_STORE_BYTES;
-    if is_long { 1 } else { SKIPPED_MAX }
+/// A snapshot is due each time the log has grown by the size of the store. After one skipped
+/// snapshot, the log therefore grows to twice that size.
+fn skipped_max(store_bytes: u64) -> u32 {
+    if store_bytes >= LARGE_STORE_BYTES { 1 } else { SKIPPED_MAX }
 }
 
 /// A snapshot that is being written.
@@ -170,7 +167,7 @@ impl OwnSnapshots {
         }
         let most = due.snapshot.store.as_ref().map_or(SKIPPED_MAX, |store| {
             let bytes = store.rows().bytes() + store.history().bytes_from(0);
-            skipped_max(store.cluster_version(), bytes)
+            skipped_max(bytes)
         });
         let is_skipped = is_read && self.skipped < most;
         self.skipped = if is_skipped { self.skipped + 1 } else { 0 };
@@ -315,11 +312,9 @@ mod tests {
     #[test]
     fn the_log_beside_a_slow_reader_stays_within_the_documented_size() {
         for bytes in (1..100).map(|part| part * SNAPSHOT_AFTER / 4) {
-            for (version, share) in [(3, 4), (4, 1)] {
-                let interval = (bytes / share / SNAPSHOT_AFTER).max(1) * SNAPSHOT_AFTER;
-                let log = u64::from(skipped_max(version, bytes) + 1) * interval;
-                assert!(log <= 2 * bytes + 500_000_000, "{bytes} bytes at version {version}");
-            }
+            let interval = (bytes / SNAPSHOT_AFTER).max(1) * SNAPSHOT_AFTER;
+            let log = u64::from(skipped_max(bytes) + 1) * interval;
+            assert!(log <= 2 * bytes + 500_000_000, "{bytes} bytes");
         }
     }
 }

@@ -70,7 +70,9 @@ fn is_overdue(learned: &Learned, now: Duration) -> bool {
 impl<L: Log> AcceptorLog<L> {
     /// Wraps a log that ended at position `end` at startup. `memory` describes the pledges found in
     /// the log.
-    pub(crate) fn new(log: L, end: LogPosition, memory: Memory) -> AcceptorLog<L> {
+    pub(crate) fn new(mut log: L, end: LogPosition, memory: Memory) -> AcceptorLog<L> {
+        log.expect_truncation();
+        log.allow_sparse_segments();
         AcceptorLog {
             log,
             durable: end,
@@ -101,16 +103,6 @@ impl<L: Log> AcceptorLog<L> {
     /// See [`Log::obstacle`].
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         self.log.obstacle()
-    }
-
-    /// See [`Log::expect_truncation`].
-    pub(crate) fn expect_truncation(&mut self) {
-        self.log.expect_truncation();
-    }
-
-    /// See [`Log::allow_sparse_segments`].
-    pub(crate) fn allow_sparse_segments(&mut self) {
-        self.log.allow_sparse_segments();
     }
 
     /// See [`Log::damage`].

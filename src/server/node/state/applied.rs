@@ -34,7 +34,7 @@ use crate::store::order::{EntryValidity, TermTracker};
 use crate::store::outcome::Outcome;
 use crate::store::prefixes::Prefixes;
 use crate::store::upkeep::Upkeep;
-use crate::store::versions::COORDINATION_VERSION;
+use crate::store::versions::{COORDINATION_VERSION, SERVING_VERSION};
 use crate::transport::pki::succession::Published;
 use crate::wire::build::Build;
 use crate::wire::log::command::written_key;
@@ -493,6 +493,14 @@ impl Applied {
     #[inline]
     pub(crate) fn writable_version(&self) -> u16 {
         self.cluster_version.max(self.shown_version)
+    }
+
+    /// Returns whether this node may serve writes and queries. A node with a store must have
+    /// applied the raise itself, because it serves queries from that store.
+    #[inline]
+    pub(crate) fn is_raised(&self) -> bool {
+        let version = self.store.as_ref().map_or(self.writable_version(), Store::cluster_version);
+        version >= SERVING_VERSION
     }
 
     /// Returns whether nodes without a store can tell the current cluster version from the log.

@@ -170,11 +170,6 @@ pub struct Write {
 }
 
 impl Write {
-    /// Returns the lowest cluster version at which all nodes can apply this write.
-    pub(crate) fn needs_version(&self) -> u16 {
-        self.operation.properties().map_or(1, |facts| facts.cluster_version)
-    }
-
     /// Returns the request id prefixed with the user name, so that different users' ids cannot
     /// collide.
     pub(crate) fn scoped_id(&self) -> Option<String> {

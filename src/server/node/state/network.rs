@@ -23,7 +23,6 @@ use crate::paxos::timing::{IdleWaits, Timing};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
 use crate::transport::processes::LinkFindings;
-use crate::wire::frame::CONDITIONS_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,10 +83,9 @@ impl<P: Peers> Network<P> {
         self.links.protocol(peer).is_some_and(|newest| newest < protocol)
     }
 
-    /// Returns whether the peer understands the messages in which nodes report their faults. Peers
-    /// that run an older version do not.
-    pub(crate) fn takes_reports(&self, peer: NodeId) -> bool {
-        self.supports(peer, CONDITIONS_PROTOCOL)
+    /// Returns whether this node has been connected to the peer, and the link is not down.
+    pub(crate) fn is_linked(&self, peer: NodeId) -> bool {
+        self.links.protocol(peer).is_some() && self.peers.link(peer) != Some(false)
     }
 
     pub(crate) fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {

@@ -86,7 +86,8 @@ impl<W: World> Node<W> {
             incarnation = Incarnation(7);
         }
         let seed = world.random();
-        let replica = Replica::new(Start { id, incarnation, seed, timing, recovered });
+        let mut replica = Replica::new(Start { id, incarnation, seed, timing, recovered });
+        replica.iter_mut().for_each(Replica::allow_direct_reads);
         // A snapshot taken before this node became a learner has no key-value data. If the log has
         // been truncated, the store cannot be rebuilt from the log either. The node then starts
         // without a store, and keeps voting while it fetches the data from a peer.
@@ -268,13 +269,7 @@ impl<W: World> Node<W> {
     /// Requests a read index from the leader: the slot that must be applied before the reads with
     /// this token can be served.
     pub(crate) fn read(&mut self, token: u64) {
-        // From cluster version 4 on, all nodes support direct reads, which the leader and one
-        // follower confirm between them.
-        let is_version_4 = self.applied.has_marks();
         if let Some((replica, effects)) = self.protocol() {
-            if is_version_4 {
-                replica.allow_direct_reads();
-            }
             replica.read(Token(token), effects);
         }
     }

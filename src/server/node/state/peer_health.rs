@@ -88,7 +88,7 @@ pub(crate) struct Peer {
     /// The shortest round trip since this node became leader.
     quickest: Option<Duration>,
     /// The shortest round trip ever measured, or `None` if all exceeded [`DISTANCE_MAX`]. It is the
-    /// fallback for `distance`, which is not measured below cluster version 6.
+    /// fallback for `distance`, until that has been measured.
     shortest: Option<Duration>,
     /// When the latest burst of acknowledgements began, and its shortest round trip.
     burst: Option<(Duration, Duration)>,

@@ -20,10 +20,6 @@ pub(crate) struct StoreCopies {
     /// The learners whose stores disagree with each other, when there is no majority to decide
     /// which store is correct.
     pub(crate) disputed: BTreeSet<NodeId>,
-    /// Whether learners also report their progress between snapshots, as they do from cluster
-    /// version 4 on. If false, a peer's entry in `durable` advances only when that peer takes a
-    /// snapshot.
-    pub(crate) are_reported: bool,
 }
 
 impl StoreCopies {

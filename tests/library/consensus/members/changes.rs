@@ -48,13 +48,6 @@ fn a_new_node_replaces_the_leader_while_clients_write() {
 }
 
 #[test]
-fn membership_changes_are_refused_at_cluster_version_1() {
-    let mut cluster = DriverCluster::at_version_1();
-    cluster.put(1);
-    cluster.assert_refused(1, add(4), ConditionFailed, "upgrade --raise");
-}
-
-#[test]
 fn invalid_or_unsafe_changes_are_refused() {
     let mut cluster = DriverCluster::new();
     let leader = cluster.leader();
@@ -105,7 +98,6 @@ fn a_removed_node_fails_new_and_pending_writes() {
 #[test]
 fn an_alarm_is_raised_while_only_one_store_holds_the_truncated_entries() {
     let mut cluster = DriverCluster::with_snapshot_interval(4096);
-    cluster.raise_version();
     let leader = cluster.leader();
     let others = other_nodes(leader);
     // Writes enough to cause snapshots, waits, and counts the nodes that raise the alarm.

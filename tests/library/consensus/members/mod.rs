@@ -23,9 +23,9 @@ use paxos_ssh_protocol::paxos::record::{LogPosition, Record};
 use paxos_ssh_protocol::store::command::Condition;
 use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh_protocol::wire::error::{Code, Failure};
-use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
 use paxos_ssh_protocol::wire::peer::envelope::{decode_peer, encode_peer};
 use paxos_ssh_protocol::wire::peer::member_call::MembersChanged;
 use paxos_ssh_server::config::TimeoutBounds;
@@ -132,18 +132,11 @@ fn genesis() -> Genesis {
 }
 
 impl DriverCluster {
-    /// Creates a cluster and raises it to the version that supports membership changes.
     fn new() -> DriverCluster {
-        let mut cluster = DriverCluster::at_version_1();
-        cluster.raise_version();
-        cluster
-    }
-
-    fn at_version_1() -> DriverCluster {
         DriverCluster::with_snapshot_interval(u64::MAX)
     }
 
-    /// Creates a cluster at cluster version 1 that takes a snapshot every `snapshot_after` bytes.
+    /// Creates a cluster that takes a snapshot every `snapshot_after` bytes.
     fn with_snapshot_interval(snapshot_after: u64) -> DriverCluster {
         let mut cluster = DriverCluster {
             processes: BTreeMap::new(),
@@ -160,15 +153,11 @@ impl DriverCluster {
         };
         cluster.clock.skip_random(1000);
         (1..=3).for_each(|id| cluster.start_new(id, Some(VoterGeneration(id))));
+        cluster.wait_for("the nodes raise the cluster version", |cluster| {
+            let mut stores = cluster.processes.values().filter_map(|node| node.driver.store());
+            stores.all(|store| store.cluster_version() == SERVING_VERSION).then_some(())
+        });
         cluster
-    }
-
-    /// Raises the cluster version to 3.
-    fn raise_version(&mut self) {
-        for to in [2, 3] {
-            let outcome = self.write(1, Operation::RaiseVersion { to });
-            assert_eq!(outcome, Outcome::ClusterVersion(to));
-        }
     }
 
     /// Starts a node on a new disk. The log holds only the genesis (the initial membership) and the
@@ -283,7 +272,7 @@ impl DriverCluster {
         let messages = self.peers.take();
         made_progress |= !messages.is_empty();
         for Sent { from, to, message } in messages {
-            let (from, body) = (from.unwrap(), encode_peer(&message, PROTOCOL_VERSIONS.1));
+            let (from, body) = (from.unwrap(), encode_peer(&message));
             for NodeId(to) in to {
                 if self.links.contains(&(from.0, to))
                     && let Some(event) = Event::from_peer(from, decode_peer(&body).unwrap())

@@ -42,11 +42,15 @@ impl DriverCluster {
     /// Creates a cluster whose logs have all been truncated. Also returns the ID of a follower.
     fn with_snapshots() -> (DriverCluster, u64) {
         let mut cluster = DriverCluster::with_snapshot_interval(SNAPSHOT_AFTER);
-        cluster.raise_version();
         (0..30).for_each(|_| cluster.put(1));
         let [follower, _] = other_nodes(cluster.leader());
         assert!(cluster.first_log_slot(follower) > Slot(1));
         (cluster, follower)
+    }
+
+    /// Waits until the learners have reported their durable slots. Only then may one of them leave.
+    fn wait_for_reports(&mut self) {
+        self.advance_ticks(TRUNCATION_TICKS);
     }
 
     fn first_log_slot(&self, id: u64) -> Slot {
@@ -174,6 +178,7 @@ fn a_node_with_a_truncated_log_gets_a_store_when_it_becomes_a_learner() {
     for roles in [ACCEPTOR, NO_ROLES] {
         let (mut cluster, node) = DriverCluster::with_snapshots();
         let leader = cluster.leader();
+        cluster.wait_for_reports();
         cluster.change(leader, demote(node, roles));
         cluster.stop(node);
         cluster.start(node);
@@ -192,7 +197,9 @@ fn a_former_learner_catches_up_from_a_snapshot_without_data() {
     let (mut cluster, witness) = DriverCluster::with_snapshots();
     let leader = cluster.leader();
     let former = third_node(leader, witness);
+    cluster.wait_for_reports();
     cluster.change(leader, demote(witness, ACCEPTOR));
+    cluster.wait_for_reports();
     cluster.change(leader, demote(former, NO_ROLES));
     (0..50).for_each(|_| cluster.put(leader));
     cluster.advance_ticks(TRUNCATION_TICKS);

@@ -1,9 +1,10 @@
 //! Tests who may use a lease, what checking that costs, and the leases that puts with a TTL create.
 //!
-//! `user("app")` may write only under `app/`. From cluster version 5 on, a lease records its
-//! holder. Before that, access to a lease depends only on the keys that are attached to it.
+//! `user("app")` may write only under `app/`. A lease records its holder, unless it was granted
+//! below cluster version 5. Access to such a lease depends only on its keys.
 
-use super::{Node, WAIT_TIMEOUT, admin, user};
+use super::{Node, admin, user};
+use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Refusal;
 use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
 use paxos_ssh_protocol::store::request::{Request, Response};
@@ -14,29 +15,27 @@ use std::time::Duration;
 
 #[test]
 fn checking_access_to_a_large_lease_is_cheap_and_needs_no_background_task() {
-    for version in [4, 5] {
-        let (mut node, app) = (Node::at_version(version), user("app"));
-        let lease = node.grant_lease(&app, 60);
-        // The keys total more than 4 MiB.
-        node.put_many(&format!("app/{}", "x".repeat(1_000)), 5_000, b"v", Attach::Lease(lease));
-        (node.runs_tasks, node.peak_work) = (false, 0);
-        let colleague =
-            Caller::new("colleague", Some(&[KeyRange::prefix("app/"), KeyRange::prefix("app/x")]));
-        for caller in [&app, &colleague] {
-            assert!(node.request(caller, Request::RenewLease(lease)).is_ok());
-            assert_eq!(node.put(caller, "app/more", Attach::Lease(lease)), Ok(()));
-        }
-        assert_eq!(
-            node.request(&user("db"), Request::RenewLease(lease)),
-            Err(Refusal::ForeignLease(lease))
-        );
-        assert!(node.peak_work < 100, "{}", node.peak_work);
+    let (mut node, app) = (Node::start(), user("app"));
+    let lease = node.grant_lease(&app, 60);
+    // The keys total more than 4 MiB.
+    node.put_many(&format!("app/{}", "x".repeat(1_000)), 5_000, b"v", Attach::Lease(lease));
+    (node.runs_tasks, node.peak_work) = (false, 0);
+    let colleague =
+        Caller::new("colleague", Some(&[KeyRange::prefix("app/"), KeyRange::prefix("app/x")]));
+    for caller in [&app, &colleague] {
+        assert!(node.request(caller, Request::RenewLease(lease)).is_ok());
+        assert_eq!(node.put(caller, "app/more", Attach::Lease(lease)), Ok(()));
     }
+    assert_eq!(
+        node.request(&user("db"), Request::RenewLease(lease)),
+        Err(Refusal::ForeignLease(lease))
+    );
+    assert!(node.peak_work < 100, "{}", node.peak_work);
 }
 
 #[test]
 fn an_empty_lease_is_open_only_to_clients_with_all_permissions_of_its_holder() {
-    let (mut node, app, other_user) = (Node::at_version(5), user("app"), user("db"));
+    let (mut node, app, other_user) = (Node::start(), user("app"), user("db"));
     let lease = node.grant_lease(&app, 60);
     let foreign = Refusal::ForeignLease(lease);
     assert_eq!(node.put(&other_user, "db/k", Attach::Lease(lease)), Err(foreign));
@@ -53,7 +52,7 @@ fn an_empty_lease_is_open_only_to_clients_with_all_permissions_of_its_holder() {
 
 #[test]
 fn the_holder_may_renew_but_not_revoke_a_lease_with_keys_that_it_cannot_write() {
-    let (mut node, app) = (Node::at_version(5), user("app"));
+    let (mut node, app) = (Node::start(), user("app"));
     let lease = node.grant_lease(&app, 60);
     node.put(&admin(), "other", Attach::Lease(lease)).unwrap();
     assert!(node.request(&app, Request::RenewLease(lease)).is_ok());
@@ -64,7 +63,7 @@ fn the_holder_may_renew_but_not_revoke_a_lease_with_keys_that_it_cannot_write() 
 
 #[test]
 fn a_refused_renewal_does_not_prolong_the_lease() {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     let lease = node.grant_lease(&user("app"), 3);
     node.advance(Duration::from_secs(2));
     assert!(node.request(&user("db"), Request::RenewLease(lease)).is_err());
@@ -72,12 +71,22 @@ fn a_refused_renewal_does_not_prolong_the_lease() {
     assert_eq!(node.store().lease(lease), None);
 }
 
+/// Starts a node whose log has these requests at cluster version 4.
+fn after_version_4(requests: Vec<Request>) -> Node {
+    let raises = (2..=4).map(|to| Operation::RaiseVersion { to });
+    Node::start_after(raises.chain(requests.into_iter().map(Operation::Request)).collect())
+}
+
+fn put_with_ttl(key: &str, ttl_seconds: u64) -> Request {
+    Request::txn(Txn::of(vec![Op::put_with(key, "", Attach::Ttl(ttl_seconds))]))
+}
+
 #[test]
 fn a_lease_from_cluster_version_4_keeps_its_old_rules_after_an_upgrade() {
-    let (mut node, other_user) = (Node::at_version(4), user("db"));
-    let lease = node.grant_lease(&user("app"), 60);
-    node.put(&admin(), "once", Attach::Ttl(60)).unwrap();
-    node.raise_version(5);
+    let lease = LeaseId(77);
+    let grant = Request::GrantLease { id: Some(lease), ttl_seconds: 60, note: String::new() };
+    let mut node = after_version_4(vec![grant, put_with_ttl("once", 60)]);
+    let other_user = user("db");
     // Any user may attach a key to the empty lease.
     assert_eq!(node.put(&other_user, "db/k", Attach::Lease(lease)), Ok(()));
     // The lease that the put with a TTL created stays, although it loses its only key.
@@ -87,11 +96,10 @@ fn a_lease_from_cluster_version_4_keeps_its_old_rules_after_an_upgrade() {
 
 #[test]
 fn a_store_that_is_full_of_empty_leases_suggests_pruning_them() {
-    let mut node = Node::at_version(4);
+    // At version 4, each put with a TTL creates a lease, so overwriting leaves 300 empty leases.
+    let mut node = after_version_4(vec![put_with_ttl("beat", 3_600); 301]);
     let (other_ttl, used) = (node.grant_lease(&admin(), 60), node.grant_lease(&admin(), 3_600));
     node.put(&admin(), "used", Attach::Lease(used)).unwrap();
-    // At version 4, each put with a TTL creates a lease, so overwriting leaves 300 empty leases.
-    (0..2).for_each(|_| node.put_many("beat", 300, b"", Attach::Ttl(3_600)));
     node.set_store_limit(node.store().memory());
     let refused = node.begin(&admin(), Request::txn(Txn::of(vec![Op::put("new", "")]))).take();
     let Err(RequestError::NoSpace { hint: Some(text), .. }) = refused else {
@@ -121,7 +129,7 @@ fn list_leases(node: &mut Node) -> Vec<LeaseId> {
 
 #[test]
 fn a_lease_created_by_a_put_is_removed_when_a_command_leaves_it_empty() {
-    let (mut node, app) = (Node::at_version(5), user("app"));
+    let (mut node, app) = (Node::start(), user("app"));
     node.set_store_limit(16 << 20);
     node.put(&app, "app/beat", Attach::Ttl(86_400)).unwrap();
     let memory = node.store().memory();
@@ -137,17 +145,4 @@ fn a_lease_created_by_a_put_is_removed_when_a_command_leaves_it_empty() {
     node.put(&app, "app/other", Attach::Lease(granted)).unwrap();
     node.request(&app, Request::DeleteRange(KeyRange::prefix("app/"))).unwrap();
     assert_eq!(list_leases(&mut node), [granted]);
-}
-
-#[test]
-fn reusing_a_request_id_does_not_bypass_the_permission_check_for_a_lease() {
-    let (mut node, app, other_user) = (Node::at_version(4), user("app"), user("db"));
-    let lease = node.grant_lease(&app, 60);
-    node.put(&app, "app/k", Attach::Lease(lease)).unwrap();
-    let mut send_with_id = |request| {
-        let pending = node.begin_with(&other_user, request, Some("id"), WAIT_TIMEOUT);
-        node.wait_for(&pending)
-    };
-    send_with_id(Request::txn(Txn::of(vec![Op::put("db/k", "")]))).unwrap();
-    assert_eq!(send_with_id(Request::RevokeLease(lease)), Err(Refusal::ForeignLease(lease)));
 }

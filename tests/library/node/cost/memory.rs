@@ -19,21 +19,19 @@ const LIMIT: u64 = 32 << 20;
 
 #[test]
 fn a_burst_of_rewrites_succeeds_within_bounded_memory() {
-    for (version, bound) in [(4, 2 * LIMIT + (16 << 20)), (5, LIMIT + (16 << 20))] {
-        let mut node = Node::at_version(version);
-        node.set_store_limit(LIMIT);
-        node.put_many("big", 8, &[7; 1_500_000], Attach::None);
-        let request =
-            Request::txn(Txn::of((0..8).map(|index| rewrite(format!("big{index:06}"))).collect()));
-        let requests: Vec<_> = (0..30).map(|_| node.begin(&admin(), request.clone())).collect();
-        assert!(requests.iter().all(|pending| node.wait_for(pending).is_ok()));
-        assert!(node.peak_memory <= bound, "{} MiB at version {version}", node.peak_memory >> 20);
-    }
+    let mut node = Node::start();
+    node.set_store_limit(LIMIT);
+    node.put_many("big", 8, &[7; 1_500_000], Attach::None);
+    let request =
+        Request::txn(Txn::of((0..8).map(|index| rewrite(format!("big{index:06}"))).collect()));
+    let requests: Vec<_> = (0..30).map(|_| node.begin(&admin(), request.clone())).collect();
+    assert!(requests.iter().all(|pending| node.wait_for(pending).is_ok()));
+    assert!(node.peak_memory <= LIMIT + (16 << 20), "{} MiB", node.peak_memory >> 20);
 }
 
 #[test]
 fn the_history_stays_within_its_limit_when_a_node_replays_its_log() {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     node.set_store_limit(LIMIT);
     node.put_many("big", 1, &[7; 1_000_000], Attach::None);
     let request = Request::txn(Txn::of(vec![rewrite("big000000".to_owned())]));
@@ -49,28 +47,25 @@ fn the_history_stays_within_its_limit_when_a_node_replays_its_log() {
 
 #[test]
 fn the_size_of_the_values_that_one_transaction_rewrites_is_limited() {
-    for version in [4, 5] {
-        let mut node = Node::at_version(version);
-        node.put_many("big", 1, &[7; 1 << 20], Attach::None);
-        let put = || Txn::of(vec![rewrite("big000000".to_owned())]);
-        // Both branches of a transaction count towards the limit, so each level of nesting doubles
-        // the cost of rewriting the 1 MiB value.
-        let in_both_branches =
-            |txn: Txn| Txn { otherwise: vec![Op::Txn(txn.clone())], ..Txn::of(vec![Op::Txn(txn)]) };
-        let with_depth =
-            |depth| Request::txn((0..depth).fold(put(), |txn, _| in_both_branches(txn)));
-        let depth_max = (KEPT_BYTES_MAX >> 20).ilog2();
-        assert!(node.request(&admin(), with_depth(depth_max)).is_ok());
-        assert_eq!(
-            node.request(&admin(), with_depth(depth_max + 1)),
-            Err(Refusal::OverBudget(Budget::KeptBytes))
-        );
-    }
+    let mut node = Node::start();
+    node.put_many("big", 1, &[7; 1 << 20], Attach::None);
+    let put = || Txn::of(vec![rewrite("big000000".to_owned())]);
+    // Both branches of a transaction count towards the limit, so each level of nesting doubles
+    // the cost of rewriting the 1 MiB value.
+    let in_both_branches =
+        |txn: Txn| Txn { otherwise: vec![Op::Txn(txn.clone())], ..Txn::of(vec![Op::Txn(txn)]) };
+    let with_depth = |depth| Request::txn((0..depth).fold(put(), |txn, _| in_both_branches(txn)));
+    let depth_max = (KEPT_BYTES_MAX >> 20).ilog2();
+    assert!(node.request(&admin(), with_depth(depth_max)).is_ok());
+    assert_eq!(
+        node.request(&admin(), with_depth(depth_max + 1)),
+        Err(Refusal::OverBudget(Budget::KeptBytes))
+    );
 }
 
 #[test]
 fn pending_writes_count_by_their_future_memory_and_not_their_request_size() {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     node.set_store_limit(1 << 20);
     let tiny_puts = |txn| {
         Request::txn(nested_txn(
@@ -84,7 +79,7 @@ fn pending_writes_count_by_their_future_memory_and_not_their_request_size() {
 
 #[test]
 fn a_full_store_refuses_to_attach_existing_keys_to_a_lease() {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     let lease = node.grant_lease(&admin(), 600);
     node.put_many("k", 100, b"v", Attach::None);
     node.set_store_limit(node.store().memory());
@@ -97,7 +92,7 @@ fn a_full_store_refuses_to_attach_existing_keys_to_a_lease() {
 /// until a later request ID acknowledges it.
 #[test]
 fn a_client_that_acknowledges_nothing_cannot_fill_the_store_with_outcomes() {
-    let (mut node, app) = (Node::at_version(5), admin());
+    let (mut node, app) = (Node::start(), admin());
     node.set_store_limit(LIMIT);
     let delete = || Request::DeleteRange(KeyRange::key("none"));
     let id = |session: u64, sequence: u64, acknowledged: u64| {

@@ -11,7 +11,9 @@ mod reads;
 mod tenants;
 mod work;
 
-use crate::driver_fixture::{Pending, TestDriver, all_roles, driver_parts, genesis, new_disk};
+use crate::driver_fixture::{
+    Pending, TestDriver, all_roles, driver_parts, genesis, is_raised, new_disk,
+};
 use crate::fakes::{FakePeers, FakeWorld};
 use paxos_ssh_protocol::paxos::ballot::{NodeId, VoterGeneration};
 use paxos_ssh_protocol::paxos::configuration::{Genesis, Roles};
@@ -22,14 +24,15 @@ use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
 use paxos_ssh_protocol::store::request::{Request, Response};
 use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
 use paxos_ssh_server::config::StoreLimit;
+use paxos_ssh_server::disk::Log;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::log::memory::MemoryDisk;
-use paxos_ssh_server::internal::node::caller;
 use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::state::caller::Caller;
-use paxos_ssh_server::node::state::events::{Asked, CallResult, Event, Write};
+use paxos_ssh_server::node::state::events::{Asked, CallResult, Event};
 use paxos_ssh_server::node::state::world::TICK;
 use std::time::Duration;
+use support::old_log::chosen_records;
 
 const ME: NodeId = NodeId(1);
 
@@ -58,30 +61,25 @@ struct Node {
 }
 
 impl Node {
-    /// Starts a leader, and raises the cluster version to `version`.
-    fn at_version(version: u16) -> Node {
+    /// Starts a leader, and waits until it serves requests.
+    fn start() -> Node {
+        Node::start_after(Vec::new())
+    }
+
+    /// Like `start`, on a log in which an earlier release has chosen these operations.
+    fn start_after(operations: Vec<Operation>) -> Node {
         let roles =
             |id| if id == ME { all_roles(id) } else { Roles { learner: true, ..Roles::default() } };
         let genesis = Genesis { window: 4096, ..genesis(&[ME, PEER], roles) };
         let disk = new_disk(genesis, Some(VoterGeneration(ME.0)));
+        disk.open().unwrap().0.append(chosen_records(operations));
+        disk.sync();
         let (world, peers) = (FakeWorld::holding_tasks(), FakePeers::default());
         let driver = Driver::new(driver_parts(ME, &disk, &world, &peers)).unwrap();
         let mut node =
             Node { driver, disk, world, peers, runs_tasks: true, peak_work: 0, peak_memory: 0 };
-        (2..=version).for_each(|to| node.raise_version(to));
+        node.advance_until(|node| is_raised(&node.driver));
         node
-    }
-
-    fn raise_version(&mut self, to: u16) {
-        self.driver.step(Event::Write(Write {
-            caller: caller("operator"),
-            operation: Operation::RaiseVersion { to },
-            request_id: None,
-            sent_after: None,
-            deadline: self.driver.now() + WAIT_TIMEOUT,
-            reply: Box::new(drop),
-        }));
-        self.advance_until(|node| node.store().cluster_version() == to);
     }
 
     fn set_store_limit(&mut self, bytes: u64) {

@@ -130,8 +130,7 @@ fn work_and_memory_stay_bounded_and_a_holder_keeps_its_lease() {
     let seeds = std::env::var("COST_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let mut generator = Generator { random: StdRng::seed_from_u64(seed), groups: Vec::new() };
-        let version = if seed % 4 == 0 { 4 } else { 5 };
-        let (mut node, app, holder) = (Node::at_version(version), user("app"), user("db"));
+        let (mut node, app, holder) = (Node::start(), user("app"), user("db"));
         node.set_store_limit(LIMIT);
         (0..3).for_each(|_| generator.add_group(&mut node));
         let lease = node.grant_lease(&holder, 5);

@@ -16,7 +16,7 @@ fn sorted_reads(times: usize, limit: u64) -> Request {
 
 /// Starts a node with 5,000 keys, whose background tasks are paused.
 fn node_with_keys() -> Node {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     node.put_many("app/", 5_000, b"v", Attach::None);
     node.runs_tasks = false;
     node

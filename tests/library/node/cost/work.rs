@@ -6,13 +6,12 @@ use super::{
     Node, TXN_WIDTH, WAIT_TIMEOUT, admin, all_keys_exist, compare_and_put, nested_txn, user,
 };
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::message::{Message, Payload, Statement};
+use paxos_ssh_protocol::paxos::message::{Message, Statement};
 use paxos_ssh_protocol::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, LARGE_WORK};
 use paxos_ssh_protocol::store::outcome::{Budget, Refusal};
 use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
 use paxos_ssh_protocol::store::request::Request;
 use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Target, Txn};
-use paxos_ssh_protocol::wire::log::marks::split_mark;
 use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use paxos_ssh_server::node::state::backlog::TURN_WORK_MAX;
 use std::time::Duration;
@@ -34,59 +33,39 @@ fn take_heartbeats(node: &Node) -> usize {
     take_statements(node).filter(|sent| matches!(sent, Statement::Heartbeat { .. })).count()
 }
 
-fn take_commands(node: &Node) -> Vec<Bytes> {
-    let entries = take_statements(node).flat_map(|statement| match statement {
-        Statement::Accept { entries, .. } => entries,
-        _ => Vec::new(),
-    });
-    let commands = entries.filter_map(|entry| match &entry.payload {
-        Payload::Command(command) => Some(command.clone()),
-        _ => None,
-    });
-    commands.collect()
-}
-
 #[test]
 fn comparisons_are_limited_in_rows_and_bytes_for_both_writes_and_reads() {
-    for version in [4, 5] {
-        let mut node = Node::at_version(version);
-        node.put_many("app/", KEYS, b"v", Attach::None);
-        let (app, work) = (user("app"), node.store().work());
-        let (compares, too_many) =
-            (vec![all_keys_exist("app/"); COMPARES + 1], Refusal::OverBudget(Budget::ComparedRows));
-        assert_eq!(node.request(&app, compare_and_put(&compares, "done")), Err(too_many));
-        let inner = |chunk: &[Compare]| Op::Txn(Txn { compares: chunk.to_vec(), ..Txn::default() });
-        let read_only = Request::txn(nested_txn(compares.chunks(TXN_WIDTH).map(inner).collect()));
-        assert_eq!(node.request(&app, read_only), Err(too_many));
-        let long = vec![0; COMPARED_BYTES_MAX as usize / KEYS + 1];
-        let large_compare =
-            Compare { target: Target::Value(long.into()), ..all_keys_exist("app/") };
-        let response = node.request(&app, compare_and_put(&[large_compare], "done"));
-        assert_eq!(response, Err(Refusal::OverBudget(Budget::ComparedBytes)));
-        assert_eq!(node.key_count(), KEYS as u64, "nothing was written");
-        assert!(node.request(&app, compare_and_put(&compares[1..], "done")).is_ok());
-        let work = node.store().work() - work;
-        assert!(work < 2 * KEYS as u64, "{work}: all comparisons should share one scan");
-    }
+    let mut node = Node::start();
+    node.put_many("app/", KEYS, b"v", Attach::None);
+    let (app, work) = (user("app"), node.store().work());
+    let (compares, too_many) =
+        (vec![all_keys_exist("app/"); COMPARES + 1], Refusal::OverBudget(Budget::ComparedRows));
+    assert_eq!(node.request(&app, compare_and_put(&compares, "done")), Err(too_many));
+    let inner = |chunk: &[Compare]| Op::Txn(Txn { compares: chunk.to_vec(), ..Txn::default() });
+    let read_only = Request::txn(nested_txn(compares.chunks(TXN_WIDTH).map(inner).collect()));
+    assert_eq!(node.request(&app, read_only), Err(too_many));
+    let long = vec![0; COMPARED_BYTES_MAX as usize / KEYS + 1];
+    let large_compare = Compare { target: Target::Value(long.into()), ..all_keys_exist("app/") };
+    let response = node.request(&app, compare_and_put(&[large_compare], "done"));
+    assert_eq!(response, Err(Refusal::OverBudget(Budget::ComparedBytes)));
+    assert_eq!(node.key_count(), KEYS as u64, "nothing was written");
+    assert!(node.request(&app, compare_and_put(&compares[1..], "done")).is_ok());
+    let work = node.store().work() - work;
+    assert!(work < 2 * KEYS as u64, "{work}: all comparisons should share one scan");
 }
 
 #[test]
 fn a_retry_gets_its_stored_outcome_even_if_it_would_now_exceed_the_limit() {
-    for version in [4, 5] {
-        let mut node = Node::at_version(version);
-        let write = compare_and_put(&vec![all_keys_exist("app/"); COMPARES + 1], "done");
-        let send_with_id = |id, node: &mut Node| {
-            let pending = node.begin_with(&admin(), write.clone(), Some(id), WAIT_TIMEOUT);
-            node.wait_for(&pending)
-        };
-        let first = send_with_id("once", &mut node);
-        node.put_many("app/", KEYS, b"v", Attach::None);
-        assert!(first.is_ok() && send_with_id("once", &mut node) == first);
-        assert_eq!(
-            send_with_id("other", &mut node),
-            Err(Refusal::OverBudget(Budget::ComparedRows))
-        );
-    }
+    let mut node = Node::start();
+    let write = compare_and_put(&vec![all_keys_exist("app/"); COMPARES + 1], "done");
+    let send_with_id = |id, node: &mut Node| {
+        let pending = node.begin_with(&admin(), write.clone(), Some(id), WAIT_TIMEOUT);
+        node.wait_for(&pending)
+    };
+    let first = send_with_id("once", &mut node);
+    node.put_many("app/", KEYS, b"v", Attach::None);
+    assert!(first.is_ok() && send_with_id("once", &mut node) == first);
+    assert_eq!(send_with_id("other", &mut node), Err(Refusal::OverBudget(Budget::ComparedRows)));
 }
 
 #[test]
@@ -94,8 +73,8 @@ fn while_a_costly_entry_is_applied_heartbeats_continue_and_leases_do_not_expire(
     // Either request deletes all keys.
     let revoke = |lease| Request::RevokeLease(lease);
     let delete = |_| Request::DeleteRange(KeyRange::prefix("app/"));
-    for (version, delete_all) in [(4, revoke as fn(LeaseId) -> Request), (5, delete)] {
-        let mut node = Node::at_version(version);
+    for delete_all in [revoke as fn(LeaseId) -> Request, delete] {
+        let mut node = Node::start();
         let lease = node.grant_lease(&admin(), 600);
         node.put_many("app/", KEYS, b"v", Attach::Lease(lease));
         let short_lease = node.grant_lease(&admin(), 5);
@@ -120,7 +99,7 @@ fn while_a_costly_entry_is_applied_heartbeats_continue_and_leases_do_not_expire(
 
 #[test]
 fn a_lease_with_many_keys_expires_in_a_background_task() {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     let lease = node.grant_lease(&admin(), 3);
     node.put_many("app/", KEYS, b"v", Attach::Lease(lease));
     node.peak_work = 0;
@@ -130,7 +109,7 @@ fn a_lease_with_many_keys_expires_in_a_background_task() {
 
 #[test]
 fn a_cheap_write_overtakes_another_users_costly_writes() {
-    let mut node = Node::at_version(5);
+    let mut node = Node::start();
     node.put_many("app/", 3_000, b"v", Attach::None);
     let app = user("app");
     let costly: Vec<_> = (0..100)
@@ -141,29 +120,4 @@ fn a_cheap_write_overtakes_another_users_costly_writes() {
     let completed_earlier = costly.iter().filter(|pending| pending.is_complete()).count();
     assert!(completed_earlier < 20, "{completed_earlier}");
     assert!(costly.iter().all(|pending| node.wait_for(pending).is_ok()));
-}
-
-/// A node of an older version would skip such an entry, and its store would diverge.
-#[test]
-fn no_entry_of_cluster_version_5_is_proposed_below_it() {
-    let needs_version_5 = |command: &Bytes| {
-        // The first byte is 1 for a client's command and 2 for an internal one. The second is the
-        // kind of command. `[2, 2, n]` raises the cluster version to n.
-        matches!(split_mark(command).1, [1, 10..=255, ..] | [2, 8..=255, ..] | [2, 2, 5..=255])
-    };
-    let mut node = Node::at_version(4);
-    let count_version_5_entries = |node: &mut Node| {
-        let app = user("app");
-        node.set_store_limit(64 << 20);
-        let lease = node.grant_lease(&app, 60);
-        node.put(&app, "app/a", Attach::Lease(lease)).unwrap();
-        node.put(&app, "app/b", Attach::Ttl(60)).unwrap();
-        node.request(&app, Request::RenewLease(lease)).unwrap();
-        node.request(&app, Request::RevokeLease(lease)).unwrap();
-        take_commands(node).iter().filter(|command| needs_version_5(command)).count()
-    };
-    assert_eq!(count_version_5_entries(&mut node), 0);
-    node.raise_version(5);
-    // The six entries are the version change, the history limit and the four writes.
-    assert_eq!(count_version_5_entries(&mut node), 6);
 }

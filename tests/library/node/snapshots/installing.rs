@@ -4,7 +4,7 @@
 //! duplicates. `cluster_log` holds the entries that the cluster has chosen, and the node sees them
 //! only when the test delivers them.
 
-use super::{AFTER_SESSION_EXPIRY, ClusterLog, ME, MINUTE, Node, SECOND, put};
+use super::{AFTER_SESSION_EXPIRY, ClusterLog, ME, MINUTE, Node, SECOND, put, start_node};
 use paxos_ssh_protocol::paxos::ballot::Slot;
 use paxos_ssh_protocol::store::command::SessionId;
 use paxos_ssh_protocol::store::operation::Command;
@@ -13,7 +13,7 @@ use paxos_ssh_server::node::state::world::TICK;
 
 #[test]
 fn pending_writes_are_applied_exactly_once_across_a_snapshot() {
-    let (mut node, mut cluster_log) = (Node::start(ME), ClusterLog::default());
+    let (mut node, mut cluster_log) = start_node();
     let ([a, b, c], commands) = node.begin_puts_in_session(&mut cluster_log, ["a", "b", "c"]);
     // The first and last writes are executed without the node's knowledge.
     cluster_log.append_command(&commands[0]);
@@ -43,7 +43,7 @@ fn pending_writes_are_applied_exactly_once_across_a_snapshot() {
 
 #[test]
 fn only_sent_writes_get_an_unknown_outcome_if_their_session_expired_before_the_snapshot() {
-    let (mut node, mut cluster_log) = (Node::start(ME), ClusterLog::default());
+    let (mut node, mut cluster_log) = start_node();
     let ([a, b], commands) = node.begin_puts_in_session(&mut cluster_log, ["a", "b"]);
     cluster_log.append_command(&commands[0]);
     // The node is cut off for longer than its session lives.
@@ -75,7 +75,7 @@ fn only_sent_writes_get_an_unknown_outcome_if_their_session_expired_before_the_s
 
 #[test]
 fn a_node_finds_its_new_session_in_a_snapshot() {
-    let (mut node, mut cluster_log) = (Node::start(ME), ClusterLog::default());
+    let (mut node, mut cluster_log) = start_node();
     node.advance(TICK);
     let write = node.begin_put("a");
     let open_session = node.peers.take_forwarded();

@@ -30,6 +30,7 @@ use paxos_ssh_protocol::store::Store;
 use paxos_ssh_protocol::store::command::{Condition, SessionId};
 use paxos_ssh_protocol::store::operation::{Command, Operation};
 use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::wire::log::command::decode_command;
 use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
@@ -160,6 +161,11 @@ impl ClusterLog {
         self.append_operation(Operation::RaiseVersion { to: 3 });
     }
 
+    /// Raises the cluster to the version at which nodes accept writes.
+    fn enable_writes(&mut self) {
+        (2..=SERVING_VERSION).for_each(|to| self.append_operation(Operation::RaiseVersion { to }));
+    }
+
     /// Builds the store that results from the entries up to this slot.
     fn store(&self, up_to: Slot) -> Store<MemoryEngine> {
         let mut store = Store::new(MemoryEngine::new());
@@ -200,6 +206,14 @@ struct Node {
     clock: FakeWorld,
     peers: FakePeers,
     storage: FakeStorage,
+}
+
+/// Starts a node that accepts writes, and returns it with the entries that it has applied.
+fn start_node() -> (Node, ClusterLog) {
+    let (mut node, mut cluster_log) = (Node::start(ME), ClusterLog::default());
+    cluster_log.enable_writes();
+    node.catch_up(&cluster_log);
+    (node, cluster_log)
 }
 
 impl Node {

@@ -4,7 +4,9 @@
 //! disagrees with a majority discards its store, and rebuilds it from a peer's snapshot and its own
 //! log. `cluster_log` holds the entries that the cluster has chosen.
 
-use super::{AFTER_SESSION_EXPIRY, ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS};
+use super::{
+    AFTER_SESSION_EXPIRY, ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS, start_node,
+};
 use bytes::Bytes;
 use paxos_ssh_protocol::internal::store::outcome_code;
 use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
@@ -24,14 +26,6 @@ const COMPARED_SLOT: Slot = Slot(2);
 /// Two different digests of damaged stores. A healthy store has `DIGEST`.
 const DAMAGED: u64 = 6;
 const ALSO_DAMAGED: u64 = 7;
-
-/// Starts a node that has applied the entries that enable snapshots.
-fn start_node() -> (Node, ClusterLog) {
-    let (mut node, mut cluster_log) = (Node::start(ME), ClusterLog::default());
-    cluster_log.enable_snapshots();
-    node.catch_up(&cluster_log);
-    (node, cluster_log)
-}
 
 impl Node {
     /// Delivers a peer's report of its snapshot's digest.
@@ -169,9 +163,14 @@ fn a_failure_that_a_peer_reports_from_later_in_the_log_neither_fails_nor_repeats
 
 #[test]
 fn writes_are_refused_while_stores_differ_and_there_is_no_majority() {
-    // The dispute ends when a majority agrees, or when the peer's report expires.
-    let resolutions: [fn(&mut Node); 2] =
-        [|node| node.receive_digest(PEER, DAMAGED), |node| node.advance(31 * SECOND)];
+    // The dispute ends when a majority agrees, or when the peer withdraws its digest.
+    let resolutions: [fn(&mut Node); 2] = [
+        |node| node.receive_digest(PEER, DAMAGED),
+        |node| {
+            let withdrawal = SnapshotMessage::Held { slot: Slot(0), digest: 0 };
+            node.handle(Event::SnapshotMessage(LEADER, withdrawal));
+        },
+    ];
     for resolve in resolutions {
         let (mut node, _) = start_node();
         node.finish_snapshot(COMPARED_SLOT, DAMAGED);

@@ -5,7 +5,6 @@
 //! corrupt store.
 
 use super::{Input, Step};
-use crate::world::params::COORDINATION_VERSION;
 use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_protocol::paxos::record::Record;
 use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
@@ -76,9 +75,7 @@ impl Stores {
         if step.observed.turn_work_max.is_some_and(|max| slots > max) {
             step.fail(&format!("applies {slots} slots in one event loop iteration"));
         }
-        // The remaining rules need the flags in the reports, which exist from cluster version 4.
-        let store = step.observed.driver.store();
-        if store.is_none_or(|store| store.cluster_version() < COORDINATION_VERSION) {
+        if step.observed.driver.store().is_none() {
             self.installed = None;
             return;
         }

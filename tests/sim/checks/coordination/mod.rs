@@ -9,7 +9,6 @@ pub mod model;
 pub mod transactions;
 pub mod watches;
 
-use super::versions::BUDGETS;
 use super::violated;
 use crate::world::params::Params;
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use paxos_ssh_protocol::store::Store;
 use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
 use paxos_ssh_protocol::store::request::Request;
 use paxos_ssh_protocol::store::upkeep::Upkeep;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::wire::log::command::request_in;
 use paxos_ssh_protocol::wire::log::marks::decode_upkeep;
 use paxos_ssh_server::disk::engine::MemoryEngine;
@@ -54,9 +54,6 @@ pub struct ChangeLog {
     history_bytes: u64,
     history_bytes_before: BTreeMap<u64, u64>,
     value_bytes_max: u64,
-    /// A revision after which the cluster version is known to be at least [`BUDGETS`], which
-    /// enforces work budgets and lease permissions. `None` until a store reaches that version.
-    pub budgets_active_after: Option<u64>,
 }
 
 impl ChangeLog {
@@ -132,11 +129,11 @@ impl Coordination {
     /// Records the new changes in a store. `micros` is the current real time.
     pub fn observe_store(&mut self, store: &Store<MemoryEngine>, micros: u64) {
         self.leases.observe_store(store, micros);
-        if store.cluster_version() >= BUDGETS {
-            self.change_log.budgets_active_after.get_or_insert(store.revision());
-        }
         if store.revision() <= self.change_log.revision {
             return;
+        }
+        if store.cluster_version() < SERVING_VERSION {
+            violated("versions", "a write was applied before the cluster version was raised");
         }
         for event in store.changes_after(self.change_log.revision) {
             let log = &mut self.change_log;

@@ -4,7 +4,7 @@
 use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::params::{NEWEST_VERSION, NodeRoles, Params};
+use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::{TIMEOUT, put};
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
@@ -17,8 +17,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const EXTRA_NODE: NodeId = NodeId(4);
 
 /// Starts three nodes and `EXTRA_NODE`, which gets `roles`. Returns the cluster and its leader.
-fn start_cluster(seed: u64, roles: NodeRoles, version: u16, trace: &Trace) -> (World, NodeId) {
-    let mut params = Params { version, ..Params::fault_free(3) };
+fn start_cluster(seed: u64, roles: NodeRoles, trace: &Trace) -> (World, NodeId) {
+    let mut params = Params::fault_free(3);
     params.roles.push(roles);
     // With a fourth acceptor, the phase-1 quorum must grow so that the quorums still intersect.
     params.phase1 += u16::from(roles.accepts);
@@ -34,15 +34,12 @@ fn status_text(world: &World, node: NodeId) -> String {
 }
 
 /// A node must report slow writes first in its status, and must become healthy again without
-/// changing the store. Cluster version 3 is included because it has no write probes, so the node
-/// must measure its clients' writes instead.
-pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
+/// changing the store.
+pub fn slow_writes_are_reported_for_every_role(runner: &Runner) {
     let all_roles = [NodeRoles::ALL, NodeRoles::ACCEPTOR, NodeRoles::LEARNER, NodeRoles::CLIENT];
     runner.for_each_seed(3, |seed, trace| {
-        for (roles, version) in
-            all_roles.into_iter().flat_map(|roles| [(roles, 3), (roles, NEWEST_VERSION)])
-        {
-            let (mut world, leader) = start_cluster(seed, roles, version, trace);
+        for roles in all_roles {
+            let (mut world, leader) = start_cluster(seed, roles, trace);
             world.write_at(EXTRA_NODE, put("k", "")).expect("[liveness] no fault is active yet");
             // Every sync takes 1.8 s.
             world.params.slow_disks.extend((1..=4).map(|id| (id, 1_800_000)));
@@ -50,8 +47,7 @@ pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
                 let write = world.send_write(EXTRA_NODE, put("k", ""), None, 4 * TIMEOUT);
                 write.wait(&mut world).expect("[liveness] a write needs only a few syncs");
             }
-            let (case, text) =
-                (format!("{roles:?} at version {version}"), status_text(&world, EXTRA_NODE));
+            let (case, text) = (format!("{roles:?}"), status_text(&world, EXTRA_NODE));
             assert!(text.split(';').next().unwrap().contains("writes take"), "{case}: {text}");
             world.params.slow_disks.clear();
             // Take the higher revision, because a learner can apply a write before the leader.
@@ -74,7 +70,7 @@ pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
 
 pub fn probes_write_nothing_in_an_idle_cluster(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
-        let (mut world, leader) = start_cluster(seed, NodeRoles::ACCEPTOR, NEWEST_VERSION, trace);
+        let (mut world, leader) = start_cluster(seed, NodeRoles::ACCEPTOR, trace);
         let before = world.applied(leader).expect("the node is running");
         world.run_for(40 * SECOND);
         // Allow ten slots, because the leader writes a timestamp every four seconds while a session
@@ -85,7 +81,7 @@ pub fn probes_write_nothing_in_an_idle_cluster(runner: &Runner) {
 
 pub fn a_learner_probes_only_after_its_health_was_requested(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
-        let (mut world, leader) = start_cluster(seed, NodeRoles::LEARNER, NEWEST_VERSION, trace);
+        let (mut world, leader) = start_cluster(seed, NodeRoles::LEARNER, trace);
         // Any probe of the learner takes at least 2 s.
         world.network.set_extra_delay((EXTRA_NODE, leader), 2_000_000);
         let mut health_after = |event, seconds| {

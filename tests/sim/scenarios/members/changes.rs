@@ -8,7 +8,7 @@ use crate::scenarios::members::voters::{membership_params, node_name};
 use crate::scenarios::requests::lost_proposal::{MOMENT, ReadKind, start_read, start_write};
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::params::{NEWEST_VERSION, NodeRoles, Params};
+use crate::world::params::{NodeRoles, Params};
 use bytes::Bytes;
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
@@ -59,8 +59,8 @@ fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
 
 /// Two successive leaders each propose a change to the same configuration, and then fail. The third
 /// leader recovers both changes. Only the change in the lower slot may take effect.
-fn an_overtaken_change_has_no_effect(seed: u64, version: u16, trace: &Trace) {
-    let mut world = World::new(seed, Params { version, ..membership_params(&[]) }, trace);
+fn an_overtaken_change_has_no_effect(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, membership_params(&[]), trace);
     let first = world.run_until_version_raised();
     // A first write opens the leader's session, so that later writes are proposed at once.
     start_write(&mut world, first, 0);
@@ -143,6 +143,9 @@ fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
     // The leader's disk hangs, so the change is chosen by the votes of other acceptors.
     world.disk_hangs_until.insert(leader, (world.now() + SETTLE_TIME).as_micros() as u64);
     begin_change(&mut world, leader, MemberChange::Quorums { phase1: 2, phase2: 2 });
+    // The no-ops that complete the change get out, but the leader sees no votes for them.
+    others(&world, leader).into_iter().for_each(|other| world.network.cut((other, leader)));
+    world.run_for(MOMENT);
     world.isolate(leader, FOREVER_MICROS);
     let next = wait_for_new_leader(&mut world, leader);
     let revision =
@@ -166,11 +169,7 @@ fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
 
 /// Runs every case for one seed, and panics on failure.
 pub fn schedule(seed: u64, trace: &Trace) {
-    // Also test cluster version 3. There, only the configuration's number shows that a change was
-    // overtaken. Later versions ignore every late entry of an old leader, which would hide a bug.
-    for version in [3, NEWEST_VERSION] {
-        an_overtaken_change_has_no_effect(seed, version, trace);
-    }
+    an_overtaken_change_has_no_effect(seed, trace);
     a_second_change_waits_for_the_first(seed, trace);
     a_change_waits_for_the_first_noop(seed, trace);
     a_read_waits_for_the_next_ballot(seed, trace);

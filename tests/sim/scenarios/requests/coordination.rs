@@ -7,7 +7,6 @@ use crate::scenarios::histories::history;
 use crate::stats::Stats;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::params::COORDINATION_VERSION;
 use crate::world::params::{ActorLoad, NEWEST_VERSION, Params};
 use paxos_ssh_client::LeaseId;
 use paxos_ssh_protocol::paxos::ballot::NodeId;
@@ -31,10 +30,7 @@ pub fn the_store_agrees_with_a_naive_model(runner: &Runner) {
 
 /// Runs a simulation with random faults in which two clients undo the writes of two other clients.
 fn run_with_undo_clients(seed: u64, trace: &Trace) -> Stats {
-    // Skip older cluster versions, which do not support transactions.
-    let mut random = Random::new(seed);
-    let mut candidates = std::iter::repeat_with(|| Params::draw(&mut random));
-    let mut params = candidates.find(|params| params.version >= COORDINATION_VERSION).unwrap();
+    let mut params = Params::draw(&mut Random::new(seed));
     params.coordination =
         ActorLoad { transaction_clients: 2, undo_clients: 2, ..params.coordination };
     history(seed, params, trace)

@@ -7,6 +7,7 @@ pub mod late_writes;
 pub mod lost_proposal;
 pub mod old_writes;
 pub mod overload;
+pub mod raise;
 pub mod replicated_time;
 pub mod request_ids;
 pub mod worst_client;

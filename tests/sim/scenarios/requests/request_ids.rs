@@ -3,10 +3,6 @@
 //! A node crashes after its client's write has been applied elsewhere, but before it responds.
 //! Within seconds, other clients then use more than `REQUEST_IDS_MAX` ids. When the first client
 //! retries, it must get the original outcome, and the write must not be executed again.
-//!
-//! Cluster version 1 keeps only the newest `REQUEST_IDS_MAX` ids, and version 2 keeps every id for
-//! a minimum time. With odd seeds, the version is raised only after the first write, to check that
-//! an id from version 1 is then kept too.
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
@@ -19,9 +15,7 @@ use paxos_ssh_protocol::store::KeyValue;
 use paxos_ssh_protocol::store::command::Condition;
 use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::sessions::{
-    REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED_IDS_VERSION,
-};
+use paxos_ssh_protocol::store::sessions::{REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX};
 use paxos_ssh_server::internal::node::caller;
 use paxos_ssh_server::node::state::events::{Event, RequestError, Write};
 use std::sync::{Arc, Mutex};
@@ -84,12 +78,6 @@ fn wait_for_outcomes(world: &mut World, responses: &[ResponseSlot]) -> Vec<Outco
     responses.iter().map(outcome).collect()
 }
 
-/// Raises the cluster to the first version that keeps request ids by age.
-fn raise_version(world: &mut World, leader: Machine) {
-    let response = send(world, leader, None, Operation::RaiseVersion { to: TIMED_IDS_VERSION });
-    assert_eq!(wait_for_outcomes(world, &[response]), [Outcome::ClusterVersion(TIMED_IDS_VERSION)]);
-}
-
 /// Reads `KEY` from a node's store.
 fn stored_value(world: &World, at: Machine) -> Option<KeyValue> {
     world.nodes[&at].driver.as_ref()?.store()?.view().get(KEY)
@@ -97,17 +85,12 @@ fn stored_value(world: &World, at: Machine) -> Option<KeyValue> {
 
 /// Runs the scenario, and returns the simulated time between the write and its retry.
 fn retry_after_many_ids(seed: u64, trace: &Trace) -> Duration {
-    let mut world = World::new(seed, Params { version: 1, ..Params::fault_free(3) }, trace);
-    world.run_until_stable_leader();
-    let (leader, _) = world.common_leader().expect("the leader is stable");
+    let mut world = World::new(seed, Params::fault_free(3), trace);
+    let leader = world.run_until_version_raised();
     let mut followers = world.nodes.keys().copied().filter(|id| *id != leader);
     let (crashing, surviving) =
         (followers.next().expect("there are three nodes"), followers.next());
     drop(followers);
-    let is_old_id = seed % 2 == 1;
-    if !is_old_id {
-        raise_version(&mut world, leader);
-    }
     let id = Some("deploy-7".to_owned());
     let unacknowledged = send(&mut world, crashing, id.clone(), put(KEY));
     let (sent, until) = (world.now(), world.now() + WRITE_TIMEOUT);
@@ -118,9 +101,6 @@ fn retry_after_many_ids(seed: u64, trace: &Trace) -> Duration {
         "the client got its response before the crash"
     );
     world.crash_for(crashing, DOWN_MICROS);
-    if is_old_id {
-        raise_version(&mut world, leader);
-    }
 
     let other_ids = REQUEST_IDS_MAX + 1 + world.random.below(BURST);
     for from in (0..other_ids).step_by(BURST as usize) {

@@ -9,7 +9,6 @@
 //! the store itself enforces cost limits and lease permissions. Some seeds use the version before
 //! it.
 
-use crate::checks::versions::BUDGETS;
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
 use crate::stats::Stats;
@@ -19,9 +18,7 @@ use crate::world::coordination::worst_client::{
     COMPARED_KEYS, DELETED_KEYS, WORST_USER, compare_up_to_budget, put_keys, restricted_user,
     rewrite_values, setup_requests,
 };
-use crate::world::params::{
-    ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, NEWEST_VERSION, NodeRoles, Params,
-};
+use crate::world::params::{ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, NodeRoles, Params};
 use crate::world::requests::Pending;
 use paxos_ssh_client::{Attach, KeyRange, LeaseId, Op};
 use paxos_ssh_protocol::paxos::ballot::NodeId;
@@ -62,19 +59,14 @@ const HISTORY_BYTES_PER_REQUEST: u64 = DELETED_KEYS as u64 * 200;
 /// that is compacted but not yet freed.
 const HISTORY_BYTES_MAX: u64 = 2 * (HISTORY_LIMIT + HISTORY_BYTES_PER_REQUEST);
 
-/// Below cluster version 5, expensive writes are throttled only once the history exceeds its limit
-/// by this much.
-const HISTORY_EXCESS_BEFORE_V5: u64 = 16 << 20;
-
 /// A voter without a store.
 const WITNESS: NodeRoles = NodeRoles { learns: false, ..NodeRoles::ALL };
 
 /// Returns parameters for three voters with stores, and node 4, which only serves clients.
 /// `background_nanos` is the time that a background thread needs per unit of work.
-fn params(version: u16, background_nanos: u64) -> Params {
+fn params(background_nanos: u64) -> Params {
     Params {
         roles: vec![NodeRoles::ALL, NodeRoles::ALL, NodeRoles::ALL, NodeRoles::CLIENT],
-        version,
         speed: CpuSpeed {
             background_nanos,
             turn_work_max: Some(ITERATION_BUDGET),
@@ -147,19 +139,17 @@ fn check_bounds(world: &World) {
     if work > ITERATION_WORK_MAX {
         violated("cost", &format!("an iteration did {work} units of work"));
     }
-    let excess = if world.params.version < BUDGETS { HISTORY_EXCESS_BEFORE_V5 } else { 0 };
     let bytes = world.stats.history_bytes_max;
-    if bytes > HISTORY_BYTES_MAX + excess {
+    if bytes > HISTORY_BYTES_MAX {
         violated("cost", &format!("the revision history used {bytes} bytes"));
     }
 }
 
 /// Runs the expensive client for `LOAD_DURATION` while other users hold leases. The seed selects
-/// the cluster version, and whether one voter has no store.
+/// whether one voter has no store.
 fn run_worst_client(seed: u64, trace: &Trace) -> Stats {
     let random = &mut Random::new(seed);
-    let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST_VERSION };
-    let mut params = params(version, [30_000, 100_000, 200_000][random.below(3) as usize]);
+    let mut params = params([30_000, 100_000, 200_000][random.below(3) as usize]);
     if seed % 4 >= 2 {
         // Turn either the leader or a follower into a witness.
         params.roles[2 * random.below(2) as usize] = WITNESS;
@@ -167,10 +157,7 @@ fn run_worst_client(seed: u64, trace: &Trace) -> Stats {
     let mut world = start_cluster(seed, params, trace);
     let campaigns = world.checks.elections.campaigns();
     // Each lease holder is a user and the number of keys attached to its lease.
-    let mut holders = vec![("small", 1), ("large", LARGE_WORK as usize + 1)];
-    // Test a lease without keys only from version 5, because earlier versions let any client use
-    // such a lease.
-    holders.extend((version >= BUDGETS).then_some(("idle", 0)));
+    let holders = [("small", 1), ("large", LARGE_WORK as usize + 1), ("idle", 0)];
     let leases: Vec<_> =
         holders.iter().map(|(user, keys)| hold_lease(&mut world, user, *keys)).collect();
 
@@ -207,7 +194,7 @@ pub fn the_worst_client_costs_no_lease_and_no_leader(runner: &Runner) {
 /// A lease must survive a slot that takes twice the lease's TTL to apply.
 pub fn long_slot(seed: u64, trace: &Trace) {
     let nanos = 2 * TTL_SECONDS * 1_000_000_000 / COMPARED_KEYS as u64;
-    let mut world = start_cluster(seed, params(NEWEST_VERSION, nanos), trace);
+    let mut world = start_cluster(seed, params(nanos), trace);
     let id = grant(&mut world, "small");
     let slow =
         send(&mut world, NodeId(2), WORST_USER, compare_up_to_budget(0, Op::put("worst/done", "")));
@@ -225,17 +212,13 @@ pub fn a_long_slot_counts_as_an_outage_for_leases(runner: &Runner) {
 /// renewal that arrives during the first slot must be proposed before the second, however many
 /// other renewals are queued at its node.
 fn two_long_slots(seed: u64, trace: &Trace) {
-    let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST_VERSION };
     // Use either a follower (node 2) or the node without a role (node 4).
     let at = NodeId(if seed % 4 < 2 { 2 } else { 4 });
-    let mut world =
-        start_cluster(seed, params(version, 3_000_000_000 / COMPARED_KEYS as u64), trace);
-    // Send a first request, so that the node learns the cluster version.
+    let mut world = start_cluster(seed, params(3_000_000_000 / COMPARED_KEYS as u64), trace);
+    // Send a first request, so that the node opens its session.
     call_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));
     let id = grant(&mut world, "small");
     world.run_for(Duration::from_millis(1_500));
-    // The second slow request is a deletion. Below version 5, other expensive writes are first
-    // checked against the store, and so would wait for the first slot before they are queued.
     let slow = Request::DeleteRange(KeyRange::prefix("worst/compared/"));
     send(&mut world, NodeId(1), WORST_USER, compare_up_to_budget(0, Op::put("worst/done", "")));
     // Queue other renewals at the same node, for a lease that does not exist.
@@ -257,7 +240,7 @@ pub fn a_renewal_is_proposed_between_two_long_slots(runner: &Runner) {
 /// see the cost.
 fn abandon_writes(seed: u64, trace: &Trace) {
     const APPLY_TIME: Duration = Duration::from_millis(500);
-    let mut params = params(NEWEST_VERSION, APPLY_TIME.as_nanos() as u64 / COMPARED_KEYS as u64);
+    let mut params = params(APPLY_TIME.as_nanos() as u64 / COMPARED_KEYS as u64);
     if seed.is_multiple_of(2) {
         params.roles[0] = WITNESS;
     }
@@ -286,7 +269,7 @@ pub fn abandoned_writes_do_not_pile_up(runner: &Runner) {
 /// One user sends many expensive writes at once. Another user's small write must not wait for all
 /// of them.
 pub fn burst(seed: u64, trace: &Trace) {
-    let mut world = start_cluster(seed, params(NEWEST_VERSION, 100_000), trace);
+    let mut world = start_cluster(seed, params(100_000), trace);
     let at = NodeId(1 + seed % 3);
     // Send a first request, so that the node opens its session.
     call_at(&mut world, at, "small", put_keys("small/", 1, Attach::None));

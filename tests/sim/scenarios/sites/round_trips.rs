@@ -6,7 +6,7 @@ use crate::checks::{Machine, violated};
 use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::params::{NEWEST_VERSION, Params};
+use crate::world::params::Params;
 use crate::world::requests::{TIMEOUT, put};
 use paxos_ssh_protocol::paxos::ballot::Slot;
 use paxos_ssh_server::node::observe::status::Health;
@@ -35,25 +35,17 @@ fn slowest_write(world: &mut World, nodes: &[Machine], interval: Duration) -> f6
 }
 
 /// Among three nodes, a follower's own vote and the leader's vote are a quorum, so the follower
-/// need not wait for the leader's confirmation. A second round trip is needed with five nodes. It
-/// is also needed below cluster version 6, because nodes do not yet measure the latency of their
-/// links.
+/// need not wait for the leader's confirmation. A second round trip is needed with five nodes.
 pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner) {
     runner.for_each_seed(3, |seed, trace| {
-        // Each case: the cluster size, the cluster version, the milliseconds between writes, and
-        // the expected round trips.
-        for (count, version, interval, expected) in [
-            (3, NEWEST_VERSION, 70, 1.0),
-            (3, 5, 70, 2.0),
-            (5, NEWEST_VERSION, 70, 2.0),
-            (3, NEWEST_VERSION, 7, 1.0),
-        ] {
-            let params = Params { version, ..Params::fault_free(count) };
+        // Each case: the cluster size, the milliseconds between writes, and the round trips.
+        for (count, interval, expected) in [(3, 70, 1.0), (5, 70, 2.0), (3, 7, 1.0)] {
+            let params = Params::fault_free(count);
             let (mut world, nodes) =
                 start_with_latency(seed, params, trace, |_, _| ROUND_TRIP_MILLIS);
             world.run_for(MEASURED_AFTER);
             let round_trips = slowest_write(&mut world, &nodes, Duration::from_millis(interval));
-            let case = format!("{count} nodes at version {version}, a write each {interval} ms");
+            let case = format!("{count} nodes, a write each {interval} ms");
             assert!(
                 (expected..expected + 0.15).contains(&round_trips),
                 "{case}: {round_trips} round trips"
@@ -152,7 +144,6 @@ pub fn history(seed: u64, trace: &Trace) -> Coverage {
     // A follower can learn first only if its own vote and the leader's vote are a quorum.
     let is_suitable = |params: &Params| {
         params.phase2 == 2
-            && params.version == NEWEST_VERSION
             && params.member_changes.is_some() == seed.is_multiple_of(2)
             && params
                 .roles
@@ -164,7 +155,7 @@ pub fn history(seed: u64, trace: &Trace) -> Coverage {
     let params = std::iter::repeat_with(|| Params::draw(random))
         .find(is_suitable)
         .expect("the draws never end");
-    let mut world = World::new(seed, Params { raise_version_at_millis: 0, ..params }, trace);
+    let mut world = World::new(seed, params, trace);
     let nodes: Vec<Machine> = world.nodes.keys().copied().collect();
     let millis: Vec<u64> = nodes.iter().map(|_| random.between(2, 15)).collect();
     set_round_trips(&mut world, &nodes, |low, high| millis[low] + millis[high]);

@@ -29,9 +29,6 @@ const KEY: Bytes = Bytes::from_static(b"balance");
 pub const CORRECT_VALUE: &[u8] = b"amount-1000-euro";
 pub const CORRUPTED_VALUE: &[u8] = b"amount-9000-euro";
 
-/// The first cluster version in which a dispute is remembered across restarts.
-const DURABLE_DISPUTES_VERSION: u16 = 4;
-
 /// The status text that a node shows while a dispute blocks writes.
 pub const NO_MAJORITY: &str = "there is no majority to decide which is correct";
 
@@ -96,10 +93,7 @@ impl World {
     /// per simulation, and only if no disk has lost data, so that the correct stores survive.
     pub fn damage_memory(&mut self) -> bool {
         let machine = self.random_machine();
-        let store = self.nodes[&machine].driver.as_ref().and_then(|driver| driver.store());
-        let is_allowed = store
-            .is_some_and(|store| store.cluster_version() >= DURABLE_DISPUTES_VERSION)
-            && self.balance(machine).is_some()
+        let is_allowed = self.balance(machine).is_some()
             && self.memory.corrupted.is_empty()
             && self.params.member_changes.is_none()
             && self.params.cloned_node.is_none()
@@ -202,7 +196,6 @@ pub fn damaged_memory_never_outvotes_a_sound_store(runner: &Runner) {
             .retain(|kind| !matches!(kind, FaultKind::Damage | FaultKind::SilentLoss));
         // Repeat the fault in the list, so that it is drawn more often.
         params.fault_kinds.extend([FaultKind::MemoryCorruption; 6]);
-        (params.version, params.raise_version_at_millis) = (DURABLE_DISPUTES_VERSION, 0);
         crate::scenarios::histories::history(seed, params, trace)
     });
     total.print(began.elapsed());

@@ -102,7 +102,7 @@ fn slots_used_by_refusals(abandoned: u64) -> u64 {
     const DISKS_HANG: Duration = Duration::from_millis(400);
     const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
     // The clients use a witness. It has no store to check the budget itself, but it follows the
-    // log, and so knows that the cluster version allows it to forward deadlines.
+    // log, and so knows the cluster version.
     let mut params = Params::fault_free(3);
     params.roles[2] = NodeRoles::ACCEPTOR;
     params.store_limit = Some(STORE_LIMIT);

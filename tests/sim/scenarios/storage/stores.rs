@@ -15,7 +15,6 @@ use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
 use crate::world::params::{NodeRoles, Params};
 use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
 use std::path::Path;
 use std::time::Duration;
 
@@ -59,14 +58,13 @@ fn start_cluster(seed: u64, roles: &[NodeRoles], snapshot_after: u64, trace: &Tr
     world
 }
 
-/// Returns parameters with these roles, majority quorums and the newest cluster version.
+/// Returns parameters with these roles and majority quorums.
 fn params(roles: &[NodeRoles], snapshot_after: u64) -> Params {
     let majority = roles.iter().filter(|node| node.accepts).count() as u16 / 2 + 1;
     Params {
         roles: roles.to_vec(),
         phase1: majority,
         phase2: majority,
-        version: CLUSTER_VERSIONS.1,
         snapshot_after,
         // One second of writes fills half a segment.
         segment_bytes: 512 * 1024,
@@ -235,9 +233,8 @@ pub fn a_learner_stays_until_others_hold_its_data(seed: u64, trace: &Trace) {
 
 /// Starts a cluster in which one of three learners has logged, but not yet applied, entries that
 /// the other nodes have truncated.
-fn with_a_store_behind_its_log(seed: u64, version: u16, trace: &Trace) -> World {
-    let mut world =
-        World::new(seed, Params { version, ..params(&REMOVAL_ROLES, SNAPSHOT_AFTER) }, trace);
+fn with_a_store_behind_its_log(seed: u64, trace: &Trace) -> World {
+    let mut world = World::new(seed, params(&REMOVAL_ROLES, SNAPSHOT_AFTER), trace);
     world.run_until_version_raised();
     world.make_leader(A);
     let driver = world.nodes.get_mut(&LAGGARD).and_then(|node| node.driver.as_mut());
@@ -253,7 +250,7 @@ fn with_a_store_behind_its_log(seed: u64, version: u16, trace: &Trace) -> World 
 
 /// Removing a learner must fail while a remaining learner has logged the data but not applied it.
 fn a_learner_stays_until_others_have_applied_its_data(seed: u64, trace: &Trace) {
-    let mut world = with_a_store_behind_its_log(seed, CLUSTER_VERSIONS.1, trace);
+    let mut world = with_a_store_behind_its_log(seed, trace);
     let refusal = world.try_change(B, removal()).expect_err("[copies] the learner left");
     assert!(refusal.ends_with("but it is on only 1 (missing: node6)"), "[copies] {refusal}");
     world.run_for(LOGGED_WITHIN);
@@ -261,22 +258,6 @@ fn a_learner_stays_until_others_have_applied_its_data(seed: u64, trace: &Trace) 
     world.wait_until_caught_up(LAGGARD, A);
     world.run_for(LOGGED_WITHIN);
     world.change_and_wait(B, removal());
-}
-
-/// At cluster version 3, learners do not report their applied slot, so logged entries count as a
-/// copy of the data.
-fn at_version_3_the_log_of_a_learner_is_a_copy(seed: u64, trace: &Trace) {
-    let mut world = with_a_store_behind_its_log(seed, 3, trace);
-    let written = world.applied(LEAVING);
-    world.change_and_wait(B, removal());
-    world.run_for(LOGGED_WITHIN);
-    assert!(!world.has_balance(LAGGARD, CORRECT_VALUE), "the learner's store is not behind");
-    for node in 1..=LAGGARD.0 {
-        world.crash(NodeId(node));
-    }
-    world.restart(LAGGARD);
-    assert!(world.applied(LAGGARD) >= written, "[copies] {:?}", world.statuses());
-    assert!(world.has_balance(LAGGARD, CORRECT_VALUE), "[copies] the balance is lost");
 }
 
 /// Two stores start a dispute while the third learner is down. That learner then returns, and must
@@ -510,7 +491,6 @@ pub fn a_witness_without_room_drops_entries_and_raises_an_alarm(runner: &Runner)
 pub fn a_learner_leaves_only_when_enough_others_hold_its_data(runner: &Runner) {
     runner.for_each_seed(SEEDS, a_learner_stays_until_others_hold_its_data);
     runner.for_each_seed(SEEDS, a_learner_stays_until_others_have_applied_its_data);
-    runner.for_each_seed(SEEDS, at_version_3_the_log_of_a_learner_is_a_copy);
 }
 
 /// A dispute must survive restarts, and no node may copy a disputed snapshot.

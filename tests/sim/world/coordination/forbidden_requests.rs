@@ -21,12 +21,8 @@ pub(super) async fn send_forbidden_requests(ctx: Rc<ActorContext>) {
     let mut has_exceeded = false;
     loop {
         ctx.sleep(ctx.below(1_000_000)).await;
-        // The rules against these requests are enforced only from cluster version 5.
-        // `budgets_active_after` is set once the cluster has reached that version.
-        if ctx.checks().change_log.budgets_active_after.is_some() {
-            use_foreign_lease(&ctx).await;
-            has_exceeded = has_exceeded || exceed_budget(&ctx).await;
-        }
+        use_foreign_lease(&ctx).await;
+        has_exceeded = has_exceeded || exceed_budget(&ctx).await;
     }
 }
 

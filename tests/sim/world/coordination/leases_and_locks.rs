@@ -40,12 +40,11 @@ impl HeldLease<'_> {
         lease
     }
 
-    /// Grants a lease and joins the lock's queue in one command. Returns `None` if the cluster
-    /// version does not support that.
+    /// Grants a lease and joins the lock's queue in one command.
     async fn grant_and_join_lock(
         ctx: &ActorContext,
         holders_max: u64,
-    ) -> Option<(HeldLease<'_>, TxnResult)> {
+    ) -> (HeldLease<'_>, TxnResult) {
         let (id, ttl_seconds) = (LeaseId(-ctx.unique_number().cast_signed()), 2 + ctx.below(3));
         ctx.checks().leases.record_request(id, ttl_seconds);
         let request =
@@ -56,7 +55,6 @@ impl HeldLease<'_> {
                 // There was no response, so retry with the same request id.
                 None => ctx.sleep(20_000).await,
                 Some(Ok(Response::Txn(joined))) => break joined,
-                Some(Err(Refusal::Version(_))) => return None,
                 Some(other) => unexpected(&request, &other),
             }
         };
@@ -65,7 +63,7 @@ impl HeldLease<'_> {
         ctx.checks().count("joins with their grant", 1);
         let mut lease = HeldLease { ctx, id, ttl_seconds, valid_until: 0 };
         lease.extend_validity(sent.micros);
-        Some((lease, joined))
+        (lease, joined)
     }
 
     /// Sets `valid_until` for a grant or renewal that was sent at the time `micros`.
@@ -185,12 +183,7 @@ pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
         if has_second_key && !exists {
             violated("leases", &format!("{id} has ended, but its second key remains"));
         }
-        // The rule applies only to revisions written at cluster version 5 or later. That version
-        // also introduced work budgets, so `budgets_active_after` marks where it begins.
-        if is_applied
-            && !attaches_second_key
-            && change_log.budgets_active_after.is_some_and(|after| revision > after)
-        {
+        if is_applied && !attaches_second_key {
             if exists {
                 violated("leases", &format!("{id} was created by a put, and outlives its key"));
             }
@@ -202,16 +195,12 @@ pub(super) async fn put_keys_with_ttl(ctx: Rc<ActorContext>) {
 /// Repeatedly acquires a lock that allows up to `holders_max` holders.
 pub(super) async fn contend_for_lock(ctx: Rc<ActorContext>, holders_max: u64) {
     loop {
-        // Sometimes act like an older client, which grants the lease and joins the queue in
-        // separate requests.
-        let combined = if ctx.per_mille(700) {
-            HeldLease::grant_and_join_lock(&ctx, holders_max).await
+        // Sometimes grant the lease and join the queue in separate requests.
+        let (mut lease, joined) = if ctx.per_mille(700) {
+            let (lease, joined) = HeldLease::grant_and_join_lock(&ctx, holders_max).await;
+            (lease, Some(joined))
         } else {
-            None
-        };
-        let (mut lease, joined) = match combined {
-            Some((lease, joined)) => (lease, Some(joined)),
-            None => (HeldLease::grant(&ctx).await, None),
+            (HeldLease::grant(&ctx).await, None)
         };
         let mut contender = Contender::among(LOCK_NAME, lease.id, holders_max);
         // Sometimes stop renewing while waiting, so that the lease expires.

@@ -121,13 +121,11 @@ impl ActorContext {
         }
     }
 
-    /// Retries until the store responds and the cluster version supports the request. A write needs
-    /// a request id to be retried safely.
+    /// Retries until the store responds. A write needs a request id to be retried safely.
     async fn retry(&self, request: &Request, id: Option<&str>) -> Result<Response, Refusal> {
         loop {
             match self.try_once(request, id).await {
                 None => self.sleep(20_000).await,
-                Some(Err(Refusal::Version(_))) => self.sleep(200_000).await,
                 Some(response) => return response,
             }
         }

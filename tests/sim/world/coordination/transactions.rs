@@ -190,7 +190,7 @@ pub(super) async fn read_impatiently(ctx: Rc<ActorContext>) {
                 checks.transactions.check_response(&checks.change_log, &txn, min_revision, &result);
                 checks.count("impatient reads", 1);
             }
-            None | Some(Err(Refusal::Version(_))) => {}
+            None => {}
             Some(other) => unexpected(&request, &other),
         }
     }

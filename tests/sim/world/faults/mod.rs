@@ -9,6 +9,7 @@ pub mod damage;
 mod disks;
 pub mod episodes;
 pub mod long_delays;
+pub mod raise;
 pub mod restores;
 
 use crate::checks::Machine;

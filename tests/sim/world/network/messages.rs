@@ -6,7 +6,6 @@ use crate::world::network::{Delivery, Link, LinkConditions, Outgoing};
 use crate::world::{Action, CLONE_OFFSET, World};
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
 use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 use paxos_ssh_protocol::wire::peer::store_call::StoreCall;
 use paxos_ssh_server::node::runtime::departures::lane;
@@ -21,7 +20,7 @@ impl World {
     pub fn send_messages(&mut self, machine: Machine, messages: Vec<(Vec<NodeId>, PeerMessage)>) {
         let id = self.nodes[&machine].id;
         for (recipients, message) in messages {
-            let encoded = encode_peer(&message, self.protocol());
+            let encoded = encode_peer(&message);
             check_round_trip(&message, &decode_peer(&encoded).expect("the message decodes"));
             if let PeerMessage::Paxos(message) = &message {
                 self.checks.on_message_sent(machine, message);
@@ -56,7 +55,7 @@ impl World {
         let node = &self.nodes[&machine];
         let (id, reports) = (node.id, std::mem::take(&mut *node.state.reports.lock().unwrap()));
         for (peer, report) in reports {
-            let encoded = encode_peer(&report, self.protocol());
+            let encoded = encode_peer(&report);
             assert_eq!(decode_peer(&encoded).as_ref(), Ok(&report), "encoding changed the report");
             let (link, bytes) = ((id, peer), encoded.len());
             if self.params.uses_tcp {
@@ -73,11 +72,6 @@ impl World {
                 self.schedule(micros, Action::DeliverReport { link, report: report.clone() });
             }
         }
-    }
-
-    /// Returns the peer protocol version.
-    fn protocol(&self) -> u16 {
-        if self.params.has_old_protocol() { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
     }
 
     /// Sends a message, and returns the delay of each delivered copy in microseconds.

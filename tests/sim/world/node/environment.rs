@@ -5,10 +5,9 @@
 use crate::scenarios::members::addresses::is_correct_address;
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_protocol::paxos::lanes::BulkLane;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
 use paxos_ssh_protocol::transport::peers::PeerAddress;
 use paxos_ssh_protocol::transport::peers::routes::Reach;
-use paxos_ssh_protocol::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
 use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
 use paxos_ssh_server::node::state::peers::Peers;
 use paxos_ssh_server::node::state::world::{SlotTask, World as Runtime};
@@ -55,13 +54,6 @@ impl MachineState {
 pub struct SimPeers {
     pub(super) outbox: Outbox,
     pub(super) state: Arc<MachineState>,
-    /// Whether the peers' protocol supports health reports.
-    pub(super) has_reports: bool,
-}
-
-/// Returns whether the transport would withhold the message from a peer of an older release.
-fn is_state_request(message: &PeerMessage) -> bool {
-    matches!(message, PeerMessage::Paxos(Message::Statement(Statement::StateRequest { .. })))
 }
 
 impl Peers for SimPeers {
@@ -74,15 +66,15 @@ impl Peers for SimPeers {
                 | PeerMessage::Sites(_)
         );
         if is_health_report {
-            let to = to.iter().filter(|_| self.has_reports);
-            self.state.reports.lock().unwrap().extend(to.map(|peer| (*peer, message.clone())));
-        } else if self.has_reports || !is_state_request(&message) {
+            let reports = to.iter().map(|peer| (*peer, message.clone()));
+            self.state.reports.lock().unwrap().extend(reports);
+        } else {
             self.outbox.lock().unwrap().push((to.to_vec(), message));
         }
     }
 
     fn protocol(&self, _: NodeId) -> Option<u16> {
-        Some(if self.has_reports { PROTOCOL_VERSIONS.1 } else { GOSSIP_PROTOCOL })
+        Some(PROTOCOL_VERSIONS.1)
     }
 
     fn has_expired_certificate(&self) -> bool {

@@ -98,8 +98,6 @@ pub struct SimNode {
     snapshot_after: u64,
     snapshot_chunk_bytes: usize,
     large_stores: bool,
-    /// Whether health reports are sent. The protocol of older releases has none.
-    has_reports: bool,
     speed: CpuSpeed,
     /// The node's voter identity in the initial configuration.
     pub generation: Option<VoterGeneration>,
@@ -170,7 +168,6 @@ impl SimNode {
             snapshot_after: params.snapshot_after,
             snapshot_chunk_bytes: params.snapshot_chunk_bytes,
             large_stores: params.large_stores,
-            has_reports: !params.has_old_protocol(),
             speed: params.speed,
             generation,
             driver: None,
@@ -276,11 +273,7 @@ impl SimNode {
                 Arc::clone(&self.made_blocking_read),
             ),
             recovered,
-            peers: SimPeers {
-                outbox: Arc::clone(&self.outbox),
-                state: Arc::clone(&self.state),
-                has_reports: self.has_reports,
-            },
+            peers: SimPeers { outbox: Arc::clone(&self.outbox), state: Arc::clone(&self.state) },
             world: SimRuntime {
                 state: Arc::clone(&self.state),
                 started_micros: self.state.monotonic_micros.load(Ordering::Relaxed),

@@ -6,12 +6,11 @@
 //! Each `_PER_MILLE` constant is a probability per simulation, in parts per thousand. Episodes
 //! start at times in milliseconds within the fault phase, which lasts eight seconds.
 
-use crate::checks::versions::BUDGETS;
 use crate::world::faults::FaultKind;
 use crate::world::faults::episodes::Episode;
 use crate::world::faults::long_delays::LongDelay;
 use crate::world::final_tests::FinalTest;
-use crate::world::params::{COORDINATION_VERSION, MemberChanges, NodeRoles, Params};
+use crate::world::params::{MemberChanges, NodeRoles, Params};
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_protocol::store::versions::LATE_WRITES_VERSION;
 use support::random::Random;
@@ -93,12 +92,9 @@ impl Params {
     pub fn for_default_scenario(seed: u64) -> Params {
         let random = &mut Random::new(seed);
         let mut params = Params { checks_each_step: true, ..Params::draw(random) };
-        // Older cluster versions, which lack transactions, watches and leases, get none of these.
-        if params.version >= COORDINATION_VERSION {
-            params.draw_episodes(random);
-            params.draw_extra_load(random);
-            params.draw_environment(random);
-        }
+        params.draw_episodes(random);
+        params.draw_extra_load(random);
+        params.draw_environment(random);
         params.draw_silent_loss(random);
         params.draw_final_tests(random);
         params.draw_long_delay(&mut Random::new(seed ^ LONG_DELAY_STREAM));
@@ -109,10 +105,6 @@ impl Params {
     /// Adds disks that are rolled back, both recognisably and not.
     fn draw_rollbacks(&mut self, random: &mut Random) {
         self.recognises_boots = random.per_mille(BOOTS_PER_MILLE);
-        // Nodes of older releases neither report their state nor compare their histories.
-        if self.has_old_protocol() {
-            return;
-        }
         let may_copy = !self.fault_kinds.contains(&FaultKind::SilentLoss)
             && self.member_changes != Some(MemberChanges::Replacement)
             && self.cloned_node.is_none();
@@ -153,14 +145,14 @@ impl Params {
 
     /// Adds outages and leader changes, with the clients that would notice an error in them.
     fn draw_episodes(&mut self, random: &mut Random) {
-        let (load, raised_at) = (&mut self.coordination, self.raise_version_at_millis);
+        let load = &mut self.coordination;
         if random.per_mille(REPLAY_PER_MILLE) {
             load.replaying_watchers = 1;
             load.transaction_clients = load.transaction_clients.max(1);
         }
         if random.per_mille(OUTAGE_PER_MILLE) {
             load.lease_holders = 3;
-            self.episodes.push((random.between(raised_at + 1_000, 5_500), Episode::Outage));
+            self.episodes.push((random.between(1_000, 5_500), Episode::Outage));
         }
         let proposers = self.roles.iter().filter(|node| node.proposes).count();
         let acceptors = self.roles.iter().filter(|node| node.accepts).count();
@@ -168,7 +160,7 @@ impl Params {
         if can_fail_over && random.per_mille(PAUSED_LEADER_PER_MILLE) {
             load.impatient_readers = 3;
             load.transaction_clients = load.transaction_clients.max(1);
-            for millis in (raised_at + 1_000..7_000).step_by(1_500) {
+            for millis in (1_000..7_000).step_by(1_500) {
                 self.episodes.push((millis + random.below(500), Episode::PausedLeaderReturns));
             }
         }
@@ -176,7 +168,7 @@ impl Params {
             && self.large_value_every.is_none()
             && random.per_mille(ISOLATED_LEADER_PER_MILLE)
         {
-            for millis in (raised_at + 1_500..7_000).step_by(1_800) {
+            for millis in (1_500..7_000).step_by(1_800) {
                 self.episodes.push((millis + random.below(500), Episode::IsolatedLeaderReturns));
             }
         }
@@ -186,7 +178,7 @@ impl Params {
     }
 
     fn draw_extra_load(&mut self, random: &mut Random) {
-        let (load, raised_at) = (&mut self.coordination, self.raise_version_at_millis);
+        let load = &mut self.coordination;
         if random.per_mille(UNDO_PER_MILLE) {
             load.undo_clients = 1;
             load.transaction_clients = load.transaction_clients.max(1);
@@ -194,7 +186,7 @@ impl Params {
         load.forbidden_clients = random.per_mille(FORBIDDEN_REQUESTS_PER_MILLE).into();
         if self.large_value_every.is_none() && random.per_mille(WRITE_BURST_PER_MILLE) {
             for _ in 0..random.between(1, 4) {
-                self.episodes.push((random.between(raised_at + 500, 7_000), Episode::WriteBurst));
+                self.episodes.push((random.between(500, 7_000), Episode::WriteBurst));
             }
         }
     }
@@ -260,10 +252,7 @@ impl Params {
         }
         if random.per_mille(BIT_ROT_PER_MILLE) {
             self.final_tests.push(FinalTest::BitRot);
-        } else if self.version >= BUDGETS
-            && self.store_limit.is_none()
-            && random.per_mille(EXPENSIVE_USER_PER_MILLE)
-        {
+        } else if self.store_limit.is_none() && random.per_mille(EXPENSIVE_USER_PER_MILLE) {
             self.final_tests.push(FinalTest::ExpensiveUser);
         }
     }

@@ -13,9 +13,6 @@ use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
 use paxos_ssh_server::node::snapshots::schedule::SNAPSHOT_AFTER;
 use std::collections::BTreeMap;
 
-/// The first cluster version with transactions, watches and leases.
-pub const COORDINATION_VERSION: u16 = 4;
-
 /// The newest cluster version. Most random simulations and scripted scenarios use it.
 pub const NEWEST_VERSION: u16 = CLUSTER_VERSIONS.1;
 
@@ -138,7 +135,9 @@ pub struct Params {
     /// The cluster version that operators try to reach, starting at `raise_version_at_millis`.
     pub version: u16,
     pub raise_version_at_millis: u64,
-    /// How the membership changes, or `None` if it is fixed. Changes need cluster version 3.
+    /// How many more crashes are aimed at the raise with which the nodes start a new cluster.
+    pub crashes_during_raise: u64,
+    /// How the membership changes, or `None` if it is fixed.
     pub member_changes: Option<MemberChanges>,
     /// The number of nodes, at the end of `roles`, that are not initial members and join later.
     pub joining_nodes: u64,
@@ -180,12 +179,6 @@ pub struct Params {
 }
 
 impl Params {
-    /// Returns whether the nodes use the peer protocol of older releases. Clusters that stay below
-    /// cluster version 4 do, unless they run on the model of the current transport.
-    pub fn has_old_protocol(&self) -> bool {
-        self.version < COORDINATION_VERSION && !self.uses_tcp
-    }
-
     /// Returns parameters without faults or clients, in which every node has all roles.
     pub fn fault_free(nodes: u64) -> Params {
         let majority = nodes as u16 / 2 + 1;
@@ -209,6 +202,7 @@ impl Params {
             segment_bytes: 64 * 1024,
             version: NEWEST_VERSION,
             raise_version_at_millis: 0,
+            crashes_during_raise: 0,
             member_changes: None,
             joining_nodes: 0,
             store_limit: None,

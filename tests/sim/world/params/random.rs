@@ -7,10 +7,10 @@
 
 use crate::world::faults::FaultKind;
 use crate::world::params::{
-    ActorLoad, COORDINATION_VERSION, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, MemberChanges,
-    NEWEST_VERSION, NodeRoles, Params,
+    ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, MemberChanges, NEWEST_VERSION, NodeRoles,
+    Params,
 };
-use paxos_ssh_protocol::wire::build::SNAPSHOTS_VERSION;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use support::random::Random;
 
 /// The probability of a small store size limit, which the load often reaches.
@@ -51,7 +51,13 @@ const LARGE_VALUE_EVERY: u64 = 16;
 const LARGE_VALUE_SNAPSHOT_AFTER: u64 = 8 << 20;
 const LARGE_VALUE_CHUNK_BYTES: usize = 1 << 20;
 
-/// The probability of membership changes, if the cluster version supports them.
+/// The probability that no operator raises the cluster beyond the version that the nodes reach.
+const UNRAISED_PER_MILLE: u64 = 250;
+
+/// The probability of crashes that are aimed at the nodes' own raise of the cluster version.
+const CRASHES_DURING_RAISE_PER_MILLE: u64 = 150;
+
+/// The probability of membership changes.
 const CHANGES_PER_MILLE: u64 = 300;
 
 /// The minimum snapshot interval and chunk size for simulations with slow disks.
@@ -148,8 +154,11 @@ impl Params {
             drift_per_mille: [0, 0, 50, 400][random.below(4) as usize],
             clients: random.between(1, 6),
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
-            // Half of the simulations stay at one of the cluster versions 1 to 6.
-            version: *[1, 2, 3, 4, 5, 6].get(random.below(12) as usize).unwrap_or(&NEWEST_VERSION),
+            version: if random.per_mille(UNRAISED_PER_MILLE) {
+                SERVING_VERSION
+            } else {
+                NEWEST_VERSION
+            },
             raise_version_at_millis: [0, 0, 1_000, 4_000][random.below(4) as usize],
             snapshot_after: [2, 4, 8, 16][random.below(4) as usize] * 1024,
             snapshot_chunk_bytes: [1, 4, 64][random.below(3) as usize] * 1024,
@@ -179,18 +188,14 @@ impl Params {
             params.snapshot_after = LARGE_VALUE_SNAPSHOT_AFTER;
             params.snapshot_chunk_bytes = LARGE_VALUE_CHUNK_BYTES;
         }
-        if params.store_limit.is_some() {
-            // In earlier versions, nodes without a store never learn that the stores are full.
-            params.version = params.version.max(SNAPSHOTS_VERSION);
+        if random.per_mille(CRASHES_DURING_RAISE_PER_MILLE) {
+            params.crashes_during_raise = random.between(1, 4);
         }
         params.draw_slow_links_and_disks(random);
-        let may_change = params.version >= SNAPSHOTS_VERSION && params.roles.len() >= 3;
-        if may_change && random.per_mille(CHANGES_PER_MILLE) {
+        if params.roles.len() >= 3 && random.per_mille(CHANGES_PER_MILLE) {
             params.enable_member_changes(random);
         }
-        if params.version >= COORDINATION_VERSION {
-            params.coordination = ActorLoad::draw(random);
-        }
+        params.coordination = ActorLoad::draw(random);
         params.speed = CpuSpeed::draw(random);
         params
     }
@@ -261,9 +266,8 @@ impl Params {
 
     /// Generates parameters with frequent snapshots and `large_stores` set.
     pub fn with_large_stores(random: &mut Random) -> Params {
-        let drawn = std::iter::repeat_with(|| Params::draw(random)).find(|params| {
-            params.version >= SNAPSHOTS_VERSION && params.snapshot_after <= 4 * 1024
-        });
+        let drawn = std::iter::repeat_with(|| Params::draw(random))
+            .find(|params| params.snapshot_after <= 4 * 1024);
         Params { large_stores: true, ..drawn.expect("the iterator is endless") }
     }
 

@@ -62,12 +62,9 @@ fn single_command_lock_requests_get_only_their_tenants_share_of_the_reserve() {
 #[test]
 fn a_refused_lock_request_leaves_neither_lease_nor_key() {
     let caller = Caller::new("user", None);
-    // The request fails for three reasons: the cluster version, a quota, and a key that exists.
-    let [mut old, mut limited, mut used] = [5, 6, 6].map(Node::at_version);
-    assert_eq!(
-        old.try_request(&caller, contend(1), None).unwrap(),
-        Err(Refusal::Version(5).into())
-    );
+    // The request fails for two reasons: a quota, and a key that exists.
+    let mut limited = Node::start();
+    let mut used = Node::start();
     limited.configure("quotas: {lock/: 1KiB}");
     limited.try_request(&caller, put("lock/x", 1_016), None).unwrap().unwrap();
     assert!(matches!(
@@ -79,9 +76,9 @@ fn a_refused_lock_request_leaves_neither_lease_nor_key() {
         used.try_request(&caller, contend(1), None).unwrap(),
         Err(Refusal::LeaseExists.into())
     );
-    for (mut node, keys) in [(old, 0), (limited, 1), (used, 1)] {
+    for mut node in [limited, used] {
         let leases = node.try_request(&caller, Request::ListLeases, None).unwrap();
         assert!(matches!(leases, Ok(Response::Leases { count: 0, .. })), "{leases:?}");
-        assert_eq!(node.key_count(), keys);
+        assert_eq!(node.key_count(), 1);
     }
 }

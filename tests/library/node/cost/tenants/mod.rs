@@ -16,7 +16,6 @@ use paxos_ssh_protocol::store::locks::Contender;
 use paxos_ssh_protocol::store::range::LeaseId;
 use paxos_ssh_protocol::store::request::{Request, Response};
 use paxos_ssh_protocol::store::txn::Attach;
-use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
 use paxos_ssh_server::config::{Environment, Loaded};
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::{CallResult, Event, RequestError};
@@ -51,7 +50,7 @@ fn tenant_pairs() -> [[Caller; 2]; 2] {
 
 impl Node {
     fn with_store_limit(bytes: u64) -> Node {
-        let mut node = Node::at_version(CLUSTER_VERSIONS.1);
+        let mut node = Node::start();
         node.set_store_limit(bytes);
         node
     }

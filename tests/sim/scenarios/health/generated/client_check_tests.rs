@@ -23,7 +23,7 @@ fn with_client(route: Route) -> History {
         write.revision = Some(revision);
         events.push((write.ended, revision));
     }
-    let (name, events) = ("client".to_owned(), Some(events));
+    let name = "client".to_owned();
     let (requests, warnings, lost_lock) = Default::default();
     history.clients.push(ClientHistory { name, route, requests, events, warnings, lost_lock });
     history
@@ -104,9 +104,7 @@ pub fn a_stale_stream_must_move_or_report_it() {
     let stalled = |route, until: u64| {
         let mut history = with_client(route);
         fail_at(&mut history, &[N1]);
-        for (at, _) in
-            history.clients[0].events.iter_mut().flatten().filter(|(at, _)| *at > FAULT_BEGINS)
-        {
+        for (at, _) in history.clients[0].events.iter_mut().filter(|(at, _)| *at > FAULT_BEGINS) {
             *at = until.max(*at);
         }
         history
@@ -128,8 +126,8 @@ pub fn a_stale_stream_must_move_or_report_it() {
 pub fn a_stream_must_deliver_each_event_once() {
     // A skipped event, a repeated event, and an idle watch that never responds.
     let corruptions: [fn(&mut History); 3] = [
-        |history| _ = history.clients[0].events.as_mut().unwrap().remove(9),
-        |history| history.clients[0].events.as_mut().unwrap().insert(9, (3_000, 9)),
+        |history| _ = history.clients[0].events.remove(9),
+        |history| history.clients[0].events.insert(9, (3_000, 9)),
         |history| history.silent_watches = 1,
     ];
     assert_eq!(violations(&fixed_plan(3, &[]), &with_client(Route::AnyNode)), []);

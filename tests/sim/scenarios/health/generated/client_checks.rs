@@ -138,7 +138,7 @@ impl Checker<'_> {
 
     /// A watch must deliver revisions in increasing order, and skip none.
     fn check_watch_events(&self, client: &ClientHistory) -> Option<Finding> {
-        let events = client.events.as_ref()?;
+        let events = &client.events;
         let is_out_of_order =
             |pair: &&[(u64, u64)]| matches!(pair, [(_, first), (_, second)] if second <= first);
         if let Some([(_, before), (at, revision)]) = events.windows(2).find(is_out_of_order) {
@@ -153,7 +153,7 @@ impl Checker<'_> {
 
     /// A watch must deliver each change within `STALE_MAX`, or warn that it is behind.
     fn check_watch_freshness(&self, client: &ClientHistory) -> Option<Finding> {
-        let events = client.events.as_ref()?;
+        let events = &client.events;
         self.changes().find_map(|(changed, revision)| {
             let due = changed + STALE_MAX;
             let (delivered, newest) = events.iter().rfind(|(at, _)| *at <= due).unwrap_or(&(0, 0));

@@ -8,6 +8,7 @@ use super::plan::{ClientHost, Direction, Fault, Kind, Load, Plan, Site, Target, 
 use crate::world::params::NEWEST_VERSION;
 use paxos_ssh_protocol::paxos::ballot::NodeId;
 use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use support::random::Random;
 
 /// The limit on the bytes that the writers send in one run.
@@ -157,15 +158,7 @@ impl Topology {
         let size = acceptors + separate_proposers + separate_learners;
         let sites = (0..).zip(shares).map(|(id, round_trip_share)| Site { id, round_trip_share });
         let sites = sites.cycle().take(size as usize).collect();
-        // The older cluster versions are fixed numbers, so that adding a version does not change
-        // the plans that use them.
-        let older = random.between(1, 5) as u16;
-        let version = match random.below(1_000) {
-            ..300 => older,
-            300..400 => 6,
-            400..500 => 7,
-            _ => NEWEST_VERSION,
-        };
+        let version = if random.per_mille(250) { SERVING_VERSION } else { NEWEST_VERSION };
         Topology {
             acceptors,
             witnesses,

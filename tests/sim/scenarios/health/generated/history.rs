@@ -88,9 +88,8 @@ pub struct ClientHistory {
     pub name: String,
     pub route: Route,
     pub requests: Vec<Request>,
-    /// The time and revision of each event of its watch. It is `None` if the cluster version has
-    /// no watches.
-    pub events: Option<Vec<(u64, u64)>>,
+    /// The time and revision of each event of its watch.
+    pub events: Vec<(u64, u64)>,
     /// The warnings and errors of its watch, with their times.
     pub warnings: Vec<(u64, String)>,
     pub lost_lock: Option<(u64, String)>,

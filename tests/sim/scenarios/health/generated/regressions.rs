@@ -92,12 +92,11 @@ pub fn borderline_outages_are_reported() {
     .check(has_outage);
 }
 
-/// Write probes are no-op writes, which old cluster versions lack. A node must then judge its
-/// health by the timeouts of its clients' writes.
-pub fn outages_are_reported_without_write_probes() {
+/// Clients' writes time out while the leader keeps changing, or shortly after they were sent.
+pub fn outages_are_reported_after_timeouts_of_writes() {
     // Each leader fails at once, so the node must remember the timeouts across leader changes.
     WrittenPlan {
-        cluster: Topology::of(3).with_quorums(1, 3).at_version(2),
+        cluster: Topology::of(3).with_quorums(1, 3),
         faults: vec![Fault::at(6_100, LossBySize { bytes_max: 1_077 }, All).on_and_off(2_700, 300)],
         load: Load::at(&[1, 1], 1_781, 500),
         first_seed: 30_515,
@@ -105,7 +104,7 @@ pub fn outages_are_reported_without_write_probes() {
     .check(has_outage);
     // A write times out soon after it was sent, which must not count as a success.
     WrittenPlan {
-        cluster: Topology::of(5).at_version(2),
+        cluster: Topology::of(5),
         faults: vec![
             Fault::at(2_500, RandomLoss { per_mille: 440 }, Pair(LEADER, N4))
                 .incoming()
@@ -122,14 +121,14 @@ pub fn outages_are_reported_without_write_probes() {
 /// relay). The node must fetch that entry.
 pub fn a_relayed_node_fetches_what_it_missed() {
     WrittenPlan {
-        cluster: Topology::of(3).in_sites(&[2, 1, 1]).at_version(6),
+        cluster: Topology::of(3).in_sites(&[2, 1, 1]),
         faults: vec![Fault::at(7_400, LossBySize { bytes_max: 669 }, Pair(N2, LEADER)).incoming()],
         load: Load::at(&[2, 3, 1], 11_238, 800),
         first_seed: 30_810,
     }
     .check(a_follower_misses_an_entry);
     WrittenPlan {
-        cluster: Topology::of(3).in_sites(&[1, 1]).at_version(6),
+        cluster: Topology::of(3).in_sites(&[1, 1]),
         faults: vec![Fault::at(9_600, Cut, Pair(N3, LEADER)).outgoing()],
         load: Load::at(&[1, 2, 1, 1, 1], 53_581, 900),
         first_seed: 30_881,
@@ -152,7 +151,7 @@ pub fn a_leader_without_a_disk_and_a_link_steps_down() {
     .check(the_leader_is_replaced);
     // It can send to the other proposer, but receives no large packets from it.
     WrittenPlan {
-        cluster: Topology::of(5).with_witnesses(3).in_sites(&[8, 8]).at_version(1),
+        cluster: Topology::of(5).with_witnesses(3).in_sites(&[8, 8]),
         faults: vec![
             Fault::at(3_800, LossBySize { bytes_max: 991 }, Node(LEADER)).incoming(),
             Fault::at(8_500, HangingSyncs, Node(LEADER)),
@@ -191,7 +190,7 @@ pub fn a_leader_that_hears_no_successor_steps_down() {
     }
     .check(the_leader_is_replaced);
     WrittenPlan {
-        cluster: Topology::separate_roles(2, 1).at_version(1),
+        cluster: Topology::separate_roles(2, 1),
         faults: vec![
             Fault::at(3_300, LossBySize { bytes_max: 758 }, Node(LEADER)).incoming(),
             Fault::at(5_500, RandomLoss { per_mille: 12 }, Node(N5)).incoming(),
@@ -213,7 +212,7 @@ pub fn a_leader_that_hears_no_successor_steps_down() {
 /// chosen, so its successor must recover the slot from the other acceptors.
 pub fn a_candidate_does_not_wait_for_slots_that_it_cannot_fetch() {
     WrittenPlan {
-        cluster: Topology::of(3).in_sites(&[94, 110]).at_version(5),
+        cluster: Topology::of(3).in_sites(&[94, 110]),
         faults: vec![
             Fault::at(4_800, RandomLoss { per_mille: 18 }, Node(LEADER)).on_and_off(600, 200),
             Fault::at(5_600, LossBySize { bytes_max: 1_225 }, Node(LEADER)),
@@ -241,7 +240,7 @@ pub fn a_congested_leader_is_not_elected_again() {
     }
     .check(the_leader_is_replaced);
     WrittenPlan {
-        cluster: Topology::separate_roles(2, 2).with_quorums(1, 3).at_version(6),
+        cluster: Topology::separate_roles(2, 2).with_quorums(1, 3),
         faults: vec![
             Fault::at(
                 6_600,
@@ -321,24 +320,9 @@ pub fn slow_recoveries_break_no_other_rule() {
         first_seed: 60_295,
     }
     .check_except_for_delays();
-    // At cluster version 1, one node has a slow, lossy link.
-    WrittenPlan {
-        cluster: Topology::of(3).in_sites(&[18, 11]).at_version(1),
-        faults: vec![
-            Fault::at(
-                9_700,
-                LowBandwidth { bytes_per_second: 531_097, queue_millis: 47 },
-                Node(LEADER),
-            ),
-            Fault::at(5_900, RandomLoss { per_mille: 88 }, Node(LEADER)).outgoing(),
-        ],
-        load: Load::at(&[2, 3, 2, 1, 3, 1, 2, 3, 3, 3], 26_981, 1_400),
-        first_seed: 71_748,
-    }
-    .check_except_for_delays();
     // The leader's links are lossy, but large values still get through.
     WrittenPlan {
-        cluster: Topology::of(5).with_quorums(2, 4).in_sites(&[2, 2, 2]).at_version(1),
+        cluster: Topology::of(5).with_quorums(2, 4).in_sites(&[2, 2, 2]),
         faults: vec![
             Fault::at(9_400, RandomLoss { per_mille: 119 }, Node(N5)).incoming(),
             Fault::at(9_900, RandomLoss { per_mille: 211 }, Pair(LEADER, N3)),

@@ -7,7 +7,7 @@ use super::plan::{END, Plan, STEP};
 use crate::scenarios::health::clients::{NodeClients, TTL};
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::params::{COORDINATION_VERSION, LARGE_VALUE_SEGMENT_BYTES, Params};
+use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
 use crate::world::requests::{Pending, TIMEOUT, put};
 use crate::world::tcp::{Backlog, links};
 use bytes::Bytes;
@@ -264,10 +264,8 @@ fn has_recovered(plan: &Plan, history: &History) -> bool {
 pub fn run(seed: u64, plan: &mut Plan) -> History {
     let mut world = start_cluster(seed, plan);
     plan.retarget_to_leader(world.newest_leader().expect("the cluster has formed"));
-    let with_leases =
-        plan.cluster.learners().filter(|_| plan.cluster.version >= COORDINATION_VERSION);
     let mut lease_holders: Vec<NodeClients> =
-        with_leases.map(|node| NodeClients::start(&mut world, node)).collect();
+        plan.cluster.learners().map(|node| NodeClients::start(&mut world, node)).collect();
     let mut clients = create_clients(plan);
     let mut history = History { started: world.now_micros() / 1_000, ..History::default() };
     for now in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {

@@ -105,10 +105,6 @@ impl Topology {
         let sites = (0..).zip(round_trip_shares).map(site).cycle();
         Topology { sites: sites.take(self.size() as usize).collect(), ..self }
     }
-
-    pub fn at_version(self, version: u16) -> Topology {
-        Topology { version, ..self }
-    }
 }
 
 impl Fault {

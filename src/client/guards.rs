@@ -3,7 +3,6 @@
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
-use crate::recipes::deployment::DeploymentWait;
 use crate::recipes::lease::{HeldLease, lost, note_of_this_program};
 use crate::recipes::lock::HeldLock;
 use crate::recipes::paced::Paced;
@@ -193,11 +192,7 @@ impl Client {
         let key = crate::wire::words::operands::parse_key(key.as_ref())?;
         let mut registrar =
             Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
-        // Retry while a new cluster is still being deployed. Any other failure is returned.
-        let mut deployment = DeploymentWait::default();
-        while let Err(failure) = registrar.put(&Paced::new(self)).await {
-            deployment.retry_after(self, failure).await?;
-        }
+        registrar.put(&Paced::new(self)).await?;
         let (client, stopped) = (self.clone(), CancellationToken::new());
         let stop = stopped.clone().drop_guard();
         let task = tokio::spawn(async move {

@@ -1,8 +1,7 @@
 //! The first step in acquiring a lock: the contender (the client that wants the lock) creates a
 //! lease. A lock is a queue with one key per contender, and each key is attached to such a lease.
 //!
-//! In newer clusters (cluster version 6 or later), a single command creates both the lease and the
-//! key. In older clusters, the caller adds the key afterwards.
+//! A single command creates both the lease and the key.
 
 use super::KvClient;
 use super::lease::{HeldLease, random_id};
@@ -34,8 +33,8 @@ impl<'a> JoinAttempts<'a> {
         JoinAttempts { plan, ttl_seconds, note, pending_lease: None, unrevoked: None }
     }
 
-    /// Creates the lease. Also returns the result of joining the queue, if the same command did
-    /// both. Cancel safe.
+    /// Creates the lease, and returns it with the result of joining the queue. There is no such
+    /// result if an earlier attempt turns out to have created the lease. Cancel safe.
     pub(super) async fn attempt(
         &mut self,
         cluster: &dyn KvClient,
@@ -52,13 +51,11 @@ impl<'a> JoinAttempts<'a> {
                     self.pending_lease = earlier;
                     // The lease may exist even after a `NoSpace` error. An earlier attempt may
                     // have created it, and a full store can still reject this retry.
-                    let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
-                    if failure.code != Code::ConditionFailed && !may_exist {
+                    let exists = failure.code == Code::ConditionFailed && failure.reason.is_none();
+                    if earlier.is_none() || !(exists || failure.code == Code::NoSpace) {
                         return Err(failure);
                     }
-                    // Either the lease already exists, or the cluster version does not support the
-                    // combined command.
-                    (self.lease_alone(cluster).await?, None)
+                    (self.adopt_or_grant(cluster, id).await?, None)
                 }
             };
         self.pending_lease = None;
@@ -66,14 +63,17 @@ impl<'a> JoinAttempts<'a> {
     }
 
     /// Adopts the lease of an earlier attempt if it exists, or else creates a lease without a key.
-    async fn lease_alone(&self, cluster: &dyn KvClient) -> Result<HeldLease, Failure> {
-        if let Some(id) = self.pending_lease {
-            match HeldLease::adopt(cluster, id).await {
-                Err(failure) if failure.code == Code::NoLease => {}
-                adopted => return adopted,
+    async fn adopt_or_grant(
+        &self,
+        cluster: &dyn KvClient,
+        id: LeaseId,
+    ) -> Result<HeldLease, Failure> {
+        match HeldLease::adopt(cluster, id).await {
+            Err(failure) if failure.code == Code::NoLease => {
+                HeldLease::grant(cluster, self.ttl_seconds, self.note).await
             }
+            adopted => adopted,
         }
-        HeldLease::grant(cluster, self.ttl_seconds, self.note).await
     }
 
     /// Revokes the lease of a wait that has ended without the lock.

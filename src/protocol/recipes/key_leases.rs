@@ -18,23 +18,19 @@ use std::collections::BTreeMap;
 /// Maps each key that is attached to a lease to the ID of that lease.
 pub type KeyLeases = BTreeMap<Bytes, LeaseId>;
 
-/// Reads `range`, and returns the store's revision and the keys. Returns `None` if the server does
-/// not support transactions. Such a server does not support leases either.
+/// Reads `range`, and returns the store's revision and the keys.
 async fn read(
     cluster: &dyn KvClient,
     range: RangeRead,
     consistency: Consistency,
-) -> Result<Option<(u64, Items)>, Failure> {
+) -> Result<(u64, Items), Failure> {
     let request = Request::Txn { txn: Txn::of(vec![Op::Get(range)]).into(), consistency };
-    match cluster.send(request, cluster.timeout()).await {
-        Ok(Response::Txn(result)) => match result.results.and_then(|mut all| all.pop()) {
-            Some(OpResult::Get(found)) => Ok(Some((result.revision, found))),
-            _ => Err(mismatch()),
-        },
-        Ok(_) => Err(mismatch()),
-        // These are the errors with which an older cluster or node refuses a transaction.
-        Err(failure) if matches!(failure.code, Code::ConditionFailed | Code::Internal) => Ok(None),
-        Err(failure) => Err(failure),
+    let Response::Txn(result) = cluster.send(request, cluster.timeout()).await? else {
+        return Err(mismatch());
+    };
+    match result.results.and_then(|mut all| all.pop()) {
+        Some(OpResult::Get(found)) => Ok((result.revision, found)),
+        _ => Err(mismatch()),
     }
 }
 
@@ -47,22 +43,17 @@ pub async fn get(cluster: &dyn KvClient, request: &Request) -> Result<CommandRes
         At::Revision(revision) => (Some(revision), 0),
     };
     let range = RangeRead { revision, ..RangeRead::new(KeyRange::Key(key.clone())) };
-    let is_recent = |(revision, _): &(u64, Items)| *revision >= least;
-    let mut found = read(cluster, range.clone(), *consistency).await?;
-    if !found.as_ref().is_some_and(is_recent) {
-        // Either the server does not support transactions, or the node has not reached the
-        // requested minimum revision. A plain `get` handles both cases: every server supports it,
-        // and it waits for the revision. In the second case, repeat the transaction afterwards to
-        // get the lease.
+    let (mut read_at, mut found) = read(cluster, range.clone(), *consistency).await?;
+    if read_at < least {
+        // A plain `get` waits for the minimum revision. Repeat the transaction afterwards to get
+        // the lease.
         let plain = cluster.send(request.clone(), cluster.timeout()).await?;
-        if found.is_some() {
-            found = read(cluster, range, *consistency).await?.filter(is_recent);
-        }
-        if found.is_none() {
+        (read_at, found) = read(cluster, range, *consistency).await?;
+        if read_at < least {
             return Ok(CommandResult::of(request.clone(), plain, false));
         }
     }
-    let item = found.and_then(|(_, mut found)| found.items.pop()).ok_or_else(|| not_found(key))?;
+    let item = found.items.pop().ok_or_else(|| not_found(key))?;
     Ok(CommandResult::Item(Box::new(item)))
 }
 
@@ -94,7 +85,7 @@ pub async fn of_page(
             Err(it) if it.code == Code::Compacted && range.revision.take().is_some() => continue,
             found => found?,
         };
-        let Some((_, Items { items, more, .. })) = found else { return Ok(leases) };
+        let (_, Items { items, more, .. }) = found;
         range.after = items.last().map(|item| item.key.clone()).filter(|key| *key < last.key);
         let unchanged = items.into_iter().filter(|item| item.revision <= revision);
         leases.extend(unchanged.filter_map(|item| Some((item.key, item.lease?))));

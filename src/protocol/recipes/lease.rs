@@ -5,7 +5,6 @@
 //! and stops its work before the TTL runs out.
 
 use super::clock::Moment;
-use super::deployment::may_be_deploying;
 use super::{KvClient, is_transient, pause};
 use crate::wire::client_request::{
     Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, Request, Response, TxnResult, trusted_millis,
@@ -147,9 +146,7 @@ impl HeldLease {
             let timeout = cluster.timeout().min(every.max(self.stop_at().left()));
             match cluster.send(Request::RenewLease(self.id), timeout).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
-                Err(failure) if is_transient(&failure) || may_be_deploying(&failure) => {
-                    pause().await
-                }
+                Err(failure) if is_transient(&failure) => pause().await,
                 Err(failure) => return failure,
             }
         }

@@ -7,8 +7,8 @@
 use super::arrival::{CLEANUP_TIMEOUT, JoinAttempts};
 use super::candidates::{self, Selection};
 use super::clock::Moment;
-use super::deployment::{DeploymentWait, Origin};
 use super::lease::{HeldLease, lost};
+use super::origin::Origin;
 use super::queue::explained;
 use super::watch::WatchCursor;
 use super::{KvClient, Retrying, is_transient, pause, txn};
@@ -134,7 +134,6 @@ impl QueueEntry {
         until: Option<Moment>,
     ) -> Result<TxnResult, Failure> {
         let was_queued = self.may_be_queued;
-        let mut deployment = DeploymentWait::default();
         let fail_over_at = Moment::now().plus(cluster.timeout());
         loop {
             // Set the flag first, because this future may be dropped with the request in flight.
@@ -148,13 +147,11 @@ impl QueueEntry {
             let should_fail_over = cluster.is_one_node() && fail_over_at.left().is_zero();
             if failure.is_rate_limited() {
                 retry_after(cluster, failure, until).await?;
-            } else if until.is_some() || should_fail_over {
+            } else if until.is_some() || should_fail_over || !is_transient(&failure) {
                 return Err(failure);
-            } else if is_transient(&failure) {
+            } else {
                 cluster.on_retry(&failure);
                 pause().await;
-            } else {
-                deployment.retry_after(cluster, failure).await?;
             }
         }
     }
@@ -444,7 +441,6 @@ impl HeldLock {
     ) -> Result<Option<HeldLock>, Failure> {
         let until = plan.wait.map(|wait| Moment::now().plus(wait));
         let mut stop = std::pin::pin!(stop);
-        let mut deployment = DeploymentWait::default();
         let is_late = || until.is_some_and(|until| until.left().is_zero());
         loop {
             if stop.as_mut().now_or_never().is_some() {
@@ -465,17 +461,11 @@ impl HeldLock {
             drop(attempt);
             let (lease, joined) = match arrived {
                 Ok(arrived) => arrived,
-                // Such an error is final, unless the cluster is still being deployed.
-                Err(failure) if !is_transient(&failure) && !is_late() => {
-                    deployment.retry_after(cluster, failure).await?;
-                    continue;
-                }
                 Err(failure) => {
                     retry_after(cluster, failure, until).await?;
                     continue;
                 }
             };
-            deployment = DeploymentWait::default();
             let mut entry = QueueEntry { joined, ..QueueEntry::new(plan, lease.id) };
             let waiting = async {
                 let holds = entry.wait(cluster, plan, until).await?;

@@ -1,7 +1,6 @@
 //! Maintains a local copy of a key range by watching the store. The copy always reflects a single
 //! revision.
 
-use super::deployment::DeploymentWait;
 use super::watch::{Pages, WatchCursor};
 use super::{KvClient, is_transient, pause};
 use crate::wire::client_request::{Event, Item, KeyRange};
@@ -24,7 +23,6 @@ pub struct Mirror {
     /// The long-poll duration for the next request.
     pub wait: Duration,
     source: Source,
-    deployment: DeploymentWait,
 }
 
 /// Where the next update of the copy comes from.
@@ -58,7 +56,6 @@ impl Mirror {
             items: BTreeMap::new(),
             revision: None,
             wait: POLL_WAIT,
-            deployment: DeploymentWait::default(),
         }
     }
 
@@ -83,11 +80,7 @@ impl Mirror {
                 Err(failure) if is_transient(&failure) || failure.code == Code::BadSettings => {
                     cluster.on_retry(&failure);
                 }
-                Err(failure) => self.deployment.retry_after(cluster, failure).await?,
-                Ok(has_changed) => {
-                    self.deployment = DeploymentWait::default();
-                    return Ok(has_changed);
-                }
+                result => return result,
             }
             pause().await;
         }

@@ -19,8 +19,8 @@
 //! * [`transfer`] implements `export` and `import`.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
 //! * [`paced`] lets a recipe wait and continue when one of its writes is refused by a rate limit.
-//! * [`deployment`] waits while a cluster is still being deployed. It also detects that a different
-//!   cluster now runs at the same addresses, for example after a restore.
+//! * [`origin`] detects that a different cluster now runs at the same addresses, for example after
+//!   a restore.
 //! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;
@@ -28,13 +28,13 @@ pub mod candidates;
 pub mod clock;
 pub mod command;
 mod deletion;
-pub mod deployment;
 pub mod history;
 pub mod key_leases;
 pub mod lease;
 pub mod lock;
 pub mod mirror;
 pub mod observer;
+pub mod origin;
 pub mod paced;
 mod prune;
 pub mod queue;
@@ -46,7 +46,6 @@ pub mod watch;
 use crate::wire::client_request::{Request, Response, Txn, TxnResult};
 use crate::wire::error::{Code, Failure, Reason};
 use crate::wire::rpc::{ClusterId, mismatch};
-use deployment::DeploymentWait;
 use futures::future::BoxFuture;
 use std::time::{Duration, Instant};
 
@@ -104,18 +103,6 @@ pub async fn txn(cluster: &dyn KvClient, txn: Txn) -> Result<TxnResult, Failure>
     }
 }
 
-/// Runs the first transaction of a long-running recipe. If the cluster is still being deployed,
-/// retries for a limited time.
-async fn first_txn(cluster: &dyn KvClient, first: Txn) -> Result<TxnResult, Failure> {
-    let mut deployment = DeploymentWait::default();
-    loop {
-        match txn(cluster, first.clone()).await {
-            Err(failure) => deployment.retry_after(cluster, failure).await?,
-            result => return result,
-        }
-    }
-}
-
 /// Returns whether the failure is transient, so that a retry may succeed.
 fn is_transient(failure: &Failure) -> bool {
     matches!(
@@ -134,7 +121,7 @@ pub async fn retry_request(
     request: Request,
     each: Duration,
 ) -> Result<Response, Failure> {
-    let (started, mut deployment) = (Instant::now(), DeploymentWait::default());
+    let started = Instant::now();
     loop {
         match cluster.send(request.clone(), each).await {
             Err(failure) if is_transient(&failure) => {
@@ -146,7 +133,6 @@ pub async fn retry_request(
                 cluster.on_retry(&failure);
                 pause().await;
             }
-            Err(failure) => deployment.retry_after(cluster, failure).await?,
             response => return response,
         }
     }

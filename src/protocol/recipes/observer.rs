@@ -1,7 +1,7 @@
 //! Observes the leader of an election.
 
-use super::deployment::{DeploymentWait, Origin};
 use super::lock::changed;
+use super::origin::Origin;
 use super::watch::WatchCursor;
 use super::{KvClient, Retrying, candidates};
 use crate::wire::client_request::{
@@ -42,7 +42,7 @@ impl Observer {
     ) -> Result<Option<Option<Item>>, Failure> {
         let is_first = self.changes.is_none();
         let (leader, revision) = match &self.changes {
-            None => self.first_read(cluster).await?,
+            None => candidates::leader(cluster, &self.name).await?,
             Some(changes) => {
                 // Poll a copy, so that a cancelled call leaves the cursor where it was.
                 changed(cluster, &mut changes.clone(), |event| self.may_change_leader(event))
@@ -56,17 +56,6 @@ impl Observer {
         let is_new = self.last.as_ref().map(shown) != leader.as_ref().map(shown);
         self.last.clone_from(&leader);
         Ok((is_new || is_first).then_some(leader))
-    }
-
-    /// Reads the leader. If the cluster is still being deployed, retries for a limited time.
-    async fn first_read(&self, cluster: &dyn KvClient) -> Result<(Option<Item>, u64), Failure> {
-        let mut deployment = DeploymentWait::default();
-        loop {
-            match candidates::leader(cluster, &self.name).await {
-                Err(failure) => deployment.retry_after(cluster, failure).await?,
-                found => return found,
-            }
-        }
     }
 
     /// Returns whether `event` changes the leader's key, or puts a candidate at the queue's front.

@@ -1,7 +1,4 @@
 //! Revokes leases in bulk: either leases that have no keys, or the leases of one user.
-//!
-//! Leases without keys can accumulate. For example, in older clusters (cluster version below 5),
-//! overwriting a key with `put --ttl` leaves the key's previous lease behind until it expires.
 
 use super::KvClient;
 use super::paced::Paced;
@@ -25,13 +22,7 @@ pub(super) async fn prune(
     let cluster = &Paced::new(cluster);
     let (mut count, mut after) = (0, None);
     loop {
-        let request = match *filter {
-            // Use `FindEmptyLeases` where possible, because older nodes support it too.
-            LeaseFilter { user: None, ttl_seconds: Some(ttl_seconds), with_keys: false } => {
-                Request::FindEmptyLeases { ttl_seconds, after }
-            }
-            _ => Request::FindLeases(Box::new(filter.clone()), after),
-        };
+        let request = Request::FindLeases(Box::new(filter.clone()), after);
         let response = cluster.send(request, cluster.timeout());
         let Response::Leases { leases, .. } = response.await? else { return Err(mismatch()) };
         let ids: Vec<LeaseId> = leases.iter().map(|lease| lease.id).collect();

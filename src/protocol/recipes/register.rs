@@ -6,9 +6,9 @@
 //! this instance writes the key only if it is missing. To remove the key, it revokes its own lease,
 //! and never sends a delete.
 
-use super::deployment::{Origin, may_be_deploying};
 use super::lease::HeldLease;
 use super::lock::changed;
+use super::origin::Origin;
 use super::watch::{Pages, WatchCursor};
 use super::{KvClient, is_transient, pause, txn};
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
@@ -57,12 +57,11 @@ impl Registrar {
     }
 
     /// Checks, without writing, that the put would be allowed. Returns `Ok` for errors that may go
-    /// away later: transient errors, a full store, and a cluster that is still being deployed.
+    /// away later: transient errors, and a full store.
     pub async fn check_permissions(&self, cluster: &dyn KvClient) -> Result<(), Failure> {
         // Without comparisons, `otherwise` never runs, but its permissions are still checked.
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
-            Err(failure) if may_be_deploying(&failure) => Ok(()),
             Err(failure) if !is_transient(&failure) && failure.code != Code::NoSpace => {
                 Err(failure)
             }
@@ -129,7 +128,7 @@ impl Registrar {
             };
             if failure.code == Code::NoLease {
                 self.lease = None;
-            } else if is_transient(&failure) || may_be_deploying(&failure) {
+            } else if is_transient(&failure) {
                 cluster.on_retry(&failure);
             } else {
                 if self.reported.replace(failure.code) != Some(failure.code) {

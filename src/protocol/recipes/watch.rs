@@ -3,8 +3,8 @@
 //! A watch is a series of long polls. Its only state is a position in the change history, which is
 //! the same on every node, so the watch can continue on any node.
 
-use super::deployment::Origin;
-use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
+use super::origin::Origin;
+use super::{KvClient, is_transient, pause, retry_request, txn};
 use crate::wire::client_request::{
     ClientRequest, Detail, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
     Response, Txn,
@@ -145,7 +145,7 @@ impl Watching {
         let mut cursor = WatchCursor::new(plan.keys.clone(), plan.previous);
         ClientRequest::from(Request::Watch(cursor.poll.clone())).check()?;
         // An empty transaction only reads the current revision.
-        let next = first_txn(cluster, Txn::default()).await?.revision + 1;
+        let next = txn(cluster, Txn::default()).await?.revision + 1;
         let from = plan.from.unwrap_or(next);
         if from > next {
             let why = format!(

@@ -24,7 +24,6 @@ use crate::client::group::ConnectionGroup;
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::recipes::KvClient;
-use crate::store::versions::HISTORY_VERSION;
 use crate::telemetry::log::{info, warn};
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant, activity};
@@ -51,8 +50,8 @@ pub(crate) use super::node_query::{command_failure, query_json};
 /// the sidecar only every few seconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the sidecar queries the cluster version, for as long as it is below 4. The interval is
-/// long because the query uses `paxos status`, whose response can be large.
+/// How often the sidecar repeats a failed query for the cluster's id. The interval is long because
+/// the query uses `paxos status`, whose response can be large.
 const STATUS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The interval between queries for the member list, per member. For example, a cluster of 100
@@ -96,9 +95,8 @@ pub struct Cluster {
 /// A client, together with the state of the files that its credentials were read from.
 struct Login {
     client: Client,
-    /// Whether a node has reported cluster version 4 or later to this client. That version added
-    /// the history, and reads with a minimum revision.
-    has_history: AtomicBool,
+    /// Whether a node has reported the cluster's id to this client.
+    has_cluster_id: AtomicBool,
     nodes: Arc<[Node]>,
     /// Whether [`Login::learn_name`] has succeeded.
     is_named: AtomicBool,
@@ -176,10 +174,9 @@ impl Login {
         let renewed = previous.filter(|old| old.credentials.grants == credentials.grants);
         let connections = renewed.map(|old| Arc::clone(&old.connections)).unwrap_or_default();
         let client = Client::in_group(&nodes, &connections, None);
-        let has_history = AtomicBool::new(false);
         Ok(Login {
             client,
-            has_history,
+            has_cluster_id: AtomicBool::new(false),
             nodes: nodes.into(),
             is_named: AtomicBool::new(false),
             credentials,
@@ -421,8 +418,8 @@ impl Cluster {
 
     /// Keeps the connection open and reloads changed credentials. Runs until the future is dropped.
     pub async fn keep(&self) {
-        // `refused` is the retry state of new credentials. `last` is the time of the last version
-        // query, and `listed` is the time of the next query for the member list.
+        // `refused` is the retry state of new credentials. `last` is the time of the last query
+        // for the cluster's id, and `listed` is the time of the next query for the member list.
         let (mut refused, mut last) = (None, None::<Instant>);
         let mut listed = Instant::now();
         let mut is_forced = false;
@@ -432,9 +429,9 @@ impl Cluster {
             self.learn_members(&mut listed).await;
             let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_INTERVAL);
             if is_due && self.state().trouble.is_none() {
-                self.fetch_id_and_version().await;
+                self.fetch_cluster_id().await;
                 // Limit the rate of queries only while they have to be repeated.
-                if !self.login.load().has_history.load(Ordering::Relaxed) {
+                if !self.login.load().has_cluster_id.load(Ordering::Relaxed) {
                     last = Some(Instant::now());
                 }
             }
@@ -457,12 +454,10 @@ impl Cluster {
         }
     }
 
-    /// Queries the cluster's id and version. The sidecar needs version 4 or later to request a
-    /// minimum revision for non-linearizable reads. Once a node has reported such a version, this
-    /// method sets `Login::has_history`, and sends no more queries with those credentials.
-    async fn fetch_id_and_version(&self) {
+    /// Queries the cluster's id, once for each set of credentials.
+    async fn fetch_cluster_id(&self) {
         let login = self.login.load_full();
-        if login.has_history.load(Ordering::Relaxed) {
+        if login.has_cluster_id.load(Ordering::Relaxed) {
             return;
         }
         if let Ok(reply) = query_node(&login.client, Verb::Status, QUERY_TIMEOUT).await
@@ -473,9 +468,7 @@ impl Cluster {
                 self.floor.store(Arc::default());
                 self.floor().cluster.get_or_init(|| id.to_owned());
             }
-            let is_new = reply.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into());
-            self.floor().is_supported.store(is_new, Ordering::Relaxed);
-            login.has_history.store(is_new, Ordering::Relaxed);
+            login.has_cluster_id.store(true, Ordering::Relaxed);
         }
     }
 
@@ -549,7 +542,7 @@ impl Cluster {
         let (is_connected, trouble) = (health.is_from_node(), health.trouble());
         // Fetch the cluster's id before reporting readiness, because the etcd API may need it.
         if trouble.is_none() && self.floor().cluster.get().is_none() {
-            Box::pin(self.fetch_id_and_version()).await;
+            Box::pin(self.fetch_cluster_id()).await;
         }
         self.metrics.connected.set(is_connected.into());
         self.lock().has_connected |= is_connected;

@@ -11,7 +11,7 @@
 use crate::wire::client_request::{At, Consistency, Request, Response};
 use crate::wire::error::{Code, Failure};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The revision floor for one cluster.
 #[derive(Debug, Default)]
@@ -23,8 +23,6 @@ pub(super) struct Floor {
     closed_gaps: AtomicU64,
     /// The cluster's id, once a node has reported it.
     pub(super) cluster: OnceLock<String>,
-    /// Whether the nodes support reads with a minimum revision, which requires cluster version 4.
-    pub(super) is_supported: AtomicBool,
 }
 
 impl Floor {
@@ -36,7 +34,7 @@ impl Floor {
     /// Makes a local get or list require at least the floor. Other requests are left unchanged.
     pub(super) fn apply_to(&self, request: &mut Request) {
         let revision = self.revision();
-        if revision == 0 || !self.is_supported.load(Ordering::Relaxed) {
+        if revision == 0 {
             return;
         }
         let at = match request {
@@ -137,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_local_read_names_the_highest_revision_once_nodes_understand_that() {
+    fn a_local_read_names_the_highest_revision() {
         let floor = Floor::default();
         let get = |at| Request::Get { key: "k".into(), consistency: Consistency::Local, at };
         let sent = |at| {
@@ -148,8 +146,6 @@ mod tests {
         for revision in [9, 7] {
             floor.raise(&Request::Begin, &Response::Written { revision });
         }
-        assert_eq!(sent(At::Newest), get(At::Newest));
-        floor.is_supported.store(true, Ordering::Relaxed);
         assert_eq!(sent(At::Newest), get(At::AtLeast(9)));
         assert_eq!(sent(At::Revision(3)), get(At::Revision(3)));
     }

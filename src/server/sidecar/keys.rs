@@ -19,7 +19,6 @@ use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::verb::Verb;
 use bytes::Bytes;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long a definite response may be delayed to find out its revision.
@@ -61,15 +60,14 @@ pub(super) async fn send_as(
     let floor = cluster.floor();
     let started = Instant::now();
     let left = || timeout.saturating_sub(started.elapsed());
-    let is_supported = floor.is_supported.load(Ordering::Relaxed);
-    if is_supported && floor.is_incomplete() && is_local_read(&request.request) {
+    if floor.is_incomplete() && is_local_read(&request.request) {
         Box::pin(complete_floor(cluster, &floor, timeout)).await?;
     }
     let outcome = send_above(cluster, &floor, user, request, left()).await;
     if floor.record(&request.request, &outcome) {
         return outcome;
     }
-    if is_supported && let Request::Get { key, consistency, at } = &request.request {
+    if let Request::Get { key, consistency, at } = &request.request {
         if let At::AtLeast(reached) = at {
             floor.raise_to(*reached);
         }
@@ -118,8 +116,7 @@ async fn get_with_revision(
 /// Makes later local reads at least as new as a response that had no revision. The response stands
 /// even if the cluster does not respond now.
 pub(super) async fn cover_response(cluster: &Cluster, floor: &Floor) {
-    let is_supported = floor.is_supported.load(Ordering::Relaxed);
-    if !is_supported || complete_floor(cluster, floor, COVER_TIMEOUT).await.is_err() {
+    if complete_floor(cluster, floor, COVER_TIMEOUT).await.is_err() {
         floor.add_gap();
     }
 }
@@ -174,9 +171,6 @@ pub(super) async fn sync_revision_floor(
     cluster: &Cluster,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    if !cluster.floor().is_supported.load(Ordering::Relaxed) {
-        return Ok(());
-    }
     let nothing = Request::Txn { txn: Arc::default(), consistency: Consistency::Local };
     match send(cluster, &mut nothing.into(), timeout.min(TIMEOUT_MAX)).await {
         // Ignore `denied`. It means that the sidecar's certificate has no read permission, so the

@@ -47,7 +47,6 @@ use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use futures::FutureExt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
@@ -272,8 +271,7 @@ impl Verbs {
         Ok(send_all(output, chunks).await.ok().map(|()| exit))
     }
 
-    /// Returns a paginated listing if the command is a `list` that can be paginated. Pagination
-    /// requires cluster version 4.
+    /// Returns a paginated listing if the command is a `list` that can be paginated.
     fn listing<'a>(
         &'a self,
         line: &ParsedCommand,
@@ -281,10 +279,9 @@ impl Verbs {
     ) -> Option<Listing<'a>> {
         let Verb::Data(args) = &line.verb else { return None };
         let (scan, format) = (args.listing()?.clone(), line.format.unwrap_or_default());
-        let has_history = self.cluster.floor().is_supported.load(Ordering::Relaxed);
         let (cluster, budget) = (&*self.cluster, &self.limiter.budget);
         let listing = Listing { cluster, budget, unread, scan, format };
-        (has_history && line.timeout <= TIMEOUT_MAX).then_some(listing)
+        (line.timeout <= TIMEOUT_MAX).then_some(listing)
     }
 
     /// Forwards the command to a node. Returns the exit status, or `None` if the client or the node

@@ -24,7 +24,7 @@ use crate::sidecar::settings::SidecarSettings;
 use crate::telemetry::log::{info, warn};
 use crate::transport::pki::certify::write_file;
 use crate::wire::client_request::{ImportStep, Request, Response};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::Failure;
 use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -162,14 +162,12 @@ impl Etcd {
         if !matches!(found, Response::ImportFound { is_complete: true, .. }) {
             return Ok(Vec::new());
         }
-        match query(ImportStep::FindSources(prefix)).await {
-            Ok(Response::ImportSources { sources, .. }) => {
-                Ok(sources.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect())
-            }
-            // The cluster version is too old to record the addresses.
-            Err(Failure { code: Code::ConditionFailed, .. }) => Ok(vec![String::new()]),
-            other => other.map(|_| Vec::new()),
-        }
+        let Response::ImportSources { sources, .. } =
+            query(ImportStep::FindSources(prefix)).await?
+        else {
+            return Ok(Vec::new());
+        };
+        Ok(sources.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect())
     }
 
     /// Returns whether this sidecar's own address is among the space-separated addresses in

@@ -21,7 +21,7 @@ use super::watcher::{POLL_WAIT, Polled, Watcher};
 use crate::etcd::frames::Format;
 use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
 use crate::etcd::status::{Status, UNAVAILABLE};
-use crate::recipes::deployment::Origin;
+use crate::recipes::origin::Origin;
 use crate::store::events::{Events, Position};
 use crate::store::range::{Detail, KeyRange, RangeRead};
 use crate::store::request::{Consistency, Request};

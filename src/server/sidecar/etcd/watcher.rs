@@ -8,7 +8,7 @@
 use super::memory::Charge;
 use super::requests::key_value;
 use crate::etcd::messages::{self as etcd, KeyValue, WatchCreate};
-use crate::recipes::deployment::Origin;
+use crate::recipes::origin::Origin;
 use crate::recipes::retry_request;
 use crate::sidecar::keys::ClusterHandle;
 use crate::store::events::{Event, Events, Poll, Position};

@@ -38,7 +38,7 @@ impl Origin {
 /// Returns the error for a revision that came from a previous cluster. It uses the code
 /// `compacted`, because the client must react as it does to a compaction: by reading the keys
 /// again. `oldest` is the oldest revision in the new cluster's history, if known.
-pub(super) fn replaced(oldest: Option<u64>) -> Failure {
+fn replaced(oldest: Option<u64>) -> Failure {
     let message =
         format!("{}, so the history of the previous cluster is gone", Reason::Replaced.words());
     let hint = paxos_hint!("read the keys again, for example with {}", "watch KEY --initial");

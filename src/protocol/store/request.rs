@@ -20,7 +20,6 @@ use super::outcome::TxnOutcome;
 use super::parts::{PART_BYTES, limit, put_parts, read_parts, txn_parts};
 use super::range::{Detail, Item, KeyRange, KeyValue, LeaseId};
 use super::txn::{Attach, Op, OpResult, Txn, TxnResult};
-use super::versions::{CONTEND_VERSION, HISTORY_VERSION};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -309,73 +308,67 @@ impl Request {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
 
-    /// Removes the note from a `GrantLease`. Nodes that support only cluster version 4 cannot
-    /// decode notes.
-    pub fn drop_note(&mut self) {
-        if let Request::GrantLease { note, .. } = self {
-            note.clear();
-        }
-    }
-
     /// Returns the command that the request belongs to, and how the request is executed.
     #[inline]
     pub fn properties(&self) -> Properties<'_> {
-        // `NEW` is the cluster version that added history, transactions, leases and large values.
-        const NEW: u16 = HISTORY_VERSION;
         // The response to a `written` request is only a revision. A `computed` one needs more.
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
         let (computed, fresh) = (Effect::Write { respond: None }, Consistency::Linearizable);
         let is_large = |value: &Bytes| value.len() > VALUE_BYTES_MAX;
         let compares_large = |when: &Condition| matches!(when, Condition::Value(v) if is_large(v));
-        let version = |is_new: bool| if is_new { NEW } else { 1 };
-        let (kind, cluster_version, key, effect) = match self {
+        let (kind, is_plain, key, effect) = match self {
             Request::Put { key, value, condition, lease } => {
-                let is_new = *lease != Attach::None || is_large(value) || compares_large(condition);
-                (Kind::Put, version(is_new), key, written)
+                let is_plain =
+                    *lease == Attach::None && !is_large(value) && !compares_large(condition);
+                (Kind::Put, is_plain, key, written)
             }
             Request::Get { key, consistency, at: At::Newest } => {
-                (Kind::Get, 1, key, Effect::Read(*consistency))
+                (Kind::Get, true, key, Effect::Read(*consistency))
             }
             Request::Get { key, consistency, .. } => {
-                (Kind::Get, NEW, key, Effect::Query(*consistency))
+                (Kind::Get, false, key, Effect::Query(*consistency))
             }
             Request::Delete { key, condition } => {
-                (Kind::Delete, version(compares_large(condition)), key, written)
+                (Kind::Delete, !compares_large(condition), key, written)
             }
             Request::List(scan) if scan.at == At::Newest && scan.detail != Detail::Count => {
-                (Kind::List, 1, &scan.prefix, Effect::Stream(scan))
+                (Kind::List, true, &scan.prefix, Effect::Stream(scan))
             }
-            Request::List(scan) => (Kind::List, NEW, &scan.prefix, Effect::Query(scan.consistency)),
-            Request::DeleteRange(keys) => (Kind::Delete, NEW, keys.start(), computed),
-            Request::Txn { txn, .. } if txn.may_write() => (Kind::Txn, NEW, &NO_KEY, computed),
+            Request::List(scan) => {
+                (Kind::List, false, &scan.prefix, Effect::Query(scan.consistency))
+            }
+            Request::DeleteRange(keys) => (Kind::Delete, false, keys.start(), computed),
+            Request::Txn { txn, .. } if txn.may_write() => (Kind::Txn, false, &NO_KEY, computed),
             Request::Txn { consistency, .. } => {
-                (Kind::Txn, NEW, &NO_KEY, Effect::Query(*consistency))
+                (Kind::Txn, false, &NO_KEY, Effect::Query(*consistency))
             }
-            Request::Watch(poll) => (Kind::Watch, NEW, poll.keys.start(), Effect::Watch(poll)),
-            Request::GrantLease { .. } => (Kind::Lease, NEW, &NO_KEY, computed),
-            Request::Contend { .. } => (Kind::Lease, CONTEND_VERSION, &NO_KEY, computed),
-            Request::RenewLease(id) => (Kind::Lease, NEW, &NO_KEY, Effect::Renew(*id)),
-            Request::RevokeLease(_) => (Kind::Lease, NEW, &NO_KEY, written),
+            Request::Watch(poll) => (Kind::Watch, false, poll.keys.start(), Effect::Watch(poll)),
+            Request::GrantLease { .. } => (Kind::Lease, false, &NO_KEY, computed),
+            Request::Contend { .. } => (Kind::Lease, false, &NO_KEY, computed),
+            Request::RenewLease(id) => (Kind::Lease, false, &NO_KEY, Effect::Renew(*id)),
+            Request::RevokeLease(_) => (Kind::Lease, false, &NO_KEY, written),
             Request::ShowLease { .. }
             | Request::ListLeases
             | Request::FindEmptyLeases { .. }
-            | Request::FindLeases(..) => (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh)),
+            | Request::FindLeases(..) => (Kind::Lease, false, &NO_KEY, Effect::Query(fresh)),
             Request::History(query) => {
                 // Past changes are immutable, so a local read suffices if the query sets `last`.
                 let consistency = if query.last.is_some() { Consistency::Local } else { fresh };
-                (Kind::History, NEW, query.keys.start(), Effect::Query(consistency))
+                (Kind::History, false, query.keys.start(), Effect::Query(consistency))
             }
-            Request::Usage(prefix) => (Kind::List, NEW, prefix, Effect::Query(fresh)),
-            Request::CountLeases => (Kind::Lease, NEW, &NO_KEY, Effect::Query(Consistency::Local)),
-            Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
-            Request::Begin => (Kind::Txn, NEW, &NO_KEY, written),
-            Request::Import(_) => (Kind::Import, NEW, &NO_KEY, written),
+            Request::Usage(prefix) => (Kind::List, false, prefix, Effect::Query(fresh)),
+            Request::CountLeases => {
+                (Kind::Lease, false, &NO_KEY, Effect::Query(Consistency::Local))
+            }
+            Request::Compact(_) => (Kind::Compact, false, &NO_KEY, written),
+            Request::Begin => (Kind::Txn, false, &NO_KEY, written),
+            Request::Import(_) => (Kind::Import, false, &NO_KEY, written),
             Request::ImportStep(step) => {
                 let effect = if step.writes() { written } else { Effect::Query(fresh) };
-                (Kind::Import, step.cluster_version(), &NO_KEY, effect)
+                (Kind::Import, false, &NO_KEY, effect)
             }
         };
-        Properties { kind, cluster_version, key, effect }
+        Properties { kind, is_plain, key, effect }
     }
 
     /// Calls `visit` with everything that the request may access, in both branches of a
@@ -483,8 +476,8 @@ impl Request {
 #[derive(Debug, Clone, Copy)]
 pub struct Properties<'a> {
     pub kind: Kind,
-    /// The first cluster version at which all nodes support the request.
-    pub cluster_version: u16,
+    /// Whether the request is a simple put, get, delete or list, which has an encoding of its own.
+    pub is_plain: bool,
     /// The key or prefix to show in messages. Empty if the request has none.
     pub key: &'a Bytes,
     pub effect: Effect<'a>,

@@ -51,20 +51,11 @@ pub(crate) const REVISION_JUMP_VERSION: u16 = 4;
 /// limit.
 pub const BUDGET_VERSION: u16 = 5;
 
-/// The steps of an import are recorded in the log.
-pub const IMPORT_STEPS_VERSION: u16 = 5;
-
 /// A lease granted through a sidecar records which of the sidecar's users requested it.
 pub const TENANTS_VERSION: u16 = 6;
 
 /// The record of a completed import includes the addresses of the source store.
 pub const IMPORT_SOURCES_VERSION: u16 = 6;
-
-/// A single command can grant a lease and use it to join a lock's queue.
-pub(crate) const CONTEND_VERSION: u16 = 6;
-
-/// Every node can read a trust bundle that revokes certificates by name.
-pub const REVOKED_NAMES_VERSION: u16 = 7;
 
 /// The lowest version at which a node accepts writes and queries. Every peer that a node connects
 /// to supports this version, so the node may raise the cluster to it without asking.

@@ -34,9 +34,7 @@ pub use crate::store::tenant::{LOCAL, Tenant, person_name};
 pub use crate::store::txn::TXN_OPERATIONS_MAX;
 pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
 use crate::store::txn::{TXN_DEPTH_MAX, TxnError};
-pub use crate::store::versions::{
-    IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, LATE_WRITES_VERSION,
-};
+pub use crate::store::versions::{IMPORT_SOURCES_VERSION, LATE_WRITES_VERSION};
 
 /// A client's request, with an optional id that makes a write safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,8 +74,8 @@ impl ClientRequest {
     /// Validates the request against the limits. Fails with the error code `usage` or `too_large`.
     pub fn check(&self) -> Result<(), Failure> {
         self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
-        // The requests of cluster version 1 have no transactions or leases.
-        if self.request.properties().cluster_version > 1 {
+        // Plain requests have no transactions or leases.
+        if !self.request.properties().is_plain {
             check_txn_and_leases(&self.request)?;
         }
         let id = self.request_id.as_deref();

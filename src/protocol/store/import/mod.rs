@@ -5,7 +5,6 @@ pub(super) mod steps;
 
 use super::parts::Part;
 use super::range::{Item, KeyRange, LeaseId};
-use super::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -113,13 +112,6 @@ impl ImportStep {
                 | ImportStep::Complete(_)
                 | ImportStep::CompleteFrom { .. }
         )
-    }
-
-    pub(super) fn cluster_version(&self) -> u16 {
-        match self {
-            ImportStep::CompleteFrom { .. } | ImportStep::FindSources(_) => IMPORT_SOURCES_VERSION,
-            _ => IMPORT_STEPS_VERSION,
-        }
     }
 
     pub(super) fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {

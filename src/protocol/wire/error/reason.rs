@@ -9,8 +9,7 @@ use super::Code;
 /// A special case of an error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// The cluster version has no watches, transactions or leases, perhaps only until a running
-    /// deployment has finished.
+    /// A node of release 0.6.0 is at a cluster version without watches, transactions or leases.
     Deploying,
     /// The revision belongs to a cluster that a restore or a new deployment has replaced.
     Replaced,
@@ -18,7 +17,7 @@ pub enum Reason {
     RateLimited,
     /// The node refused a watch's poll for events, because it has fallen behind another node.
     Behind,
-    /// The request needs a higher cluster version than the node has applied.
+    /// The request needs a higher cluster version than a node of release 0.6.0 has applied.
     Version,
 }
 

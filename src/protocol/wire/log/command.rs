@@ -222,7 +222,7 @@ fn encode_request(
     // A *plain* request is one that cluster version 1 already supported. Only plain requests can
     // use the dedicated put and delete formats, which have that version's size limits. Other
     // requests, such as a put with a larger value, use `ANY_REQUEST`.
-    let is_plain = request.properties().cluster_version == 1;
+    let is_plain = request.properties().is_plain;
     match request {
         Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
             let fields = WriteBy(envelope, key, value, condition.into(), user);

@@ -76,7 +76,7 @@ fn check_request(mut framed: RequestFrame) {
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
     // Reads that existed in the first release use that release's encoding, unless they are dated.
     // It has no request id, and an empty `after` is decoded as `None`.
-    if framed.client_request.request.properties().cluster_version == 1
+    if framed.client_request.request.properties().is_plain
         && !framed.client_request.writes()
         && framed.client_request.sent_after.is_none()
     {
@@ -136,7 +136,7 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
     // request in one of the newer encodings. The first release's encoding has no field for it.
     let requester = command.requester.take().unwrap_or_default();
     let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
-    command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);
+    command.requester = facts.filter(|it| is_newer || !it.is_plain).map(|_| requester);
     for bytes in [mark_exclusive(forwarded.clone()), forwarded, logged] {
         check_decoding(&bytes, decode_command, &command);
         if !matches!(command.operation, Operation::OpenSession { .. }) {

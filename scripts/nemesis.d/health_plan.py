@@ -90,7 +90,6 @@ class Plan:
         # The quorum sizes for elections and for commits.
         self.phase1: int = fields["phase1"]
         self.phase2: int = fields["phase2"]
-        self.version: int = fields["version"]  # the cluster version
         self.writers = [host(number) for number in fields["writers"]]  # each writer's node
         self.value_bytes: int = fields["value_bytes"]  # the size of each writer's values
         self.first_node = host(fields["first_node"])  # the node that clients try first

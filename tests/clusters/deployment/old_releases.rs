@@ -134,8 +134,8 @@ impl OldCluster {
         self.0.paxos("node1", &format!("{command} -o json --timeout 20s")).expect(0).json()
     }
 
-    /// Asserts that the node has the keys and revisions of the stored output of `paxos list`, and
-    /// that it continues at the next revision.
+    /// Asserts that the node has the keys and revisions of the stored output of `paxos list`, that
+    /// it continues at the next revision, and that it has raised the cluster version.
     fn assert_continues(&self, list: &str) {
         let expected: Value = serde_json::from_slice(&fs::read(sample(list)).unwrap()).unwrap();
         let mut found = self.json("list");
@@ -144,7 +144,8 @@ impl OldCluster {
         }
         assert_eq!(found["items"], expected["items"]);
         let next = expected["revision"].as_u64().unwrap() + 1;
-        assert_eq!(self.json("put new value")["revision"], next);
+        assert_eq!(self.json("put new value --ttl 1h")["revision"], next);
+        assert_eq!(self.0.paxos("node1", "status -o json").json()["cluster_version"], 7);
     }
 }
 

@@ -13,6 +13,7 @@ mod members;
 mod protocol;
 mod retried_requests;
 mod separate_roles;
+mod waiting;
 
 use crate::driver_fixture::all_roles;
 use paxos_ssh_protocol::paxos::ballot::{ClusterId, Incarnation, NodeId, VoterGeneration};

@@ -4,7 +4,7 @@ use crate::permit;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::process::Command;
-use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, inventory, run};
+use support::{ALL_ROLES, CLUSTER, Cluster, CommandOutput, Quorums, free_port, inventory, run};
 
 /// The supplied private keys, with their passphrases.
 const SUPPLIED: [(&str, &str); 3] =
@@ -68,4 +68,31 @@ fn a_kept_ca_does_not_bring_a_revoked_certificate_back() {
     assert_eq!(fs::read(cluster.path("keys").join(retired.unwrap())).unwrap(), supplied);
     cluster.keys(&["init"]).expect(0);
     assert_ne!(ca(), supplied);
+}
+
+/// Copies the keys directory, and returns a function that runs `paxos-ctl` with that copy.
+fn copy_of_keys(cluster: &Cluster) -> impl Fn(&[&str]) -> CommandOutput {
+    let copy = cluster.path("copy");
+    run(Command::new("cp").arg("-a").arg(cluster.path("keys")).arg(&copy), b"").expect(0);
+    move |args| {
+        let original = cluster.ctl_command(args);
+        let mut command = Command::new(original.get_program());
+        for argument in original.get_args() {
+            command.arg(if argument == cluster.path("keys") { copy.as_os_str() } else { argument });
+        }
+        command.envs(original.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        run(&mut command, b"")
+    }
+}
+
+#[test]
+fn an_old_copy_with_the_same_root_key_does_not_destroy_the_next_cluster() {
+    let _permit = permit::ordinary();
+    let cluster = with_supplied_keys();
+    cluster.deploy().expect(0);
+    let with_old_copy = copy_of_keys(&cluster);
+    cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
+    cluster.deploy().expect(0);
+    with_old_copy(&["destroy", "--confirm", CLUSTER]).expect(77);
+    cluster.wait_healthy();
 }

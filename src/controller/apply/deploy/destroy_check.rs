@@ -7,6 +7,7 @@
 //! doubtful if a host cannot be inspected, or if it holds a cluster with the same name but
 //! different keys.
 
+use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::QUERY_TIMEOUT;
 use crate::facts::observe::membership::newest;
@@ -15,6 +16,7 @@ use crate::facts::placement::locate::{
     Evidence, Owner, Stray, listed, owner, recorded_members, stray,
 };
 use crate::facts::state::{KnownMember, KnownMembers};
+use crate::facts::trust::Identity;
 use crate::host::NodePaths;
 use crate::host::executable::hex;
 use crate::host::wait::in_parallel;
@@ -136,6 +138,7 @@ fn inventory_mismatch(cluster: &Cluster, why: &str) -> Failure {
 fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<(), Failure> {
     let (name, nodes) = (&cluster.topology.cluster, &cluster.topology.nodes);
     let owners = in_parallel(nodes, |node| owner(cluster, &NodePaths::of(node)));
+    let own_root = || std::fs::read(cluster.keys_dir.join(identity::ROOT)).unwrap_or_default();
     let (mut foreign, mut roots, mut runs) = (Vec::new(), BTreeSet::new(), false);
     // Hosts that cannot be inspected can be skipped here, because a later step of `destroy` will
     // fail on them.
@@ -155,6 +158,11 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
                 roots.insert(line);
                 runs |= found.running.is_some();
             }
+            Owner::ThisNode | Owner::OtherNode(_) if has_other_cluster_id(cluster, node) => {
+                foreign.push(node.name.as_str());
+                roots.insert(own_root());
+                runs |= found.running.is_some();
+            }
             Owner::ThisNode | Owner::OtherNode(_) => {}
         }
     }
@@ -168,7 +176,7 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     }
     if !unseen.is_empty() {
         doubts.push(format!("cannot locate all members with this inventory: {}", listed(unseen)));
-        roots.insert(std::fs::read(cluster.keys_dir.join(identity::ROOT)).unwrap_or_default());
+        roots.insert(own_root());
     }
     let wanted = mark_of(&roots);
     if doubts.is_empty() || mark == wanted {
@@ -183,6 +191,17 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     };
     let message = format!("{}; nothing was changed", doubts.join("; "));
     Err(Failure::new(Code::Denied, message, format!("{first}: --confirm {name}:{wanted}")))
+}
+
+/// Returns whether the node belongs to another cluster than the keys directory. That can be so
+/// despite a known root key, because a supplied root key outlives `destroy`.
+fn has_other_cluster_id(cluster: &Cluster, node: &NodeSpec) -> bool {
+    let Ok(Some(keys)) = cluster.open_keys() else { return false };
+    cluster.with_hosts(&[node], |hosts| {
+        hosts
+            .iter()
+            .any(|(_, found)| matches!(Identity::of(&keys, found), Identity::OtherCluster(_)))
+    })
 }
 
 /// Returns a fingerprint of these root keys, short enough to type.

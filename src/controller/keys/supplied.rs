@@ -4,7 +4,6 @@
 //! `paxos-ctl` gives every key that it generates a fixed comment. A key with any other comment, or
 //! whose comment cannot be read, counts as supplied.
 
-use super::ClusterKeys;
 use super::ca_stages::new_ca_file;
 use super::files::{list, read_key};
 use super::issuer::ca_file;
@@ -94,18 +93,9 @@ pub(crate) fn files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
     [ca_files(directory, cluster, &CaRole::ALL), people_files(directory, cluster)].concat()
 }
 
-/// Renames the supplied CA keys if the cluster has revoked anything, or if that is unknown.
-///
-/// A new cluster in this directory adopts the CA keys that it finds, but starts without
-/// revocations. It would therefore accept the revoked certificates again.
+/// Renames the supplied CA keys, so that a new cluster in this directory does not adopt them. It
+/// starts without revocations, and would accept the revoked certificates again.
 pub(crate) fn retire_cas(directory: &Path, cluster: &str) -> io::Result<()> {
-    let may_have_revoked = match ClusterKeys::open(directory, cluster) {
-        Ok(keys) => keys.is_some_and(|keys| !keys.bundle.revocations.is_empty()),
-        Err(_) => true,
-    };
-    if !may_have_revoked {
-        return Ok(());
-    }
     let prefix = format!("retired-{:08x}-", rand::random::<u32>());
     for file in ca_files(directory, cluster, &[CaRole::Host, CaRole::Peer, CaRole::Operator]) {
         let name = file.file_name().unwrap_or_default().to_string_lossy();

@@ -62,7 +62,12 @@ fn a_kept_ca_does_not_bring_a_revoked_certificate_back() {
     let supplied = ca();
     cluster.deploy().expect(0);
     cluster.keys(&["issue", "bob", "--role", "read"]).expect(0);
+    // The directory that destroys the cluster does not know of the revocation.
+    run(Command::new("cp").arg("-a").args(["keys", "old"].map(|it| cluster.path(it))), b"")
+        .expect(0);
     cluster.keys(&["revoke", "bob"]).expect(0);
+    fs::remove_dir_all(cluster.path("keys")).unwrap();
+    fs::rename(cluster.path("old"), cluster.path("keys")).unwrap();
     cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
     let retired = files(&cluster).into_iter().find(|name| name.ends_with("-operator-authority"));
     assert_eq!(fs::read(cluster.path("keys").join(retired.unwrap())).unwrap(), supplied);

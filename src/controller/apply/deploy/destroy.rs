@@ -73,6 +73,7 @@ pub(crate) fn destroy_and_report(
         _ => None,
     };
     let _exclusive = ClusterLock::of_all(cluster, "destroy")?;
+    let may_have_revoked = may_have_revoked(cluster, &nodes);
     on_step("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
         // The graceful stop failed, so kill the nodes. If a host is unreachable, killing fails too,
@@ -96,6 +97,9 @@ pub(crate) fn destroy_and_report(
         let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
         Failure::new(Code::Internal, message, "fix its permissions and run destroy again")
     };
+    if may_have_revoked {
+        supplied::retire_cas(&cluster.keys_dir, name).map_err(remove_error)?;
+    }
     left.extend(remove_keys(&cluster.keys_dir, name).map_err(remove_error)?);
     // The keys directory has a folder with one record per installed sidecar. If a sidecar could not
     // be removed, its record is kept so that the next `destroy` can retry. Do not report the folder
@@ -105,9 +109,18 @@ pub(crate) fn destroy_and_report(
     Ok(NotRemoved { files: left, nodes, sidecars })
 }
 
+/// Returns whether the cluster has revoked anything, or whether that is unknown. The hosts are
+/// asked too, because another copy of the keys directory may have made the revocation.
+fn may_have_revoked(cluster: &Cluster, nodes: &[&NodeSpec]) -> bool {
+    if matches!(cluster.open_keys(), Ok(None)) {
+        return false;
+    }
+    let current = cluster.current_keys(nodes);
+    !current.is_ok_and(|keys| keys.trust_bundle().revocations.is_empty())
+}
+
 /// Deletes what `paxos-ctl` created in the keys directory, and returns the paths that remain.
 fn remove_keys(directory: &Path, cluster: &str) -> io::Result<Vec<PathBuf>> {
-    supplied::retire_cas(directory, cluster)?;
     let kept = supplied::files(directory, cluster);
     let remove_except_kept = |folder: &Path, names: Vec<String>| {
         let is_kept = |name: &&String| kept.iter().any(|file| file.starts_with(folder.join(name)));

@@ -24,6 +24,7 @@ pub struct CoordinationReport {
     pub history_short: bool,
     /// Whether the history's memory limit is too small to hold even half of the configured
     /// retention period (`history_keep`).
+    #[serde(default)]
     pub history_crowded: bool,
     /// The user who wrote most of the history. Set only if the memory limit forces changes to be
     /// discarded early, and the status was requested by an admin.

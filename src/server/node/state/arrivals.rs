@@ -126,7 +126,8 @@ impl Arrivals {
             return recent;
         }
         // Add the duration of the login, so that a slow login alone does not make a write late.
-        let login_ticks = ticks(login.end - login.start).min(LOGIN_TICKS_MAX);
+        let recorded = (self.known.len() as u64).saturating_sub(READ_TICKS);
+        let login_ticks = ticks(login.end - login.start).min(recorded);
         let at_start = self.known_before(READ_TICKS + login_ticks);
         recent.min(ClusterTime(at_start.0.saturating_add(login_ticks * TICK.as_nanos() as u64)))
     }
@@ -191,7 +192,7 @@ mod tests {
     #[test]
     fn a_write_that_waited_for_its_login_gets_a_time_from_before_a_pause() {
         let mut arrivals = Arrivals::default();
-        run(&mut arrivals, DRAIN_TICKS, BEFORE_PAUSE);
+        run(&mut arrivals, READ_TICKS, BEFORE_PAUSE);
         let since_pause = Duration::from_secs(10);
         run(&mut arrivals, ticks(since_pause), AFTER_PAUSE);
         assert!(!is_fresh(&arrivals, &logged_in(since_pause, Duration::ZERO)));

@@ -55,8 +55,18 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
     }
 }
 
-/// Returns whether `socket` is one of the sockets that the name `cluster` selects.
+/// Returns whether `socket` is known to belong to `cluster`. That is so for the sockets of its
+/// installed nodes. It is also so for a deployed sidecar's socket and a node's public socket, whose
+/// directories have the cluster's name.
 pub(super) fn belongs_to(socket: &Path, cluster: &str) -> bool {
-    let is_owner = |it: &InstalledCluster| it.sockets.iter().any(|own| own == socket);
-    installed::clusters().iter().any(|it| it.name == cluster && is_owner(it))
+    let directory_of = |socket: &Path| socket.parent()?.canonicalize().ok();
+    let Some(directory) = directory_of(socket) else { return false };
+    let installed = installed::clusters();
+    let owner = installed
+        .iter()
+        .find(|it| it.sockets.iter().any(|own| directory_of(own).as_ref() == Some(&directory)));
+    match owner {
+        Some(owner) => owner.name == cluster,
+        None => directory.ends_with(cluster),
+    }
 }

@@ -13,6 +13,7 @@ use crate::host::wait::in_parallel;
 use crate::keys::Issuer;
 use crate::keys::newer::text_in;
 use crate::transport::pki::identity;
+use crate::wire::build::is_too_old;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,11 @@ impl KeyManager<'_> {
     pub(super) fn try_to_catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
-            must_be_supported(&statuses)?;
+            // A compromised host must not block its own revocation by claiming to be old.
+            let too_old = statuses.iter().filter(|status| is_too_old(&status.version)).count();
+            if 2 * too_old > self.cluster.topology.nodes.len() {
+                must_be_supported(&statuses)?;
+            }
             let catch_up = compare(issuer.keys(), hosts, &from_log)?;
             issuer.continue_with(catch_up.keys.clone())?;
             let lists = hosts.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));

@@ -1,9 +1,7 @@
 //! Chooses the cluster version of a new cluster. The cluster version determines which data formats
 //! the nodes may write, and it can only be raised.
 
-use crate::facts::found::{Facts, NodeFacts};
-use crate::facts::state::{Founder, GenesisDelivery};
-use crate::host::found::FileState;
+use crate::facts::found::Facts;
 use crate::wire::build::Build;
 
 /// Returns the version to which this deployment should raise the cluster, if any.
@@ -23,30 +21,16 @@ pub(crate) fn first_version(facts: &Facts) -> u16 {
     facts.newest_version.unwrap_or(Build::own().cluster_versions.1)
 }
 
-/// Returns whether the first deployment is still incomplete. Any one of these conditions is enough:
-///
-/// * There is no state file yet.
-/// * The state file records a pending raise (`raise_to`).
-/// * A node has not created its log yet, and all running nodes use the desired binary.
-///
-/// As an exception, the result is always false once the cluster has been upgraded.
+/// Returns whether the first deployment is still incomplete: there is no state file yet, or it
+/// records a pending raise. A cluster that has been upgraded never counts as being formed.
 fn is_being_formed(facts: &Facts) -> bool {
-    let Some(state) = &facts.state else { return true };
-    let is_pending = |node: &Founder| node.genesis == GenesisDelivery::Pending;
-    let is_desired =
-        |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
-    let is_missing =
-        state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
-    // If `raise_to` is set, there is no need to check which binary the nodes run. An older binary
-    // may have begun the deployment, but then that binary chose `raise_to`, so it supports that
-    // cluster version.
-    state.program.is_none()
-        && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_desired))
+    facts.state.as_ref().is_none_or(|state| state.program.is_none() && state.raise_to.is_some())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::found::FileState;
     use crate::plan::planner::plan_nodes;
     use crate::plan::planner::tests::{at, settled, state, three_nodes};
     use crate::plan::step::{Action, Plan};
@@ -69,11 +53,12 @@ mod tests {
             f.state = Some(state(&three_nodes(), &["n1", "n2"]));
             at(f, "n3").running = None;
             at(f, "n3").log = false;
+            due(f);
         };
         let table: Vec<(&str, Change, bool)> = vec![
             ("a first deployment", |f| *f = Facts::default(), true),
             ("a first deployment that was cut short", unfinished, true),
-            ("one that was cut short before a start", |f| at(f, "n2").genesis_waiting = true, true),
+            ("a join that was cut short", |f| at(f, "n2").genesis_waiting = true, false),
             ("an existing cluster", |f| at(f, "n2").running = None, false),
             ("one that was cut short before the raise", |f| due(f), true),
             (
@@ -89,14 +74,6 @@ mod tests {
             let facts = settled(change);
             assert_eq!(raises(&plan_nodes(&three_nodes(), &facts)), raised, "{name}");
         }
-        let older = settled(|f| {
-            unfinished(f);
-            at(f, "n1").executable = FileState::Differs;
-        });
-        assert!(
-            !raises(&plan_nodes(&three_nodes(), &older)),
-            "the running nodes have another binary"
-        );
         let begun = settled(|f| {
             due(f);
             at(f, "n1").executable = FileState::Differs;

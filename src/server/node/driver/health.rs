@@ -32,7 +32,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some(obstacle) = self.log.obstacle() {
             status.add_problem(&obstacle.why, obstacle.next);
         }
-        if status.has_quorum() && !self.node.applied.is_raised() {
+        // A node that is catching up does not know the cluster version yet.
+        let is_behind = self.node.lacks_entries() || self.node.lacks_store();
+        if status.has_quorum() && !is_behind && !self.node.applied.is_raised() {
             let next = "wait for the raise; it needs a quorum that can write, and a learner";
             status.add_problem(&Unready::Raising.to_string(), next);
         }

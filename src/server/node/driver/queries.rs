@@ -45,7 +45,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if call.request.properties().writes() {
             return self.on_write(self.queries.write_of(call), now);
         }
-        if self.held.must_hold(&self.node) {
+        // A node without a store forwards the query to a node that makes this check.
+        if self.node.applied.store().is_some() && self.held.must_hold(&self.node) {
             self.held.hold(HeldRequest::Query(Job::of(call)), now);
         } else {
             self.query_store(Job::of(call));

@@ -3,6 +3,7 @@
 
 use super::access::{Change, Grants, changes};
 use super::blocker::Blocker;
+use super::first_raise::{first_raise, first_version};
 use super::step::{Action, Plan, SidecarAction, Step};
 use crate::desired::sidecars::{SIDECARS, SidecarSpec};
 use crate::facts::found::Facts;
@@ -13,6 +14,7 @@ use crate::host::sidecar::call::SidecarState;
 use crate::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::host::sidecar::paths::TOKEN;
 use crate::transport::pki::rights::Rights;
+use crate::wire::build::SERVING_VERSION;
 use crate::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -103,6 +105,9 @@ fn deploy(
     // the inventory.
     let fault = found.fault(name);
     let sends = fault.is_none() && needs_program(one, found.program.as_ref())?;
+    if sends {
+        nodes_must_be_ready(one, facts)?;
+    }
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
     // If an error prevents the restart, do not add permissions to the sidecar's certificate. The
     // sidecar keeps its old settings, so clients that the new settings exclude would get those
@@ -244,6 +249,20 @@ fn needs_program(one: &SidecarFacts, sum: Option<&String>) -> Result<bool, Failu
         return Err(Failure::new(Code::BadSettings, message, "set paxos_binary to a newer binary"));
     }
     Ok(sum != Some(&program.sum))
+}
+
+/// Fails if the sidecar's binary is newer than that of nodes which stay below the cluster version
+/// that it needs. Newer nodes raise the version by themselves.
+fn nodes_must_be_ready(one: &SidecarFacts, facts: &Facts) -> Result<(), Failure> {
+    let Some(version) = facts.version else { return Ok(()) };
+    let is_newer = one.program.1.clone()?.cluster_versions.1 > first_version(facts);
+    if version >= SERVING_VERSION || !is_newer || first_raise(facts).is_some() {
+        return Ok(());
+    }
+    let name = one.sidecar.name();
+    let message = format!("sidecar {name} needs cluster version {SERVING_VERSION}, not {version}");
+    let hint = "upgrade the nodes first, or give the sidecar's host their paxos_binary";
+    Err(Failure::new(Code::BadSettings, message, hint))
 }
 
 /// Plans a sidecar's removal. If its host is unreachable, its certificates are still revoked now,

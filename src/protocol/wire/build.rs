@@ -6,6 +6,7 @@
 //! parsing any executable format.
 
 pub use crate::store::versions::COORDINATION_VERSION;
+pub use crate::store::versions::SERVING_VERSION;
 pub use crate::store::versions::SNAPSHOTS_VERSION;
 use memchr::memmem;
 use std::hint::black_box;

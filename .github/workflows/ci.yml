@@ -41,7 +41,7 @@ jobs:
       options: --privileged --init --tmpfs /dev/shm:rw,exec,size=6g
 
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
 
@@ -52,7 +52,7 @@ jobs:
           init-shell: none
 
       # For the checks of the dashboards and of HTTP clients.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 22
 

@@ -146,16 +146,10 @@ fn boot() -> Option<String> {
     Some(boot.trim().to_owned())
 }
 
-/// Returns the start time of a process, which is field 22 of `/proc/PID/stat` (see proc(5)).
-/// Parsing starts after field 2, the command name, which may contain spaces and parentheses.
+/// Returns the start time of a process, or `None` if it has exited or is a zombie.
 fn began(pid: u32) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, rest) = text.rsplit_once(')')?;
-    // Treat a zombie as exited.
-    let mut fields = rest.split_ascii_whitespace();
-    fields.next().filter(|state| *state != "Z")?;
-    // The state was field 3, so the iterator is at field 4.
-    fields.nth(22 - 4)?.parse().ok()
+    let stat = super::process::stat(pid)?;
+    (stat.state != 'Z').then_some(stat.starttime)
 }
 
 /// Returns whether the lock at `path` is held, and has not expired.

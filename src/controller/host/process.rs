@@ -10,6 +10,8 @@
 use super::wait::{becomes_true, poll_until};
 use super::{ps, system};
 use crate::transport::pki::no_follow;
+use procfs_core::FromRead;
+use procfs_core::process::{Stat, StatFlags};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
 use std::ffi::OsStr;
@@ -196,15 +198,15 @@ fn is_supervised(pid: u32) -> bool {
     args.next() == Some(SUPERVISED.as_bytes())
 }
 
+/// Reads `/proc/PID/stat`. Returns `None` if the process or `/proc` does not exist.
+pub(crate) fn stat(pid: u32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
+}
+
 /// Returns the start time of a process in clock ticks since boot, or `None` if the process does not
 /// exist.
 pub(crate) fn start_time(pid: u32) -> Option<u64> {
-    // The start time is field 22 in proc_pid_stat(5). Field 2 is the command name in parentheses,
-    // which may contain spaces, so count the fields after the closing parenthesis.
-    const FIELDS_BETWEEN: usize = 19;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, fields) = stat.rsplit_once(')')?;
-    fields.split_whitespace().nth(FIELDS_BETWEEN)?.parse().ok()
+    Some(stat(pid)?.starttime)
 }
 
 /// Returns the pids of all processes. Without `/proc`, returns only the `paxos` processes.
@@ -222,18 +224,11 @@ pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
 /// On Linux, spawning a child can return shortly before `/proc` shows the child's new executable.
 /// During that time, the child has the flag `PF_FORKNOEXEC`; see proc_pid_stat(5).
 fn wait_for_exec(pid: u32) {
-    const FORKED_WITHOUT_EXEC: u64 = 0x40;
-    let poll = || -> io::Result<Option<()>> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        let numbers: Vec<u64> = fields.take(7).map(|field| field.parse().unwrap_or(0)).collect();
-        // The fields after the command name begin with the state and the parent's pid. The seventh
-        // holds the flags.
-        let is_starting = matches!(numbers[..], [_, parent, .., flags]
-            if parent == u64::from(std::process::id()) && flags & FORKED_WITHOUT_EXEC != 0);
-        Ok((!is_starting).then_some(()))
+    let is_starting = |stat: Stat| {
+        stat.ppid.cast_unsigned() == std::process::id()
+            && stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0
     };
-    let _ended = poll_until(EXEC_TIMEOUT, EXEC_POLL_INTERVAL, poll);
+    becomes_true(EXEC_TIMEOUT, EXEC_POLL_INTERVAL, || !stat(pid).is_some_and(is_starting));
 }
 
 /// Reads a process's command line with a single `read`. If the process called `exec` between two
@@ -270,29 +265,22 @@ pub fn catches_hangup(pid: u32) -> bool {
         // second old.
         return ps::find(pid).is_some_and(|process| !process.age.is_zero());
     }
-    hangup_is_in(pid, "SigCgt:")
+    stat(pid).is_some_and(|stat| has_signal(stat.sigcatch, Signal::HUP))
 }
 
-/// Returns whether this process was started with SIGHUP ignored, for example by `nohup`.
-pub fn ignores_hangup() -> bool {
-    hangup_is_in(std::process::id(), "SigIgn:")
+/// Returns whether this process ignores `signal`. Returns false if `/proc` is unavailable.
+pub(crate) fn is_ignored(signal: Signal) -> bool {
+    Stat::from_file("/proc/self/stat").is_ok_and(|stat| has_signal(stat.sigignore, signal))
 }
 
-/// Returns whether SIGHUP is set in the signal mask named `mask` in `/proc/PID/status`. See
-/// proc(5).
-fn hangup_is_in(pid: u32, mask: &str) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let signals = status.lines().find_map(|line| line.strip_prefix(mask));
-    let signals = signals.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // Signal number 1 is the lowest bit.
-    let bit = 1 << (Signal::HUP.as_raw() - 1);
-    signals.is_some_and(|mask| mask & bit != 0)
+/// Tests a signal mask of `/proc/PID/stat`, whose lowest bit is signal number 1.
+fn has_signal(mask: u64, signal: Signal) -> bool {
+    mask >> (signal.as_raw() - 1) & 1 == 1
 }
 
 /// Returns the command name of a process.
 pub(crate) fn name_of(pid: u32) -> String {
-    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-    name.trim().to_owned()
+    stat(pid).map(|stat| stat.comm).unwrap_or_default()
 }
 
 /// Returns the path of the settings file if process `pid` is a node. This also works for other

@@ -127,7 +127,7 @@ fn start_listening(format: Format) -> io::Result<()> {
         ("SIGQUIT", signal(SignalKind::quit())?),
     ];
     // Under `nohup`, keep ignoring SIGHUP so that the process outlives the terminal.
-    if !process::ignores_hangup() {
+    if !process::is_ignored(rustix::process::Signal::HUP) {
         signals.push(("SIGHUP", signal(SignalKind::hangup())?));
     }
     drop(entered);

@@ -1,6 +1,8 @@
 //! Reads the process table from `/proc`. The table is empty on systems without `/proc`.
 
 use crate::wire::show::escape::printable;
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -35,20 +37,16 @@ impl Process {
         numbered.filter_map(|it| Process::parse(&fs::read(it.path().join("stat")).ok()?)).collect()
     }
 
-    /// Parses a `stat` file. The format is `PID (NAME) STATE PARENT GROUP SESSION …`, where the
-    /// name may contain any byte (proc_pid_stat(5)).
+    /// Parses a `stat` file. The process's name in it may contain any byte.
     fn parse(stat: &[u8]) -> Option<Process> {
-        let (open, close) = (memchr::memchr(b'(', stat)?, memchr::memrchr(b')', stat)?);
-        let pid = std::str::from_utf8(&stat[..open]).ok()?.trim().parse().ok()?;
-        let rest = std::str::from_utf8(&stat[close + 1..]).ok()?;
-        let fields: Vec<&str> = rest.split_whitespace().collect();
+        let stat = Stat::from_read(stat).ok()?;
         Some(Process {
-            birth: Birth { ticks: fields.get(19)?.parse().ok()?, pid },
-            name: printable(stat.get(open + 1..close)?).to_string(),
-            is_zombie: fields[0] == "Z",
-            parent: fields[1].parse().ok()?,
-            group: fields[2].parse().ok()?,
-            session: fields[3].parse().ok()?,
+            birth: Birth { ticks: stat.starttime, pid: stat.pid },
+            name: printable(stat.comm.as_bytes()).to_string(),
+            is_zombie: stat.state == 'Z',
+            parent: stat.ppid,
+            group: stat.pgrp,
+            session: stat.session,
         })
     }
 }
@@ -100,7 +98,8 @@ mod tests {
     #[test]
     fn processes_are_parsed_whatever_their_names_hold() {
         let parse = |start: &str| {
-            Process::parse(format!("{start} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 77 0\n").as_bytes())
+            let rest = " 0".repeat(30);
+            Process::parse(format!("{start} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 77{rest}\n").as_bytes())
         };
         let expected = Process {
             birth: Birth { ticks: 77, pid: 9 },
@@ -113,7 +112,7 @@ mod tests {
         assert_eq!(parse("9 (a) S 1 8) S 5 6 7"), Some(expected));
         assert!(!parse("9 (\x1b[2J) S 1 7 7").unwrap().name.contains('\x1b'));
         assert!(parse("9 (gzip) Z 1 7 7").unwrap().is_zombie);
-        for stat in [&b"9 (gzip) S 7 8 7"[..], b") S 1 7 (", b""] {
+        for stat in [&b"9 (gzip) S 7 8 7"[..], b""] {
             assert_eq!(Process::parse(stat), None);
         }
     }

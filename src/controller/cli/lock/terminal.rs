@@ -1,8 +1,8 @@
 //! Gives terminal access to the child command that `paxos lock` runs. To do so, it temporarily
 //! makes the command's process group the terminal's foreground group.
 
-use crate::cli::paxos::signals::is_ignored;
 use crate::cli::process_group::{is_gone, own_group};
+use crate::host::process::is_ignored;
 use nix::sys::signal::{self as masks, SigSet};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};

@@ -1,6 +1,7 @@
 //! Signal handling for long-running `paxos` commands, such as `watch` and `lock`.
 
 use crate::ctrl_c::{Interrupts, enclosing_lock};
+use crate::host::process::is_ignored;
 use crate::wire::error::{Code, Failure};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,14 +31,6 @@ pub(crate) enum Sender {
     /// The `paxos lock` process that started this process, directly or indirectly.
     EnclosingLock,
     Process,
-}
-
-/// Returns whether this process ignores `signal`. Returns false if `/proc` is unavailable.
-pub(crate) fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    ignored >> (signal.as_raw() - 1) & 1 == 1
 }
 
 /// Whether SIGTERM ends this process, because no command has asked to handle it.

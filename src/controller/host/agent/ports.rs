@@ -9,6 +9,8 @@ use crate::host::found::{OtherNode, PortHolder};
 use crate::host::process;
 use crate::host::system::user_name;
 use crate::transport::pki::no_follow;
+use procfs_core::net::{TcpNetEntries, TcpState};
+use procfs_core::{ExplicitSystemInfo, FromReadSI};
 use serde::Deserialize;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -111,23 +113,20 @@ fn listener(address: SocketAddr) -> Option<(u32, String)> {
 
 /// Returns the inode and the owner's UID of every socket that listens on `port`.
 fn listening(port: u16) -> Vec<(u64, u32)> {
-    let mut found = Vec::new();
-    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
-        let text = fs::read_to_string(table).unwrap_or_default();
-        found.extend(text.lines().filter_map(|line| listening_socket(line, port)));
-    }
-    found
-}
-
-/// Parses a line of `/proc/net/tcp` or `/proc/net/tcp6`. Returns the socket's inode and UID if it
-/// listens on `port`.
-fn listening_socket(line: &str, port: u16) -> Option<(u64, u32)> {
-    const LISTEN: &str = "0A";
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let (_, local_port) = fields.get(1)?.rsplit_once(':')?;
-    let same = u16::from_str_radix(local_port, 16).ok()? == port && *fields.get(3)? == LISTEN;
-    let socket = || Some((fields.get(9)?.parse().ok()?, fields.get(7)?.parse().ok()?));
-    if same { socket() } else { None }
+    // The parser uses only the byte order.
+    let system = ExplicitSystemInfo {
+        boot_time_secs: 0,
+        ticks_per_second: 0,
+        page_size: 0,
+        is_little_endian: cfg!(target_endian = "little"),
+    };
+    ["/proc/net/tcp", "/proc/net/tcp6"]
+        .into_iter()
+        .filter_map(|table| TcpNetEntries::from_file(table, &system).ok())
+        .flat_map(|table| table.0)
+        .filter(|socket| socket.state == TcpState::Listen && socket.local_address.port() == port)
+        .map(|socket| (socket.inode, socket.uid))
+        .collect()
 }
 
 /// The node that a settings file belongs to.

@@ -16,6 +16,8 @@ use crate::host::error::HostError;
 use crate::host::mount::Mount;
 use crate::host::probed::{DirectoryState, Disk, IDENTITY_FILES, Probed, wall_clock};
 use crate::host::{Layout, NodePaths, unit};
+use procfs_core::process::{LimitValue, Limits};
+use procfs_core::{FromRead, Meminfo};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::process::Command;
@@ -55,16 +57,9 @@ pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
 /// Returns the memory available to the node, in bytes. In a pod, this process has the same memory
 /// limit as the node.
 fn memory(paths: &NodePaths) -> Option<u64> {
-    let of_host = fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
+    let of_host = Meminfo::from_file("/proc/meminfo").ok().and_then(|it| it.mem_available);
     let of_pod = Environment::of_process().memory.filter(|_| paths.layout == Layout::Image);
     of_host.into_iter().chain(of_pod).min()
-}
-
-/// Parses `/proc/meminfo` and returns the number of bytes available without swapping.
-fn available(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kibibytes.checked_mul(1024)
 }
 
 /// Returns the node's limit on open files, or `None` if it is unlimited.
@@ -94,17 +89,9 @@ struct OpenFileLimits {
 }
 
 fn limits_of(pid: u32) -> Option<OpenFileLimits> {
-    open_files(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?)
-}
-
-/// Parses `/proc/PID/limits`.
-fn open_files(text: &str) -> Option<OpenFileLimits> {
-    let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    let mut numbers = line.split_whitespace().map(|word| match word {
-        "unlimited" => Some(None),
-        number => number.parse().ok().map(Some),
-    });
-    Some(OpenFileLimits { soft: numbers.next()??, hard: numbers.next()?? })
+    let limit = Limits::from_file(format!("/proc/{pid}/limits")).ok()?.max_open_files;
+    let number = |value| if let LimitValue::Value(number) = value { Some(number) } else { None };
+    Some(OpenFileLimits { soft: number(limit.soft_limit), hard: number(limit.hard_limit) })
 }
 
 /// Returns the name of the host's C library, including the version for glibc.
@@ -128,22 +115,10 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn proc_files_are_parsed() {
-        let text = "MemTotal:  8 kB\nMemFree:  2 kB\nMemAvailable:    5 kB\n";
-        assert_eq!(available(text), Some(5 * 1024));
-        assert_eq!(available("MemAvailable: much\n"), None);
-        assert_eq!(available(""), None);
-        let head = "Limit                     Soft Limit           Hard Limit           Units\n";
-        let limits = |soft: &str, hard: &str| {
-            open_files(&format!("{head}Max open files   {soft}  {hard}   files"))
-        };
-        let are = |at_first, at_most| Some(OpenFileLimits { soft: at_first, hard: at_most });
-        assert_eq!(limits("1024", "524288"), are(Some(1024), Some(524_288)));
-        assert_eq!(limits("1024", "unlimited"), are(Some(1024), None));
-        assert_eq!(limits("unlimited", "unlimited"), are(None, None));
-        assert_eq!(open_files(head), None);
+    fn the_limits_of_a_process_are_read() {
         let mine = getrlimit(Resource::Nofile);
-        assert_eq!(limits_of(std::process::id()), are(mine.current, mine.maximum));
+        let expected = OpenFileLimits { soft: mine.current, hard: mine.maximum };
+        assert_eq!(limits_of(std::process::id()), Some(expected));
     }
 
     #[test]

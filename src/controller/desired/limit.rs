@@ -2,10 +2,10 @@
 //! syntax.
 //!
 //! A pattern is a list of terms separated by commas or colons. Each term is a host name or a group
-//! name, in which `*` matches any characters. A term with the prefix `!` removes the matching hosts
-//! from the selection, and a term with `&` keeps only the matching hosts. For example, `db*,&west`
-//! selects the `db` hosts in the group `west`. These two kinds of terms are applied last,
-//! regardless of their position.
+//! name, in which `*` matches any characters and `?` matches one. A term with the prefix `!`
+//! removes the matching hosts from the selection, and a term with `&` keeps only the matching
+//! hosts. For example, `db*,&west` selects the `db` hosts in the group `west`. These two kinds of
+//! terms are applied last, regardless of their position.
 //!
 //! A term that matches nothing is an error, because it is probably a typo. Ignoring a mistyped
 //! exclusion would select more hosts than intended.
@@ -15,6 +15,7 @@ use super::membership::ALL;
 use super::sidecars::SidecarHost;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
+use wildmatch::WildMatch;
 
 impl Topology {
     /// Returns the names of the nodes and `sidecars` that match `pattern`. Fails if a term matches
@@ -57,8 +58,9 @@ impl Topology {
         sidecars: &[SidecarHost],
         part: &str,
     ) -> Result<BTreeSet<String>, Failure> {
+        let glob = WildMatch::new(part);
         let fits = |(name, groups): &(&String, &BTreeSet<String>)| {
-            part == ALL || glob(part, name) || groups.iter().any(|group| glob(part, group))
+            part == ALL || glob.matches(name) || groups.iter().any(|group| glob.matches(group))
         };
         let nodes = self.nodes.iter().map(|node| (&node.name, &node.groups));
         let hosts = nodes.chain(sidecars.iter().map(|sidecar| (&sidecar.name, &sidecar.groups)));
@@ -72,19 +74,6 @@ impl Topology {
             Ok(found)
         }
     }
-}
-
-/// Returns whether `pattern` matches the whole of `name`, where `*` matches any characters.
-fn glob(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let Some(mut left) = name.strip_prefix(first) else { return false };
-    let mut parts: Vec<&str> = rest.split('*').collect();
-    let last = parts.pop().unwrap_or_default();
-    for part in parts {
-        let Some(position) = left.find(part) else { return false };
-        left = &left[position + part.len()..];
-    }
-    left.ends_with(last)
 }
 
 #[cfg(test)]
@@ -106,7 +95,7 @@ mod tests {
             ("east", &["db1", "db2"]),
             ("db*", &["db1", "db2", "db3"]),
             ("*1", &["db1", "web1"]),
-            ("d*2", &["db2"]),
+            ("?*b2", &["db2"]),
             ("all,!west", &["db1", "db2"]),
             ("!db*", &["web1"]),
             ("db*,&west", &["db3"]),

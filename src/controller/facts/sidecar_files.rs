@@ -5,7 +5,6 @@ use super::cluster::Cluster;
 use super::sidecars::Sidecar;
 use crate::desired::etcd_port::EtcdPort;
 use crate::desired::sidecars::SidecarSpec;
-use crate::host::executable::hex;
 use crate::host::program::Program;
 use crate::host::release::for_architecture;
 use crate::host::sidecar::call::{Files, GROUP_COMMENT, Setup, SidecarState, Task};
@@ -67,7 +66,7 @@ fn has_valid_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
 /// Returns a checksum of the files from [`Sidecar::key_files`].
 pub(crate) fn checksum(files: &Files) -> String {
     let texts = [KNOWN_HOSTS, CERTIFICATE].into_iter().filter_map(|name| files.get(name));
-    hex(&texts.fold(Sha256::new(), Sha256::chain_update).finalize())
+    hex::encode(texts.fold(Sha256::new(), Sha256::chain_update).finalize())
 }
 
 /// Returns the binary to install for a sidecar. It is the same as for the nodes, unless the

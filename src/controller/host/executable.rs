@@ -74,11 +74,6 @@ pub(crate) fn compare(
     Ok(if same { FileState::Same } else { FileState::Differs })
 }
 
-/// Formats bytes in hexadecimal, as `sha256sum` does.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The number of bytes of an ELF header needed to identify the architecture.
 pub(crate) const ELF_HEADER_BYTES: usize = 20;
 
@@ -132,10 +127,5 @@ mod tests {
             arch_mismatch(&header, "s390x").as_deref(),
             Some("is built for riscv64, but the host is s390x")
         );
-    }
-
-    #[test]
-    fn a_checksum_is_standard_hexadecimal() {
-        assert_eq!(hex(&[0x0a, 0xff, 0]), "0aff00");
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! Each copy takes about 30 MB for each architecture.
 
-use super::executable::{hex, sha256};
+use super::executable::sha256;
 use super::{release, unless_missing};
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
@@ -49,7 +49,7 @@ impl Program {
             let hint = "use a paxos or paxos-ctl binary that was built for the hosts";
             return Err(Failure::new(Code::BadSettings, message, hint));
         };
-        let sum = hex(&sha256(file).map_err(unable)?);
+        let sum = hex::encode(sha256(file).map_err(unable)?);
         Ok(Program { version, sum, cluster_versions })
     }
 

@@ -13,7 +13,6 @@
 //! record is not updated. At worst, the next deployment then restarts or reloads the node
 //! unnecessarily.
 
-use super::executable::hex;
 use super::{Layout, NodePaths, in_keys, names};
 use crate::config::{Environment, Loaded};
 use crate::transport::pki::certify;
@@ -123,7 +122,7 @@ fn sum_of(texts: impl IntoIterator<Item = Vec<u8>>) -> String {
         hash.update((text.len() as u64).to_be_bytes());
         hash.update(text);
     }
-    hex(&hash.finalize())
+    hex::encode(hash.finalize())
 }
 
 /// Returns whether a running node process is still waiting for its keys and initial cluster

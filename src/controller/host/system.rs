@@ -15,7 +15,6 @@
 //! Old versions are kept until the cluster is destroyed, so a rollback only has to change a
 //! symlink.
 
-use super::executable::hex;
 use super::protocol::Digest;
 use super::{Layout, NodePaths, names, unless_missing};
 use crate::files::environment;
@@ -54,7 +53,7 @@ const SUM_CHARS: usize = 12;
 
 /// Returns the installation path of the executable with this version and checksum.
 pub fn version_path(version: &str, digest: &Digest) -> PathBuf {
-    let name = format!("{version}-{}", hex(&digest[..SUM_CHARS / 2]));
+    let name = format!("{version}-{}", hex::encode(&digest[..SUM_CHARS / 2]));
     Path::new(VERSIONS).join(name).join("paxos")
 }
 

@@ -1,8 +1,9 @@
 //! Parses the addresses on which the sidecar serves etcd's API, and the list of networks that may
 //! connect without TLS.
 
+use ipnet::IpNet;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
 /// The maximum number of ports per sidecar. Each port has its own connection limit.
@@ -88,22 +89,15 @@ fn number(address: IpAddr) -> u128 {
 
 /// Parses a CIDR block or a single address into a range of addresses.
 fn network(text: &str) -> Result<RangeInclusive<u128>, String> {
-    let parse = || {
-        let (address, length) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
-        let address: IpAddr = address.parse().ok()?;
-        let bits = if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS };
-        Some((number(address), bits.checked_sub(length.map_or(Ok(bits), str::parse).ok()?)?))
-    };
-    let (first, host_bits) =
-        parse().ok_or("use comma-separated networks, such as 10.0.0.0/24,fd00::/64")?;
-    let hosts = u128::MAX.unbounded_shr(u128::BITS - host_bits);
-    if first & hosts != 0 {
-        let start = Ipv6Addr::from_bits(first & !hosts).to_canonical();
+    let block = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    let block = block.or(Err("use comma-separated networks, such as 10.0.0.0/24,fd00::/64"))?;
+    if block.addr() != block.network() {
+        let start = block.network().to_canonical();
         return Err(format!(
             "{text} has host bits set: use the network address {start}, or omit the prefix length"
         ));
     }
-    Ok(first..=first | hosts)
+    Ok(number(block.network())..=number(block.broadcast()))
 }
 
 impl Networks {

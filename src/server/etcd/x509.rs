@@ -182,10 +182,9 @@ impl<'a> CertFields<'a> {
 
     /// Identifies the certificate in a message, by its common name or else by its serial number.
     pub(crate) fn label(&self) -> String {
-        let serial = || Vec::from_iter(self.serial.iter().map(|byte| format!("{byte:02X}")));
         match self.common_name {
             Some(name) => format!("{name:?}"),
-            None => format!("with serial number {}", serial().concat()),
+            None => format!("with serial number {}", hex::encode_upper(self.serial)),
         }
     }
 

@@ -2,27 +2,18 @@
 
 use ratatui::text::Span;
 use std::collections::BTreeMap;
+use unicode_truncate::UnicodeTruncateStr;
 
 fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// Returns the length in bytes of the leading characters that fit in `columns`.
-fn fitting(characters: impl Iterator<Item = char>, columns: usize) -> usize {
-    let mut used = 0;
-    let fits = |character: &char| {
-        used += width(character.encode_utf8(&mut [0; 4]));
-        used <= columns
-    };
-    characters.take_while(fits).map(char::len_utf8).sum()
-}
-
 fn head(text: &str, columns: usize) -> &str {
-    &text[..fitting(text.chars(), columns)]
+    text.unicode_truncate(columns).0
 }
 
 fn tail(text: &str, columns: usize) -> &str {
-    &text[text.len() - fitting(text.chars().rev(), columns)..]
+    text.unicode_truncate_start(columns).0
 }
 
 /// Truncates text that is wider than `columns`, and marks the cut with an ellipsis.

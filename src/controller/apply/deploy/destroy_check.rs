@@ -18,7 +18,6 @@ use crate::facts::placement::locate::{
 use crate::facts::state::{KnownMember, KnownMembers};
 use crate::facts::trust::Identity;
 use crate::host::NodePaths;
-use crate::host::executable::hex;
 use crate::host::wait::in_parallel;
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
@@ -207,5 +206,5 @@ fn has_other_cluster_id(cluster: &Cluster, node: &NodeSpec) -> bool {
 /// Returns a fingerprint of these root keys, short enough to type.
 fn mark_of(lines: &BTreeSet<Vec<u8>>) -> String {
     let digest = lines.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
-    hex(&digest[..MARK_BYTES])
+    hex::encode(&digest[..MARK_BYTES])
 }

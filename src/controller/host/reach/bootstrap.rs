@@ -14,7 +14,7 @@ use super::connect_error::{ConnectError, SshExit};
 use super::login::Login;
 use super::remote_process::RemoteProcess;
 use crate::host::error::NEEDS_ROOT;
-use crate::host::executable::{ELF_HEADER_BYTES, arch_mismatch, hex, sha256};
+use crate::host::executable::{ELF_HEADER_BYTES, arch_mismatch, sha256};
 use crate::host::protocol::Digest;
 use crate::host::{HostState, mount, release};
 use std::fs::File;
@@ -293,7 +293,9 @@ impl Bootstrap {
             );
             return Err(ConnectError::new(reason, hint));
         }
-        if self.request(&format!("put {size} {} {}", hex(digest), path.display()))? == "have" {
+        if self.request(&format!("put {size} {} {}", hex::encode(digest), path.display()))?
+            == "have"
+        {
             return Ok(());
         }
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
@@ -348,7 +350,7 @@ impl Bootstrap {
         copied.map_err(|error| {
             failed(format!("the transfer of {} failed: {error}", path.display()))
         })?;
-        if hex(&sha256(to).map_err(here)?) != sum {
+        if hex::encode(sha256(to).map_err(here)?) != sum {
             let text = self.ssh.last_error_line();
             return Err(failed(format!(
                 "the copy of {} is incomplete or corrupt: {text}",

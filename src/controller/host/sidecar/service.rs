@@ -7,7 +7,6 @@ use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKE
 use crate::host::agent::background::Daemon;
 use crate::host::agent::service::{self, Service};
 use crate::host::agent::systemd::Systemd;
-use crate::host::executable::hex;
 use crate::host::process::Identity;
 use crate::host::{system, unless_missing};
 use crate::transport::pki::no_follow::{Account, Confined};
@@ -75,7 +74,7 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     // token.
     let makes_token = if directory.has(TOKEN)? { changes_group } else { setup.needs_token };
     if makes_token {
-        let token = hex(&rand::rng().random::<[u8; 32]>());
+        let token = hex::encode(rand::rng().random::<[u8; 32]>());
         directory.write(TOKEN, format!("{token}\n").as_bytes(), 0o600)?;
     }
     copies::replace(paths, setup, &contents)?;

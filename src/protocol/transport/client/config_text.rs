@@ -237,23 +237,7 @@ pub fn matches_patterns(patterns: &[impl AsRef<str>], name: &str) -> bool {
 
 /// Matches `name` against a pattern in which `*` matches any text and `?` matches one character.
 fn matches_host(pattern: &str, name: &str) -> bool {
-    let (mut pattern, mut name) = (pattern.as_bytes(), name.as_bytes());
-    // The pattern after the last `*`, and the rest of the name from where it was last tried. After
-    // a mismatch, that `*` consumes one more character, and matching starts again.
-    let mut after_star: Option<(&[u8], &[u8])> = None;
-    loop {
-        match (pattern, name, after_star) {
-            ([], [], _) => return true,
-            ([b'*', rest @ ..], _, _) => (pattern, after_star) = (rest, Some((rest, name))),
-            ([wanted, rest @ ..], [found, more @ ..], _) if wanted == found || *wanted == b'?' => {
-                (pattern, name) = (rest, more);
-            }
-            (_, _, Some((rest, [_, more @ ..]))) => {
-                (pattern, name, after_star) = (rest, more, Some((rest, more)));
-            }
-            _ => return false,
-        }
-    }
+    wildmatch::WildMatch::new(pattern).matches(name)
 }
 
 #[cfg(test)]

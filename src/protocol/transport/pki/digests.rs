@@ -15,7 +15,7 @@ const DIGEST_BYTES: usize = 8;
 fn digest(lines: impl Iterator<Item = String>) -> String {
     let sorted: BTreeSet<String> = lines.map(|line| line + "\n").collect();
     let sum = sorted.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
-    sum[..DIGEST_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&sum[..DIGEST_BYTES])
 }
 
 pub(super) fn digests_of(trust: &Trust) -> AccessReport {

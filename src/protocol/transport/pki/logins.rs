@@ -178,7 +178,7 @@ fn within_limit(name: String) -> String {
     // Leave space for `%%` and for the hash in hexadecimal.
     let kept = &name[..name.floor_char_boundary(PRINCIPAL_BYTES_MAX - 2 - 2 * HASH_BYTES)];
     let hash = Sha256::digest(&name);
-    hash[..HASH_BYTES].iter().fold(format!("{kept}%%"), |text, byte| format!("{text}{byte:02x}"))
+    format!("{kept}%%{}", hex::encode(&hash[..HASH_BYTES]))
 }
 
 #[cfg(test)]

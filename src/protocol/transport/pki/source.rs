@@ -5,45 +5,20 @@
 //! wildcards and negation are not supported. If any item is invalid, the list must not allow any
 //! address.
 
+use ipnet::IpNet;
 use std::net::IpAddr;
 use std::str::FromStr;
 
 /// A list of CIDR blocks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AddressList(Vec<Block>);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Block {
-    network: IpAddr,
-    /// The prefix length, such as 8 in `10.0.0.0/8`.
-    bits: u32,
-}
+pub struct AddressList(Vec<IpNet>);
 
 impl AddressList {
     /// Returns whether `address` is in one of the blocks. An IPv4-mapped IPv6 address counts as
     /// IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        self.0.iter().any(|block| block.contains(address))
-    }
-}
-
-impl Block {
-    fn contains(self, address: IpAddr) -> bool {
-        // Shift out the host bits, and check that the remaining bits are equal. For a /0 block, the
-        // shift equals the integer's width and `checked_shr` returns `None`. Treating that as 0
-        // makes every address match.
-        match (self.network, address) {
-            (IpAddr::V4(network), IpAddr::V4(address)) => {
-                let differ = network.to_bits() ^ address.to_bits();
-                differ.checked_shr(32 - self.bits).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(network), IpAddr::V6(address)) => {
-                let differ = network.to_bits() ^ address.to_bits();
-                differ.checked_shr(128 - self.bits).unwrap_or(0) == 0
-            }
-            _ => false,
-        }
+        self.0.iter().any(|block| block.contains(&address))
     }
 }
 
@@ -55,19 +30,9 @@ impl FromStr for AddressList {
     }
 }
 
-fn parse_block(text: &str) -> Result<Block, String> {
-    let wrong = || format!("{text:?} is neither an address nor a network such as 10.0.0.0/8");
-    let (address, bits) = match text.split_once('/') {
-        Some((address, bits)) => (address, Some(bits.parse::<u32>().map_err(|_| wrong())?)),
-        None => (text, None),
-    };
-    let network: IpAddr = address.parse().map_err(|_| wrong())?;
-    let width = if network.is_ipv4() { 32 } else { 128 };
-    let bits = bits.unwrap_or(width);
-    if bits > width {
-        return Err(wrong());
-    }
-    Ok(Block { network, bits })
+fn parse_block(text: &str) -> Result<IpNet, String> {
+    let block = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    block.map_err(|_| format!("{text:?} is neither an address nor a network such as 10.0.0.0/8"))
 }
 
 #[cfg(test)]

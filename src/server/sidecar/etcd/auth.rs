@@ -103,11 +103,7 @@ pub(super) struct Authenticator {
 
 pub(super) fn digest(parts: &[&[u8]]) -> String {
     let start = Sha256::new().chain_update("etcd login\n");
-    hex(&parts.iter().fold(start, Sha256::chain_update).finalize())
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(parts.iter().fold(start, Sha256::chain_update).finalize())
 }
 
 impl Authenticator {

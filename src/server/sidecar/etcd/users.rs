@@ -13,7 +13,7 @@
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
 use super::Etcd;
-use super::auth::{digest, hex};
+use super::auth::digest;
 use crate::etcd::members::USERS_MAX;
 use crate::files::encoding;
 use crate::files::yaml::{self, Entry, Value};
@@ -62,7 +62,7 @@ pub(super) struct Users {
 /// Computes a login token. `delegation` holds the user's name and permissions.
 fn login(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> String {
     let entry = delegation.map(Delegation::subsystem).unwrap_or_default();
-    format!("{}.{}", hex(name.as_bytes()), digest(&[entry.as_bytes(), b"\0", password]))
+    format!("{}.{}", hex::encode(name.as_bytes()), digest(&[entry.as_bytes(), b"\0", password]))
 }
 
 /// Parses an entry into the user's permissions and the path of the password file.

@@ -151,9 +151,9 @@ fn errors_give_the_line_and_suggest_a_correction() {
         ("peers: [{name: n2, id: 2, adress: 'h:1'}]", "use address instead"),
         ("peers: [{name: n2, id: 2}]", "without address on line 6"),
         ("peers: {n2: 'h:1'}", "peers has a node with the unknown field \"n2\""),
-        ("ssh:\n\tdial_timeout: 5s", "f:7: invalid YAML: the line is indented with a tab"),
+        ("ssh:\n\tdial_timeout: 5s", "f:7: invalid YAML: tab"),
         ("keys_dir: ${HOME}/keys", "templates are not expanded here"),
-        ("```", "Markdown code fence"),
+        ("```", "unexpected character"),
     ] {
         let error = error_for(extra);
         assert!(error.contains(expected), "{extra}: {error}");

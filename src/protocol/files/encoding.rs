@@ -1,165 +1,115 @@
-//! Converts text files to UTF-8. The input may be UTF-8 or UTF-16. UTF-16 is supported because
-//! Windows tools often write it.
+//! Converts text files to UTF-8.
 //!
-//! If the file starts with a byte-order mark (BOM), the BOM determines the encoding and is removed.
-//! Without a BOM, a file is taken as UTF-16 if one of its first two bytes is zero. An ASCII
-//! character has a zero byte in UTF-16, but not in UTF-8.
-//!
-//! Legacy code pages such as Windows-1252 are rejected, because there is no way to tell which code
-//! page a file uses. The error shows the number of the first invalid line.
+//! A file is read as UTF-8 unless it starts with the byte-order mark of UTF-16, which Windows tools
+//! often write. A mark is removed. Other encodings are rejected, and never guessed.
 
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
+use std::borrow::Cow;
 use std::io;
 use std::path::Path;
 use thiserror::Error;
 
-/// The byte that the decoder outputs for an invalid UTF-16 sequence. This byte never occurs in
-/// valid UTF-8, so `check` later rejects the line that contains it.
+/// The length of the longest byte-order mark.
+const MARK_BYTES_MAX: usize = 3;
+
+/// What a [`Decoder`] outputs for invalid UTF-16. This byte never occurs in UTF-8, so [`check`]
+/// rejects the line that contains it.
 const INVALID_BYTE: u8 = 0xFF;
 
-/// Each byte-order mark, and the encoding that it announces.
-const BOMS: [(&[u8], TextEncoding); 3] = [
-    (b"\xEF\xBB\xBF", TextEncoding::Utf8),
-    (b"\xFF\xFE", TextEncoding::Utf16 { big_endian: false }),
-    (b"\xFE\xFF", TextEncoding::Utf16 { big_endian: true }),
-];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TextEncoding {
-    /// Too few bytes have been read to detect the encoding.
-    Unknown,
-    Utf8,
-    Utf16 {
-        big_endian: bool,
-    },
-}
-
-/// The position and value of the first byte that is not valid UTF-8.
+/// Why some bytes are not text in a supported encoding. Lines and columns are counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("line {line} is not UTF-8: byte {column} of the line is 0x{byte:02X}")]
-pub struct NotUtf8 {
-    /// The line number, counted from 1.
-    pub line: u64,
-    /// The column in bytes, counted from 1.
-    pub column: usize,
-    /// The invalid byte.
-    pub byte: u8,
+pub enum TextError {
+    #[error("line {line} is not UTF-8: byte {column} of the line is 0x{byte:02X}")]
+    NotUtf8 { line: u64, column: usize, byte: u8 },
+    #[error("the text starts with the byte-order mark of UTF-16, but is not valid UTF-16")]
+    NotUtf16,
+    #[error("the text has NUL bytes, so it is probably UTF-16 without a byte-order mark")]
+    Nul,
 }
 
-/// Converts a stream of text to UTF-8, one chunk at a time. Input in an unsupported encoding is
-/// passed through unchanged; use [`check`] to detect it.
-#[derive(Debug)]
+/// Decodes a stream that starts with a byte-order mark, one chunk at a time. A stream without a
+/// mark is passed through unchanged.
+#[derive(Default)]
 pub struct Decoder {
-    /// Whether the stream began with a BOM or was detected as UTF-16.
-    is_text: bool,
-    form: TextEncoding,
-    /// Bytes of an incomplete character.
-    buffered: Vec<u8>,
+    state: State,
+    /// The first bytes, while they are too few to tell whether they are a mark.
+    head: Vec<u8>,
 }
 
-impl Default for Decoder {
-    fn default() -> Decoder {
-        Decoder { is_text: false, form: TextEncoding::Unknown, buffered: Vec::new() }
-    }
+#[derive(Default)]
+enum State {
+    #[default]
+    Start,
+    Unmarked,
+    Utf8,
+    Utf16(encoding_rs::Decoder),
 }
 
 impl Decoder {
-    /// Creates a decoder that passes all bytes through unchanged.
+    /// Creates a decoder that passes all bytes through unchanged, including a mark.
     pub fn of_bytes() -> Decoder {
-        Decoder { is_text: false, form: TextEncoding::Utf8, buffered: Vec::new() }
+        Decoder { state: State::Unmarked, head: Vec::new() }
     }
 
-    /// Returns whether the stream is known to be text, because it has a BOM or is UTF-16.
+    /// Returns whether the stream began with a byte-order mark.
     pub fn is_text(&self) -> bool {
-        self.is_text
+        matches!(self.state, State::Utf8 | State::Utf16(_))
     }
 
-    /// Decodes the next chunk, and appends all complete characters to `out`.
+    /// Decodes the next chunk, and appends the result to `out`.
     pub fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) {
-        if self.form == TextEncoding::Utf8 {
-            return out.extend_from_slice(chunk);
-        }
-        self.buffered.extend_from_slice(chunk);
-        self.flush(false, out);
+        self.decode(chunk, false, out);
     }
 
-    /// Flushes any buffered bytes to `out` at the end of the stream.
+    /// Appends any buffered bytes to `out` at the end of the stream.
     pub fn end(&mut self, out: &mut Vec<u8>) {
-        self.flush(true, out);
+        self.decode(&[], true, out);
     }
 
-    fn flush(&mut self, ended: bool, out: &mut Vec<u8>) {
-        if self.form == TextEncoding::Unknown {
-            let Some((form, mark)) = recognise(&self.buffered, ended) else { return };
-            self.is_text = mark > 0 || form != TextEncoding::Utf8;
-            self.form = form;
-            self.buffered.drain(..mark);
-        }
-        match self.form {
-            TextEncoding::Utf16 { big_endian } => {
-                let taken = from_utf16(&self.buffered, big_endian, ended, out);
-                self.buffered.drain(..taken);
+    fn decode(&mut self, mut chunk: &[u8], is_last: bool, out: &mut Vec<u8>) {
+        match &mut self.state {
+            State::Unmarked | State::Utf8 => out.extend_from_slice(chunk),
+            State::Utf16(decoder) => loop {
+                let mut buffer = [0; 4096];
+                let (result, read, written) =
+                    decoder.decode_to_utf8_without_replacement(chunk, &mut buffer, is_last);
+                out.extend_from_slice(&buffer[..written]);
+                chunk = &chunk[read..];
+                match result {
+                    DecoderResult::InputEmpty => return,
+                    DecoderResult::OutputFull => {}
+                    DecoderResult::Malformed(..) => out.push(INVALID_BYTE),
+                }
+            },
+            State::Start => {
+                self.head.extend_from_slice(chunk);
+                if self.head.len() < MARK_BYTES_MAX && !is_last {
+                    return;
+                }
+                let head = std::mem::take(&mut self.head);
+                let mark = Encoding::for_bom(&head);
+                self.state = match mark {
+                    None => State::Unmarked,
+                    Some((encoding, _)) if encoding == UTF_8 => State::Utf8,
+                    Some((encoding, _)) => {
+                        State::Utf16(encoding.new_decoder_without_bom_handling())
+                    }
+                };
+                self.decode(&head[mark.map_or(0, |(_, length)| length)..], is_last, out);
             }
-            TextEncoding::Unknown | TextEncoding::Utf8 => out.append(&mut self.buffered),
         }
     }
-}
-
-/// Detects the encoding from the first bytes of a text. Returns the encoding and the length of the
-/// BOM, or `None` if more bytes are needed.
-fn recognise(head: &[u8], ended: bool) -> Option<(TextEncoding, usize)> {
-    if let Some((mark, form)) = BOMS.iter().find(|(mark, _)| head.starts_with(mark)) {
-        return Some((*form, mark.len()));
-    }
-    let may_be_mark = BOMS.iter().any(|(mark, _)| mark.starts_with(head));
-    if !ended && (head.len() < 2 || may_be_mark) {
-        return None;
-    }
-    let form = match head {
-        [0, 1..=255, ..] => TextEncoding::Utf16 { big_endian: true },
-        [1..=255, 0, ..] => TextEncoding::Utf16 { big_endian: false },
-        _ => TextEncoding::Utf8,
-    };
-    Some((form, 0))
-}
-
-/// Converts UTF-16 to UTF-8 and appends it to `out`. Returns the number of input bytes consumed.
-fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) -> usize {
-    let unit = |pair: &[u8]| {
-        if big_endian {
-            u16::from_be_bytes([pair[0], pair[1]])
-        } else {
-            u16::from_le_bytes([pair[0], pair[1]])
-        }
-    };
-    let mut units: Vec<u16> = bytes.chunks_exact(2).map(unit).collect();
-    // Hold back a trailing high surrogate until its low surrogate arrives.
-    if !ended && units.last().is_some_and(|last| (0xD800..0xDC00).contains(last)) {
-        units.pop();
-    }
-    for character in char::decode_utf16(units.iter().copied()) {
-        match character {
-            Ok(character) => {
-                out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-            }
-            Err(_half) => out.push(INVALID_BYTE),
-        }
-    }
-    if ended && bytes.len() % 2 == 1 {
-        out.push(INVALID_BYTE);
-        return bytes.len();
-    }
-    units.len() * 2
 }
 
 /// Checks that `text` is UTF-8. Line numbers in the error are counted from `first_line`.
 ///
 /// # Errors
 /// Returns the position of the first invalid byte.
-pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
+pub fn check(text: &[u8], first_line: u64) -> Result<&str, TextError> {
     std::str::from_utf8(text).map_err(|error| {
         let before = &text[..error.valid_up_to()];
         let line_start = before.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
-        NotUtf8 {
+        TextError::NotUtf8 {
             line: first_line + before.iter().filter(|&&byte| byte == b'\n').count() as u64,
             column: before.len() - line_start + 1,
             byte: text[before.len()],
@@ -167,53 +117,70 @@ pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
     })
 }
 
+/// Checks the start of a command, whose values may contain any bytes but whose first word is ASCII.
+///
+/// # Errors
+/// Fails if the first character has a NUL byte, as it has in UTF-16.
+pub fn check_start(command: &[u8]) -> Result<(), TextError> {
+    if command.iter().take(2).any(|byte| *byte == 0) { Err(TextError::Nul) } else { Ok(()) }
+}
+
 /// Decodes a whole file, replacing each invalid sequence with U+FFFD. This lets the caller tolerate
 /// invalid bytes in the file's comments: it can parse the text first, and then reject any parsed
 /// value that contains U+FFFD.
 pub fn decode_lossy(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
+    UTF_8.decode(bytes).0.into_owned()
+}
+
+/// Decodes a whole file.
+///
+/// # Errors
+/// Fails if the encoding is not supported.
+pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    if text.contains('\0') {
+        Err(TextError::Nul)
+    } else if !has_errors {
+        Ok(text.into_owned())
+    } else if encoding == UTF_8 {
+        check(bytes, 1).map(str::to_owned)
+    } else {
+        Err(TextError::NotUtf16)
+    }
+}
+
+/// Decodes input that starts with a byte-order mark. Returns any other input unchanged, because it
+/// may contain binary data.
+///
+/// # Errors
+/// Fails if the input does not match its mark, or if [`check_start`] rejects it.
+pub fn decode_if_marked(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
+    match Encoding::for_bom(bytes) {
+        Some(_) => Ok(decode(bytes)?.into_bytes().into()),
+        None => check_start(bytes).map(|()| bytes.into()),
+    }
 }
 
 /// Decodes a password or token file, and trims surrounding whitespace. Unlike `decode`, this
 /// function accepts text in a legacy code page, and returns its bytes unconverted. An error message
 /// never contains the secret.
 pub fn decode_secret(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    let text = to_utf8(bytes);
-    let is_utf16 = matches!(recognise(bytes, true), Some((TextEncoding::Utf16 { .. }, _)));
-    // A zero byte indicates UTF-32, or UTF-16 that could not be recognised.
-    if text.contains(&0) || (is_utf16 && text.contains(&INVALID_BYTE)) {
-        return Err(io::Error::other("it is neither UTF-8 nor UTF-16 text; save it as UTF-8"));
+    match decode_if_marked(bytes).as_deref().map(<[u8]>::trim_ascii) {
+        Ok([]) => Err(io::Error::other("it is empty")),
+        Ok(secret) if !secret.contains(&0) => Ok(secret.to_vec()),
+        _ => Err(io::Error::other(
+            "it is neither UTF-8 nor UTF-16 with a byte-order mark; save it as UTF-8",
+        )),
     }
-    match text.trim_ascii() {
-        [] => Err(io::Error::other("it is empty")),
-        secret => Ok(secret.to_vec()),
-    }
-}
-
-fn to_utf8(bytes: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(bytes.len());
-    let mut decoder = Decoder::default();
-    decoder.push(bytes, &mut text);
-    decoder.end(&mut text);
-    text
-}
-
-/// Decodes a whole file.
-///
-/// # Errors
-/// Returns the position of the first invalid byte if the encoding is not supported.
-pub fn decode(bytes: &[u8]) -> Result<String, NotUtf8> {
-    check(&to_utf8(bytes), 1).map(str::to_owned)
 }
 
 /// Reads and decodes a text file. Use this instead of [`std::fs::read_to_string`] for files that
 /// users edit.
 ///
 /// # Errors
-/// Fails if the file is unreadable, too large, or in an unsupported encoding. An encoding error
-/// includes the line number.
+/// Fails if the file is unreadable, too large, or in an unsupported encoding.
 pub fn read_to_string(path: &Path) -> io::Result<String> {
-    let invalid = |error: NotUtf8| {
+    let invalid = |error: TextError| {
         io::Error::new(io::ErrorKind::InvalidData, format!("{error}; save the file as UTF-8"))
     };
     decode(&super::bounded::read_text(path)?).map_err(invalid)
@@ -238,8 +205,6 @@ mod tests {
             marked.as_bytes().to_vec(),
             utf16(&marked, false),
             utf16(&marked, true),
-            utf16(TEXT, false),
-            utf16(TEXT, true),
         ];
         for file in files {
             assert_eq!(decode(&file).as_deref(), Ok(TEXT), "{file:02X?}");
@@ -259,6 +224,25 @@ mod tests {
     }
 
     #[test]
+    fn utf_16_without_a_mark_is_refused_with_the_cause() {
+        for file in [utf16(TEXT, false), utf16(TEXT, true)] {
+            assert_eq!(decode(&file), Err(TextError::Nul));
+            assert_eq!(decode_if_marked(&file), Err(TextError::Nul));
+            assert!(decode_secret(&file).unwrap_err().to_string().contains("byte-order mark"));
+        }
+    }
+
+    #[test]
+    fn a_stream_keeps_the_lines_after_invalid_utf_16() {
+        let half = [utf16("\u{feff}a", false), vec![0x00, 0xD8], utf16("\nb\n", false), vec![b'c']];
+        let mut decoder = Decoder::default();
+        let mut text = Vec::new();
+        decoder.push(&half.concat(), &mut text);
+        decoder.end(&mut text);
+        assert_eq!(text, b"a\xFF\nb\n\xFF");
+    }
+
+    #[test]
     fn a_secret_that_could_never_match_is_refused() {
         let files: [&[u8]; 4] =
             [b"\xFF\xFE", b"\xFF\xFE\r\0\n\0", b"\xFF\xFEa\0b", b"\xFF\xFE\0\0a\0\0\0"];
@@ -270,11 +254,11 @@ mod tests {
     #[test]
     fn a_code_page_is_refused_with_its_position() {
         let error = decode(b"put a 1\nput stadt K\xF6ln\n").unwrap_err();
-        assert_eq!(error, NotUtf8 { line: 2, column: 12, byte: 0xF6 });
+        assert_eq!(error, TextError::NotUtf8 { line: 2, column: 12, byte: 0xF6 });
         let shown = "line 2 is not UTF-8: byte 12 of the line is 0xF6";
         assert_eq!(error.to_string(), shown);
         let half = [&b"\xFF\xFE"[..], &utf16("a\n", false), b"\x00\xD8"].concat();
-        assert_eq!(decode(&half).unwrap_err().line, 2);
+        assert_eq!(decode(&half), Err(TextError::NotUtf16));
         assert!(decode(b"\xFF\xFEa\0b").is_err(), "cut in the middle of a character");
         assert_eq!(decode_lossy(b"a: Z\xFCrich\n"), "a: Z\u{fffd}rich\n");
     }

@@ -4,6 +4,7 @@
 //! written, and the caller decides whether `010` or `no` is a number, a boolean or a string.
 //! Anchors, aliases and merge keys (`<<`) are resolved as in PyYAML, which Ansible uses.
 
+use super::encoding::TextError;
 use super::yaml_slips;
 use serde_saphyr::granit_parser::{self, Event, Parser, ScalarStyle, Tag};
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,6 +126,12 @@ pub enum YamlFault {
 /// # Errors
 /// Fails if the text is not YAML, has a second document, or exceeds a limit.
 pub fn parse(text: &str) -> Result<Node, ParseError> {
+    // The parser would take a NUL for the end of the text, and ignore the rest.
+    if let Some((before, _)) = text.split_once('\0') {
+        let line = before.split('\n').count() as u64;
+        let reason = format!("{}; save the file as UTF-8", TextError::Nul);
+        return Err(ParseError { line, fault: YamlFault::Syntax(reason) });
+    }
     // Tell the parser not to emit comments. It can buffer only a limited number of them, so it
     // would otherwise fail on a long block of comments.
     let options = granit_parser::options! { emit_comments: false };
@@ -436,8 +443,9 @@ mod tests {
             ("a: *b\n", 1, ""),
             ("a: &a [*a]\n", 1, "refers to the value"),
             ("a: 1\n---\nb: 2\n", 2, "second document"),
-            ("```yaml\na: 1\n```\n", 1, "Markdown code fence"),
-            ("a:\n\tb: 1\n", 2, "indented with a tab"),
+            ("```yaml\na: 1\n```\n", 1, "unexpected character"),
+            ("a:\n\tb: 1\n", 2, "tab"),
+            ("a\0:\0 \0", 1, "UTF-16 without a byte-order mark"),
             ("a:\n  b: 1\n  c:\u{a0}1\n  d: 1\n", 3, "special whitespace character (U+00A0)"),
         ] {
             let error = parse(text).expect_err(text);

@@ -1,5 +1,5 @@
-//! Diagnoses common YAML mistakes that the parser's own errors do not explain: tab indentation,
-//! non-ASCII spaces, a pasted Markdown code fence, and a key that needs quotes.
+//! Diagnoses two YAML mistakes that the parser's own errors do not explain: a non-ASCII space,
+//! which is invisible in an editor, and a key that needs quotes.
 
 /// Looks for the cause of a parse error at `line`: first in that line and its neighbours, then in
 /// the indentation of earlier lines. Returns the mistake's line number and an explanation.
@@ -26,14 +26,7 @@ fn without_comment(line: &str) -> &str {
 }
 
 fn diagnose_line(line: &str) -> Option<String> {
-    let content = line.trim_start();
-    if content.starts_with("```") {
-        return Some("this is a Markdown code fence; remove it".to_owned());
-    }
-    if line[..line.len() - content.len()].contains('\t') {
-        return Some("the line is indented with a tab; use spaces".to_owned());
-    }
-    special_space(line).or_else(|| content.split(['{', ',']).find_map(unquoted_key))
+    special_space(line).or_else(|| line.split(['{', ',']).find_map(unquoted_key))
 }
 
 /// Detects an unquoted `%GROUP` or `*` key. Users write these keys to grant permissions to a Unix
@@ -63,11 +56,9 @@ mod tests {
             assert!(line == at && message.contains(part), "{line}: {message}");
         };
         has("a: 1\nb:\u{a0}2\n", 1, 2, "U+00A0");
-        has("a:\n\tb: 2\n", 2, 2, "a tab");
         has("a:\n  %ops: admin\n", 2, 2, "write \"%ops\"");
         has("a: {b: read, *: none}\n", 1, 1, "write \"*\"");
         assert_eq!(find("%TAG ! tag:x\n\"%ops\": a,%h:%p\n", 1), None);
-        has("```yaml\na: 1\n", 1, 1, "fence");
         has("a:\n\u{2003}b:\n\n\n\n  c: 1\n", 6, 2, "U+2003");
         assert_eq!(find("# a\u{a0}b\nc: 1 # d\u{a0}e\nf:\n", 2), None);
     }

@@ -3,6 +3,7 @@
 
 use super::paced::Paced;
 use super::{KvClient, txn};
+use crate::files::encoding::decode_if_marked;
 use crate::wire::client_request::{Attach, Item, Op, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
@@ -11,7 +12,7 @@ use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
 use crate::wire::words::json::{Object, required};
 use crate::wire::words::operands::{parse_key, parse_value};
-use crate::wire::words::txn::{as_text, at};
+use crate::wire::words::txn::{at, encoding_failure};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -51,7 +52,8 @@ impl Import {
             return Err(Failure::usage(message, hint));
         }
         let mut import = Import::default();
-        for (number, line) in (1u64..).zip(as_text(input).split(|byte| *byte == b'\n')) {
+        let text = decode_if_marked(input).map_err(encoding_failure)?;
+        for (number, line) in (1u64..).zip(text.split(|byte| *byte == b'\n')) {
             // Concatenated files can have a byte-order mark at the start of any line.
             let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
             if !line.is_empty() {

@@ -46,11 +46,22 @@ async fn encodings_and_line_endings_do_not_change_the_result() {
         text.trim_end().as_bytes().to_vec(),
         utf16(&with_bom),
         utf16(&with_bom.replace('\n', "\r\n")),
-        utf16(text),
     ];
     for file in files {
         let output = run_with_input(&FakeNode::new(), "paxos batch", &file).await;
         assert_eq!((output.exit, output.text()), (0, clean.text()), "{file:02X?}");
+    }
+}
+
+#[tokio::test]
+async fn utf_16_without_a_byte_order_mark_is_rejected_with_the_cause() {
+    for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let input: Vec<u8> = "# Köln\nput a 1\n".encode_utf16().flat_map(bytes).collect();
+        let node = FakeNode::new();
+        let output = run_with_input(&node, "paxos batch", &input).await;
+        let message = output.json_lines()[0]["error"]["message"].as_str().unwrap().to_owned();
+        assert!(message.contains("UTF-16 without a byte-order mark"), "{message}");
+        assert_eq!(node.value(b"a"), None);
     }
 }
 

@@ -50,8 +50,8 @@ In `paxos` and `paxos-ctl`, a selector that is given but empty, such as `--prefi
 A value from standard input ends where the input ends. If the program that writes to the pipe \
 fails, the part that it has written is stored.
 
-The input of `batch` may have a byte-order mark or Windows line endings, and may be in UTF-16. \
-In a file without a byte-order mark, characters of another encoding are stored byte for byte.
+The input of `batch` may have Windows line endings. With a byte-order mark, it may be in UTF-16. \
+In a file without that mark, characters of another encoding are stored byte for byte.
 
 ";
 

@@ -45,6 +45,8 @@ pub enum RevocationFileError {
     Read(#[from] io::Error),
     #[error("line {0} of the file is not a public key; write each key as in its .pub file")]
     Line(usize),
+    #[error("{0}; save the file as UTF-8")]
+    Encoding(#[from] encoding::TextError),
     #[error("the file is a damaged or unsupported KRL; create it again with ssh-keygen -k")]
     Krl,
 }
@@ -112,6 +114,7 @@ impl Revocations {
     }
 
     fn from_text(text: &str) -> Result<Revocations, RevocationFileError> {
+        encoding::check_start(text.as_bytes())?;
         let mut all = Revocations::default();
         // Treat a carriage return without a line feed as a line ending too. Otherwise a file with
         // such line endings would be read as a single line, and every key after its first line

@@ -206,7 +206,7 @@ const LAST_VERBS: &[VerbSpec] = &[
         summary: "run one request per input line, and print each response as JSON",
         flags: &[
             option("--window", "N", "run up to N requests at once (default: 1)"),
-            switch("--raw", "read the input as raw bytes, without detecting its encoding"),
+            switch("--raw", "read the input as raw bytes, even after a byte-order mark"),
         ],
         operands: (0, 0),
         details: "Each line of standard input is a command, optionally preceded by @ID:\n\
@@ -214,7 +214,7 @@ const LAST_VERBS: &[VerbSpec] = &[
                   Blank lines and lines that start with # are skipped. Responses are printed in\n\
                   input order, each with an \"id\" (the ID, or the line number). Concurrent\n\
                   requests may take effect in any order.\n\
-                  Input in UTF-16 or with a byte-order mark is decoded, and lines with invalid\n\
+                  Input that starts with a byte-order mark is decoded, and lines with invalid\n\
                   encoding are refused. Other input may contain any bytes.\n\
                   Exit status 0 if every line got a response.",
     },

@@ -14,7 +14,6 @@ use crate::store::request::{At, Request, TXN_BYTES_MAX};
 use crate::store::txn::{Compare, Op, TXN_OPERATIONS_MAX, Target, Txn};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
-use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The maximum size of a transaction's text. Quoting and base64 make the text larger than the
@@ -54,20 +53,16 @@ pub(super) fn parse(sorted: &Sorted) -> Result<Request, Failure> {
     Ok(Request::Txn { txn, consistency: parse_consistency(sorted)? })
 }
 
-/// Converts the input to plain UTF-8 if it has a byte-order mark or is UTF-16. Any other input is
-/// returned unchanged, because it may contain binary data.
-pub(crate) fn as_text(input: &[u8]) -> Cow<'_, [u8]> {
-    let (mut decoder, mut text) = (encoding::Decoder::default(), Vec::new());
-    decoder.push(input, &mut text);
-    decoder.end(&mut text);
-    if decoder.is_text() { text.into() } else { input.into() }
+/// Returns the error for input in an unsupported encoding.
+pub fn encoding_failure(error: encoding::TextError) -> Failure {
+    Failure::usage(error.to_string(), "save the file as UTF-8")
 }
 
 fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
     if input.len() > TXN_TEXT_BYTES_MAX {
         return Err(text_too_large(&input.len().to_string()));
     }
-    let text = as_text(input);
+    let text = encoding::decode_if_marked(input).map_err(encoding_failure)?;
     if text.trim_ascii_start().starts_with(b"{") {
         return txn_json::parse(&text);
     }
@@ -256,6 +251,7 @@ mod tests {
             ("if revision a >= 1", "line 1: invalid comparison operator \">=\""),
             ("then put a 1 --if-absent", "--if-absent cannot be used"),
             (r#"then put a {"b":1}"#, "line 1: invalid syntax: an argument mixes quotes"),
+            ("i\0f\0 \0", "UTF-16 without a byte-order mark"),
             ("then status", "invalid operation"),
             ("# old Mac\rthen put a 1", "carriage return"),
             (r#"{"then": [{"op": "put", "key": "a"}]}"#, "then[0]: \"value\" is missing"),

@@ -117,7 +117,7 @@ pub enum Verb {
     Batch {
         /// The maximum number of concurrent requests. It is at least 1.
         window: usize,
-        /// Whether to treat the input as raw bytes, without detecting its text encoding.
+        /// Whether to treat the input as raw bytes, even if it starts with a byte-order mark.
         raw: bool,
     },
     /// Shows the leader.

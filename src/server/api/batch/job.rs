@@ -7,6 +7,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::LineId;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
+use crate::wire::words::txn::encoding_failure;
 use std::time::Duration;
 
 /// The options of a batch.
@@ -14,7 +15,7 @@ use std::time::Duration;
 pub(in crate::api) struct BatchOptions {
     /// The maximum number of concurrent requests.
     pub(in crate::api) window: usize,
-    /// Whether to treat the input as raw bytes, without detecting a text encoding.
+    /// Whether to treat the input as raw bytes, even if it starts with a byte-order mark.
     pub(in crate::api) raw: bool,
     /// The timeout for lines that do not specify one.
     pub(in crate::api) timeout: Duration,
@@ -51,14 +52,13 @@ impl Job {
         let request = match is_text.then(|| encoding::check(&line.bytes, line.number)) {
             Some(Err(error)) => {
                 let message = format!(
-                    "{error}; the input is treated as text because it is UTF-16 or begins with a \
-                     byte-order mark"
+                    "{error}; the input is treated as text because it begins with a byte-order mark"
                 );
                 let hint = "save the file as UTF-8, or send its bytes as they are: `paxos batch \
                             --raw`";
                 Err(Failure::usage(message, hint))
             }
-            _ => request,
+            _ => encoding::check_start(&line.bytes).map_err(encoding_failure).and(request),
         };
         Some(Job::of(id.map_or(number, LineId::Given), request, line.bytes))
     }

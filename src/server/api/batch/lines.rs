@@ -15,9 +15,8 @@ pub(crate) struct InputLine {
     /// The line without its line feed. For an overlong line (`is_truncated`), only the beginning.
     pub(crate) bytes: Vec<u8>,
     pub(crate) is_truncated: bool,
-    /// Whether the input is UTF-16 or starts with a byte-order mark. If so, the input is treated as
-    /// text, and its lines are checked for encoding errors. Otherwise a line may contain any bytes,
-    /// for compatibility with the first release.
+    /// Whether the input starts with a byte-order mark. If so, its lines are checked for encoding
+    /// errors. Otherwise a line may contain any bytes.
     pub(super) is_text: bool,
 }
 

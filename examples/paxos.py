@@ -2330,8 +2330,8 @@ class Calls(Requests):
     async def listing(self, prefix: Text) -> Fields:
         request = Request("list", [prefix])
         response = await self.call(request)
-        # The batch connection returns only one page. If there are more keys, run a standalone
-        # command, which returns all of them at one revision.
+        # A long list on the batch connection stops early if its revision is compacted. A standalone
+        # command does not depend on the history.
         return await self.call(request, lane=None) if response["more"] else response
 
     async def count(self, prefix: Text) -> int:

@@ -13,7 +13,7 @@ use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
 use crate::files::environment;
-use crate::recipes::{KvClient, PendingResponse};
+use crate::recipes::{KvClient, PendingResponse, remainder};
 use crate::telemetry::log::warn;
 use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
@@ -261,8 +261,7 @@ impl Client {
         self.write(Request::Delete { key: copy(key), condition: Condition::Always }).await
     }
 
-    /// Reads all keys that start with `prefix`, in order. Up to 4 MiB are read at one revision; a
-    /// longer list takes several reads, and may include writes made between them.
+    /// Reads all keys that start with `prefix`, in order and at one revision.
     ///
     /// # Errors
     /// [`Error::Denied`] without permission to read the whole prefix.
@@ -270,12 +269,15 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let prefix = copy(prefix);
         let mut entries: Vec<Entry> = Vec::new();
+        let mut at = At::Newest;
         loop {
             let after = entries.last().map(|entry| entry.key.clone());
-            let scan = Scan::new(prefix.clone(), after, None, Detail::Values);
+            let mut scan = Scan::new(prefix.clone(), after, None, Detail::Values);
+            scan.at = at;
             let left = deadline.saturating_duration_since(Instant::now());
             let response = self.read(Request::List(scan), left).await?;
             let Response::Listed(page) = response else { return Err(mismatch()) };
+            at = At::Revision(page.revision);
             let is_last = !page.more || page.items.is_empty();
             entries.extend(page.items.into_iter().map(Entry::from));
             if is_last {
@@ -295,12 +297,20 @@ impl Client {
         }
     }
 
-    /// Sends a request. A write uses the id from `with_request_id`, if one was set.
+    /// Sends a request, and returns its whole response. A write uses the id from `with_request_id`,
+    /// if one was set.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
         let id = self.request_id.as_deref().filter(|_| request.properties().writes());
         let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
         let mut call = ClientRequest { request, request_id, sent_after: None };
-        let result = self.send(&mut call, self.timeout).await;
+        let mut result = self.send(&mut call, self.timeout).await;
+        if let Ok(response) = &mut result
+            && remainder::is_partial(&call.request, response)
+            && let Err(failure) =
+                remainder::complete(self, &call.request, response, usize::MAX).await
+        {
+            result = Err(failure);
+        }
         result.map_err(|failure| Error::new(failure, call.request_id))
     }
 

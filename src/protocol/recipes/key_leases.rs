@@ -60,8 +60,8 @@ pub async fn get(cluster: &dyn KvClient, request: &Request) -> Result<CommandRes
 /// Returns the leases of the keys in `page`, which is one page of a listing of `prefix` at
 /// `revision`. `after` is the last key of the previous page.
 ///
-/// If `revision` has been compacted, the current data is read instead, and keys that have changed
-/// since `revision` are omitted from the result.
+/// If `revision` has been compacted, the current data is read instead. That fails if a key of the
+/// page has changed since.
 pub async fn of_page(
     cluster: &dyn KvClient,
     (prefix, after): (&Bytes, Option<Bytes>),
@@ -77,20 +77,30 @@ pub async fn of_page(
         detail: Detail::Keys,
         ..RangeRead::new(KeyRange::Prefix(prefix.clone()))
     };
+    let mut compacted = None;
+    let mut unchanged = 0;
     // One read usually covers the whole page. If it does not, the next read continues after the
     // last key returned, so the loop terminates.
     loop {
         let found = match read(cluster, range.clone(), Consistency::Local).await {
             // Retry once without a revision, which reads the current data.
-            Err(it) if it.code == Code::Compacted && range.revision.take().is_some() => continue,
+            Err(failure) if failure.code == Code::Compacted && range.revision.take().is_some() => {
+                compacted = Some(failure);
+                continue;
+            }
             found => found?,
         };
         let (_, Items { items, more, .. }) = found;
         range.after = items.last().map(|item| item.key.clone()).filter(|key| *key < last.key);
-        let unchanged = items.into_iter().filter(|item| item.revision <= revision);
-        leases.extend(unchanged.filter_map(|item| Some((item.key, item.lease?))));
+        for item in items.into_iter().filter(|it| it.revision <= revision && it.key <= last.key) {
+            unchanged += 1;
+            leases.extend(item.lease.map(|lease| (item.key, lease)));
+        }
         if !more || range.after.is_none() {
-            return Ok(leases);
+            return match compacted {
+                Some(failure) if unchanged < page.len() => Err(failure),
+                _ => Ok(leases),
+            };
         }
     }
 }

@@ -18,6 +18,8 @@
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
 //! * [`transfer`] implements `export` and `import`.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
+//! * [`remainder`] fetches the rest of a truncated response, using [`txn_results`] for a
+//!   transaction.
 //! * [`paced`] lets a recipe wait and continue when one of its writes is refused by a rate limit.
 //! * [`origin`] detects that a different cluster now runs at the same addresses, for example after
 //!   a restore.
@@ -39,7 +41,9 @@ pub mod paced;
 mod prune;
 pub mod queue;
 pub mod register;
+pub mod remainder;
 pub mod transfer;
+pub mod txn_results;
 mod undo;
 pub mod watch;
 

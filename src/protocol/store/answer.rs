@@ -39,7 +39,7 @@ const LEASES_LISTED_MAX: usize = 100_000;
 
 /// The maximum number of bytes that a list of leases may use to describe the leases' holders. Once
 /// the limit is reached, the remaining leases are listed without their holders.
-const HOLDERS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 4;
+pub(crate) const HOLDERS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 4;
 
 /// A query for a node that stores data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,6 +168,9 @@ impl<S: ReadEngine> View<S> {
                 let filter = LeaseFilter { ttl_seconds: Some(*ttl_seconds), ..Default::default() };
                 Ok(self.find_leases(&filter, *after, meter))
             }
+            Request::FindLeases(filter, after) if **filter == LeaseFilter::ALL => {
+                Ok(self.next_leases(*after, &query.visibility, meter))
+            }
             Request::FindLeases(filter, after) => Ok(self.find_leases(filter, *after, meter)),
             Request::History(lookback) => {
                 let (now, allows) = ((self.revision(), query.context), |it| meter.allows(it));
@@ -203,6 +206,23 @@ impl<S: ReadEngine> View<S> {
             budget = budget.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
         }
         Response::Leases { leases, count: self.leases().count }
+    }
+
+    /// Returns a further page of the list of leases, with their holders.
+    fn next_leases(
+        &self,
+        after: Option<LeaseId>,
+        visibility: &Visibility,
+        meter: &Meter<'_>,
+    ) -> Response {
+        let found = tenants::find(self.rows(), &LeaseFilter::ALL, after, meter);
+        let found = found.into_iter().take_while(|_| meter.allows(visibility.work()));
+        let described =
+            |id| Some(LeaseInfo { holder: self.holder(id, visibility), ..self.lease(id)? });
+        Response::Leases {
+            leases: found.filter_map(described).collect(),
+            count: self.leases().count,
+        }
     }
 
     fn find_leases(
@@ -257,6 +277,12 @@ impl<S: ReadEngine> View<S> {
     /// Returns the lease to which `key` is attached.
     pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
         self.rows().peek(Space::Keys, key, |row| split_key_value(row).0.lease)?
+    }
+
+    /// Like `lease_of`, but returns `None` unless `key` was last written at `revision`.
+    pub fn lease_at(&self, key: &[u8], revision: u64) -> Option<Option<LeaseId>> {
+        let numbers = self.rows().peek(Space::Keys, key, |row| split_key_value(row).0)?;
+        (numbers.mod_revision == revision).then_some(numbers.lease)
     }
 
     /// Returns every lease with its keys.

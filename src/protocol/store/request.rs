@@ -400,6 +400,9 @@ impl Request {
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
             Request::FindEmptyLeases { .. } | Request::CountLeases => visit(Part::PrunesLeases),
+            Request::FindLeases(filter, _) if **filter == LeaseFilter::ALL => {
+                visit(Part::ReadsLeases)
+            }
             Request::FindLeases(filter, _) => {
                 visit(Part::PrunesLeases);
                 filter.user.iter().for_each(|user| visit(Part::KeySized(user.as_bytes())));

@@ -6,6 +6,7 @@ use super::error::{Code, Failure};
 use super::show::escape::printable;
 use super::words::operands::{check_key_length, check_note_length, empty_key, large_value};
 use crate::paxos::ballot::ClusterTime;
+pub(crate) use crate::store::answer::{HOLDERS_BYTES_MAX, RESPONSE_BYTES_MAX};
 pub use crate::store::command::Condition;
 pub(crate) use crate::store::command::PRINCIPAL_BYTES_MAX;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
@@ -26,7 +27,9 @@ pub use crate::store::locks::{
     Contender, Standing, first_of, holder_count, is_candidate, lock_of, lock_prefix,
     queue_position, trusted_millis,
 };
+pub(crate) use crate::store::past::sort;
 pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
+pub(crate) use crate::store::request::bytes_of_results;
 pub use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};
 use crate::store::request::{Part, TXN_BYTES_MAX};
 pub use crate::store::sessions::ClientSequence;

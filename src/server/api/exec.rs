@@ -250,7 +250,7 @@ async fn serve_one<B: Backend>(
 
 /// Runs `get -o json`, whose output includes the key's lease. The request is authorized and counted
 /// in the metrics like a plain `get`.
-async fn get_with_lease<B: Backend>(
+pub(super) async fn get_with_lease<B: Backend>(
     node: &RecipeClient<'_, B>,
     request: &ClientRequest,
 ) -> Result<CommandResult, Failure> {

@@ -14,11 +14,13 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;
 use crate::recipes::queue::Queue;
+use crate::recipes::remainder;
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::leases::holders::Visibility;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
-use crate::store::request::Response;
+use crate::store::range::Item;
+use crate::store::request::{Record, Request, Response};
 use crate::telemetry::log::info;
 use crate::telemetry::metrics;
 use crate::tenants::activity::connected;
@@ -38,7 +40,7 @@ use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{Format, MetricsFormat, SnapshotCommand, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
@@ -53,7 +55,9 @@ impl<B: Backend> Executor<B> {
         match verb {
             Verb::Data(DataCommand { client_request: call, raw, .. }) => {
                 let request = call.request.clone();
-                Ok(CommandResult::of(request, self.run_data(access, call, deadline).await?, raw))
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                let response = self.run_data(access, call, deadline).await?;
+                self.whole_result(access, request, response, raw, timeout).await
             }
             // A recipe is a command that takes several requests. These two have a single response:
             // `Take` acquires a lock, and `Show` lists its holder and waiters.
@@ -115,7 +119,41 @@ impl<B: Backend> Executor<B> {
             }
         };
         self.count(name, started, result.as_ref().err());
-        Ok(CommandResult::of(request, result?, raw))
+        let timeout = deadline.saturating_duration_since(started);
+        self.whole_result(access, request, result?, raw, timeout).await
+    }
+
+    /// Converts a response to a result, after fetching any part that the store has left out.
+    /// `timeout` applies to each further page.
+    async fn whole_result(
+        &self,
+        access: &Access,
+        request: Request,
+        mut response: Response,
+        raw: bool,
+        timeout: Duration,
+    ) -> Result<CommandResult, Failure> {
+        if remainder::is_partial(&request, &response) {
+            // The wait is bounded, because each holder fetches a limited number of pages.
+            let _permit = self.completions.acquire().await;
+            let node = RecipeClient::new(self, access, timeout);
+            remainder::complete(&node, &request, &mut response, remainder::SERVED_BYTES_MAX)
+                .await?;
+        }
+        Ok(CommandResult::of(request, response, raw))
+    }
+
+    /// Adds the key's lease to the result of a plain read. Returns `None` if this node cannot tell
+    /// the lease, because it stores no data or the key has changed since the read.
+    pub(super) fn add_lease(&self, result: CommandResult) -> Option<CommandResult> {
+        let CommandResult::Value { record, .. } = &result else { return Some(result) };
+        let Some(lease) = self.backend().lease_of(&record.key, record.revision)? else {
+            return Some(result);
+        };
+        let Record { key, value, revision, create_revision, version } = record.clone();
+        let value = value.unwrap_or_default();
+        let item = Item::new(key, value, revision, create_revision, version, Some(lease));
+        Some(CommandResult::Item(Box::new(item)))
     }
 
     /// Runs a list request and collects the keys into a single response. The response counts
@@ -129,7 +167,7 @@ impl<B: Backend> Executor<B> {
     ) -> Result<Response, Failure> {
         let scan = request.request.properties().scan().expect("the request is a list").clone();
         let listing = list::open(self, access, scan, deadline).await?;
-        listing.collect_for(budget).await.map(Response::Listed)
+        listing.collect_for(budget, None).await.map(|(page, _)| Response::Listed(page))
     }
 
     async fn run_node_command(

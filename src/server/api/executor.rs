@@ -22,7 +22,7 @@ use crate::wire::words::request::Consistency;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 /// The maximum number of concurrent backups. Each backup costs memory: it reads the store as it was
 /// when the backup started, so the old values of overwritten keys must be kept until it ends.
@@ -32,6 +32,9 @@ pub(super) const BACKUPS_MAX: usize = 2;
 /// The maximum number of concurrent large imports per tenant (a user of the cluster). A second
 /// tenant may import at the same time, so a pool allows at most two large imports in total.
 const IMPORTS_MAX: usize = 1;
+
+/// The maximum number of truncated responses whose rest is fetched at the same time.
+const COMPLETIONS_MAX: usize = 2;
 
 /// How long the API keeps waiting for the node's response after a request's deadline has passed.
 /// Normally the node itself responds at the deadline. This extra timeout matters only if the node
@@ -55,6 +58,8 @@ pub(super) struct Executor<B> {
     pub(super) imports: Arc<Pool>,
     /// The permits for admins, who must not wait for hours behind rate-limited imports.
     pub(super) admin_imports: Arc<Pool>,
+    /// The permits for fetching the rest of a truncated response.
+    pub(super) completions: Semaphore,
     /// The request metrics of each command, by command name.
     verbs: Vec<(&'static str, VerbMetrics)>,
     pub(super) coordination: CoordinationMetrics,
@@ -87,6 +92,7 @@ impl<B: Backend> Executor<B> {
             workers: Workers::default(),
             imports: Pool::new(Resource::Imports, IMPORTS_MAX),
             admin_imports: Pool::new(Resource::Imports, IMPORTS_MAX),
+            completions: Semaphore::new(COMPLETIONS_MAX),
             verbs,
             coordination,
             last_backup,

@@ -146,15 +146,14 @@ impl<B: Backend> Listing<'_, B> {
         Ok(Some(page))
     }
 
-    /// Returns the next page, with the leases of its keys if `format` shows them.
-    async fn next_page_in(
+    /// Returns the next page. With `node`, also finds the leases of its keys.
+    async fn next_page_with(
         &mut self,
-        node: &dyn KvClient,
-        format: Format,
+        node: Option<&dyn KvClient>,
     ) -> Result<Option<(Vec<Record>, KeyLeases)>, Failure> {
         let Some(page) = self.next_page().await? else { return Ok(None) };
+        let Some(node) = node else { return Ok(Some((page, KeyLeases::new()))) };
         let store = match &self.source {
-            _ if format == Format::Table => return Ok(Some((page, KeyLeases::new()))),
             Source::View(view) => view.with(|view| view.here()).flatten(),
             Source::History(..) => None,
         };
@@ -172,14 +171,21 @@ impl<B: Backend> Listing<'_, B> {
 
     /// Collects the list into a single response, and sets `more` if it does not fit.
     pub(super) async fn collect(self) -> Result<Page, Failure> {
-        self.collect_for(&ConnectionBudget::default()).await
+        self.collect_for(&ConnectionBudget::default(), None).await.map(|(page, _)| page)
     }
 
-    /// Like `collect`, but counts the response's memory against `budget`.
-    pub(super) async fn collect_for(mut self, budget: &ConnectionBudget) -> Result<Page, Failure> {
+    /// Like `collect`, but counts the response's memory against `budget`. With `node`, also
+    /// returns the leases of the keys.
+    pub(super) async fn collect_for(
+        mut self,
+        budget: &ConnectionBudget,
+        node: Option<&dyn KvClient>,
+    ) -> Result<(Page, KeyLeases), Failure> {
+        let mut all_leases = KeyLeases::new();
         let mut result = Page { revision: self.revision, ..Page::default() };
         let (mut bytes, mut held) = (0, Reservation::default());
-        while let Some(page) = self.next_page().await? {
+        while let Some((page, leases)) = self.next_page_with(node).await? {
+            all_leases.extend(leases);
             let keys = result.items.len() + page.len();
             if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_RESPONSE_BYTES_MAX) {
                 // Most lists are short and need no reservation. For a long list, first reserve the
@@ -194,18 +200,18 @@ impl<B: Backend> Listing<'_, B> {
                 let is_full =
                     bytes > LIST_ANSWER_BYTES_MAX || result.items.len() == RESPONSE_KEYS_MAX;
                 if is_full && !result.items.is_empty() {
-                    return Ok(Page { more: true, ..result });
+                    return Ok((Page { more: true, ..result }, all_leases));
                 }
                 result.items.push(record);
             }
         }
-        Ok(Page { more: self.more, ..result })
+        Ok((Page { more: self.more, ..result }, all_leases))
     }
 
     /// Streams the list to standard output at the client's pace. If a page fails, the preceding
     /// output is flushed and the error is returned.
     pub(super) async fn stream(
-        mut self,
+        self,
         node: &dyn KvClient,
         format: Format,
         output: &Output,
@@ -216,9 +222,22 @@ impl<B: Backend> Listing<'_, B> {
             out.extend_from_slice(format!("{{\"ok\":true,\"revision\":{revision},").as_bytes());
             out.extend_from_slice(b"\"items\":[");
         }
-        let mut first = true;
+        self.stream_after(out, true, node, format, output).await
+    }
+
+    /// Like `stream`, for a list whose beginning is already rendered in `out`. `first` says that
+    /// this beginning has no keys.
+    pub(super) async fn stream_after(
+        mut self,
+        mut out: Vec<u8>,
+        mut first: bool,
+        node: &dyn KvClient,
+        format: Format,
+        output: &Output,
+    ) -> Result<Result<(), Failure>, Gone> {
+        let node = (format == Format::Json).then_some(node);
         loop {
-            let (page, leases) = match self.next_page_in(node, format).await {
+            let (page, leases) = match self.next_page_with(node).await {
                 Ok(Some(page)) => page,
                 Ok(None) => break,
                 Err(failure) => {

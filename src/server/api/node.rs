@@ -17,6 +17,7 @@ use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::client_request::ClientRequest;
+use crate::wire::client_request::LeaseId;
 use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
@@ -79,6 +80,17 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
         reply: impl FnOnce(Stored) + Send + 'static,
     );
+
+    /// Returns whether this node stores data, so that `lease_of` usually has a result.
+    fn has_store(&self) -> bool {
+        true
+    }
+
+    /// Returns the lease of `key`, if it has one. The outer `None` means that this node's own store
+    /// does not hold the key as it was written at `revision`. By default, no key has a lease.
+    fn lease_of(&self, _key: &[u8], _revision: u64) -> Option<Option<LeaseId>> {
+        Some(None)
+    }
 
     /// Takes a snapshot of this node's store with the requested consistency. Returns `None` if the
     /// node stores no data.
@@ -225,6 +237,14 @@ impl Backend for NodeHandle {
         reply: impl FnOnce(Stored) + Send + 'static,
     ) {
         NodeHandle::start_read(self, caller, key, consistency, deadline, reply);
+    }
+
+    fn has_store(&self) -> bool {
+        self.with_view(|_| ()).is_some()
+    }
+
+    fn lease_of(&self, key: &[u8], revision: u64) -> Option<Option<LeaseId>> {
+        self.with_view(|view| view.lease_at(key, revision))?
     }
 
     fn replicate(

@@ -8,7 +8,7 @@
 use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
-use crate::recipes::{KvClient, PendingResponse};
+use crate::recipes::{KvClient, PendingResponse, remainder};
 use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::tenants::memory::{Account, Charge, ResponseBuffer, SMALL_BYTES};
@@ -141,8 +141,8 @@ impl Budget {
         if request.writes() {
             let charge = self.responses.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
             if let (Response::Txn(result), None) = (&mut response, &charge) {
-                // No memory became available. An error would hide that the write was applied, so
-                // report success, but omit the results of the transaction's operations.
+                // No memory became available. An error of its own would hide that the write was
+                // applied, so omit the results, and leave it to `complete` to report that.
                 result.results = None;
             }
             return Ok((response, charge));
@@ -155,6 +155,23 @@ impl Budget {
         let charge = self.responses.charge(response.bytes() * growth);
         Ok((response, Some(charge)))
     }
+}
+
+/// Fetches the rest of a response from [`Budget::send`] if the node has truncated it.
+///
+/// The caller must still hold the response's `Charge`. The charge for a truncated response fills
+/// most of its account, which keeps other large responses waiting in the meantime.
+pub(super) async fn complete(
+    cluster: &Cluster,
+    request: &Request,
+    response: &mut Response,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    if !remainder::is_partial(request, response) {
+        return Ok(());
+    }
+    let cluster = Prepaid(cluster, timeout);
+    remainder::complete(&cluster, request, response, remainder::SERVED_BYTES_MAX).await
 }
 
 /// A client whose requests go through [`Budget::send`]. It keeps the memory reservation for each

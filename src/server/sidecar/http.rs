@@ -4,7 +4,7 @@
 //! A key's value is transferred as the raw body. All other responses have the same JSON format as
 //! the `paxos` command with `-o json`.
 
-use super::budget::{self, AS_BYTES, AS_TEXT, RequestLimits};
+use super::budget::{self, AS_BYTES, AS_TEXT, Budgeted, Prepaid, RequestLimits};
 use super::key_routes::{Headers, HttpCall, Parts, timeout_alone};
 use super::limiter::RequestLimiter;
 use super::metrics::Interface;
@@ -19,8 +19,9 @@ use crate::api::http::{
 };
 use crate::api::http::{EVENT_STREAM, Service, framing, header, with_header};
 use crate::recipes::command::Style;
+use crate::recipes::key_leases;
 use crate::tenants::Tenant;
-use crate::tenants::memory::Account;
+use crate::tenants::memory::{Account, Charge};
 use crate::wire::client_request as data;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{CommandResult, render_failure};
@@ -284,42 +285,74 @@ impl Http {
         let is_raw = matches!(call.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
         let terms = RequestLimits::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
-        let (response, _reserved) =
-            match self.room.budget.send(&self.pages.cluster, &mut call, terms).await {
-                // A failed `If-Match` or `If-None-Match` gets status 412. Transactions are excluded
-                // here, because they report a failed precondition in their result instead of as an
-                // error. The next `match` handles them.
-                Err(failure)
-                    if has_precondition && !matches!(call.request, data::Request::Txn { .. }) =>
-                {
-                    return Err(ErrorResponse::of_precondition(failure));
-                }
-                served => served?,
-            };
-        let answer = match (call.request, response) {
-            (data::Request::Txn { txn, .. }, data::Response::Txn(result)) if has_precondition => {
+        let cluster = &*self.pages.cluster;
+        let budgeted = Budgeted::new(&self.room.budget, cluster, terms);
+        // The JSON of a key includes its lease, which a plain read does not return.
+        let (answer, _reserved) = if matches!(call.request, data::Request::Get { .. }) && !is_raw {
+            cluster.floor().apply_to(&mut call.request);
+            (Box::pin(key_leases::get(&budgeted, &call.request)).await?, None)
+        } else {
+            self.execute(call, has_precondition.then_some(key), terms).await?
+        };
+        let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
+        let (revision, value) = match &answer {
+            CommandResult::Value { record, .. } => {
+                (record.revision, record.value.clone().unwrap_or_default())
+            }
+            CommandResult::Item(item) => (item.revision, item.value.clone()),
+            CommandResult::Written { revision, .. } if *request.method() == Method::PUT => {
+                return Ok(tagged(json(), *revision));
+            }
+            _ => return Ok(json()),
+        };
+        let is_known = conditions::is_cached(conditions, key, revision);
+        let response = match is_known.map_err(ErrorResponse::of_precondition)? {
+            true => not_modified(),
+            false if is_raw => http::in_chunks(RAW, unread.hold_in_chunks(&value)),
+            false => json(),
+        };
+        Ok(with_header(tagged(response, revision), header::VARY, "Accept"))
+    }
+
+    /// Sends a request, and returns its whole result with the memory for rendering it. `guarded` is
+    /// the key of a write that has an `If-Match` or `If-None-Match` header.
+    async fn execute(
+        &self,
+        mut call: data::ClientRequest,
+        guarded: Option<&Bytes>,
+        terms: RequestLimits,
+    ) -> Result<(CommandResult, Option<Charge>), ErrorResponse> {
+        let cluster = &*self.pages.cluster;
+        let (mut response, reserved) = match self.room.budget.send(cluster, &mut call, terms).await
+        {
+            // A failed `If-Match` or `If-None-Match` gets status 412. Transactions are excluded
+            // here, because they report a failed precondition in their result instead of as an
+            // error. The next `match` handles them.
+            Err(failure)
+                if guarded.is_some() && !matches!(call.request, data::Request::Txn { .. }) =>
+            {
+                return Err(ErrorResponse::of_precondition(failure));
+            }
+            served => served?,
+        };
+        if guarded.is_none() {
+            budget::complete(cluster, &call.request, &mut response, terms.timeout).await?;
+        }
+        let answer = match (call.request, response, guarded) {
+            (data::Request::Txn { txn, .. }, data::Response::Txn(result), Some(key)) => {
                 let outcome = conditions::outcome(key.clone(), &txn, &result);
                 outcome.map_err(ErrorResponse::of_precondition)?
             }
-            (call, response) => CommandResult::of(call, response, true),
+            (data::Request::List(scan), data::Response::Listed(page), _) => {
+                let cluster = Prepaid(cluster, terms.timeout);
+                let start = (&scan.prefix, scan.after.clone());
+                let finding = key_leases::of_page(&cluster, start, page.revision, &page.items);
+                let leases = Box::pin(finding).await?;
+                CommandResult::Listed(page, leases)
+            }
+            (call, response, _) => CommandResult::of(call, response, true),
         };
-        let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
-        Ok(match &answer {
-            CommandResult::Value { record, .. } => {
-                let is_known = conditions::is_cached(conditions, key, record.revision);
-                let value = record.value.clone().unwrap_or_default();
-                let response = match is_known.map_err(ErrorResponse::of_precondition)? {
-                    true => not_modified(),
-                    false if is_raw => http::in_chunks(RAW, unread.hold_in_chunks(&value)),
-                    false => json(),
-                };
-                with_header(tagged(response, record.revision), header::VARY, "Accept")
-            }
-            CommandResult::Written { revision, .. } if *request.method() == Method::PUT => {
-                tagged(json(), *revision)
-            }
-            _ => json(),
-        })
+        Ok((answer, reserved))
     }
 
     /// Forwards a query about the leader or the members to a node.

@@ -258,7 +258,8 @@ impl Verbs {
                 let answer = Box::pin(key_leases::get(&cluster, &call.request)).await?;
                 return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
             }
-            let (response, _reserved) = budget.send(&self.cluster, &mut call, limits).await?;
+            let (mut response, _reserved) = budget.send(&self.cluster, &mut call, limits).await?;
+            budget::complete(&self.cluster, &call.request, &mut response, timeout).await?;
             let answer = CommandResult::of(call.request, response, raw);
             let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((chunks, answer.exit()))

@@ -76,9 +76,7 @@ these programs never do.
 
 const LEASE_FIELD: &str = "
 If a key has a lease, `get -o json` and `list -o json` add the field `lease`, as `export` does. \
-The lines of a `batch` and the sidecar's HTTP API omit this field; read the key in a transaction \
-there. If a compaction overtakes a running `list`, keys that have changed since it started can \
-lack the field.
+So do the lines of a `batch`, and the sidecar's HTTP API.
 ";
 
 /// Returns the whole page. `controller` is the grammar of `paxos-ctl`.

@@ -46,7 +46,7 @@ fn the_documented_limits_match_the_code() {
         ("line of a batch", vec![LINE_BYTES_MAX]),
         ("`batch --window`", vec![BATCH_WINDOW_MAX]),
         ("`list --limit`", vec![LIST_LIMIT_MAX as usize]),
-        ("page of a `list` in a batch", vec![LIST_ANSWER_BYTES_MAX]),
+        ("page of a `list` over HTTP", vec![LIST_ANSWER_BYTES_MAX]),
         ("`logs --lines`", vec![LOG_LINES_MAX]),
         ("`--timeout`", vec![TIMEOUT_MAX.as_secs() as usize / 3600]),
         ("connections", vec![ssh.connections_max]),

@@ -15,6 +15,11 @@ pub struct LeaseFilter {
     pub(crate) with_keys: bool,
 }
 
+impl LeaseFilter {
+    /// Selects every lease.
+    pub const ALL: LeaseFilter = LeaseFilter { user: None, ttl_seconds: None, with_keys: true };
+}
+
 /// The number of leases that one tenant holds. The fields are the name in the certificate, the user
 /// name if the tenant is a user of a sidecar, and the count.
 pub type LeaseCount = (String, Option<String>, u64);

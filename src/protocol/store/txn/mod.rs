@@ -137,7 +137,7 @@ pub enum OpResult {
     Delete {
         /// The number of keys removed.
         count: u64,
-        /// The removed keys and values, if they were requested. Truncated to fit in the response.
+        /// The removed keys and values, if they were requested.
         previous: Vec<Item>,
     },
     /// The result of [`Op::Get`].

@@ -20,6 +20,7 @@ use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use serde::{Serialize, Serializer, ser::SerializeMap};
+use std::collections::BTreeMap;
 use std::io::Write;
 
 /// The result of a successful command.
@@ -53,8 +54,8 @@ pub enum CommandResult {
     },
     /// The result of `get -o json`, which includes the lease.
     Item(Box<Item>),
-    /// The result of `list`.
-    Listed(Page),
+    /// The result of `list`, and the leases of those keys that have one.
+    Listed(Page, BTreeMap<Bytes, LeaseId>),
     /// Any other request about keys or leases, together with its response.
     Response(Box<(Request, Response)>),
     /// The result of a multi-step command such as `lock`, as JSON fields and as one line of text.
@@ -115,7 +116,7 @@ impl CommandResult {
             Response::Value(stored) => {
                 CommandResult::Value { record: Record::new(key, stored), raw }
             }
-            Response::Listed(page) => CommandResult::Listed(page),
+            Response::Listed(page) => CommandResult::Listed(page, BTreeMap::new()),
             other => CommandResult::Response(Box::new((request, other))),
         }
     }
@@ -165,7 +166,7 @@ impl CommandResult {
             CommandResult::Written { revision, .. } => format!("revision {revision}\n"),
             CommandResult::Value { record, raw } => return value_with_newline(record, *raw),
             CommandResult::Item(item) => return [&item.value[..], b"\n"].concat().into(),
-            CommandResult::Listed(page) => {
+            CommandResult::Listed(page, _) => {
                 let mut out = Vec::new();
                 for record in &page.items {
                     write_row(&mut out, record);
@@ -234,22 +235,24 @@ pub fn render_failure(failure: &Failure, format: Format) -> Bytes {
     }
 }
 
-/// Appends one record of a `list` result as JSON, without a newline.
-pub fn write_record(out: &mut Vec<u8>, record: &Record) {
-    serde_json::to_writer(out, record).expect("serialising to memory cannot fail");
+/// Appends one record of a `list` result as JSON, without a newline. Adds the field `lease` if the
+/// key has a lease.
+pub fn write_record_with_lease(out: &mut Vec<u8>, record: &Record, lease: Option<LeaseId>) {
+    serde_json::to_writer(out, &Leased(record, lease)).expect("serialising to memory cannot fail");
 }
 
-/// Like [`write_record`], and adds the field `lease` if the key has a lease.
-pub fn write_record_with_lease(out: &mut Vec<u8>, record: &Record, lease: Option<LeaseId>) {
-    #[derive(Serialize)]
-    struct Leased<'a> {
-        #[serde(flatten)]
-        record: &'a Record,
-        lease: String,
+/// A record, and the lease of its key.
+struct Leased<'a>(&'a Record, Option<LeaseId>);
+
+impl Serialize for Leased<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        write_record_fields(self.0, &mut map)?;
+        if let Some(lease) = self.1 {
+            map.serialize_entry("lease", &lease.to_string())?;
+        }
+        map.end()
     }
-    let Some(lease) = lease else { return write_record(out, record) };
-    serde_json::to_writer(out, &Leased { record, lease: lease.to_string() })
-        .expect("serialising to memory cannot fail");
 }
 
 struct ResultLine<'a> {
@@ -316,9 +319,11 @@ fn write_result<M: SerializeMap>(
         }
         CommandResult::Value { record, .. } => write_record_fields(record, map),
         CommandResult::Item(item) => coordination::item_fields(item, true).write(map),
-        CommandResult::Listed(page) => {
+        CommandResult::Listed(page, leases) => {
+            let items =
+                page.items.iter().map(|record| Leased(record, leases.get(&record.key).copied()));
             map.serialize_entry("revision", &page.revision)?;
-            map.serialize_entry("items", &page.items)?;
+            map.serialize_entry("items", &items.collect::<Vec<_>>())?;
             map.serialize_entry("more", &page.more)
         }
         CommandResult::Leader { name, id } => {
@@ -409,14 +414,6 @@ fn write_if_present<M: SerializeMap>(
     map: &mut M,
 ) -> Result<(), M::Error> {
     value.iter().try_for_each(|value| map.serialize_entry(name, value))
-}
-
-impl Serialize for Record {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(None)?;
-        write_record_fields(self, &mut map)?;
-        map.end()
-    }
 }
 
 fn write_record_fields<M: SerializeMap>(record: &Record, map: &mut M) -> Result<(), M::Error> {

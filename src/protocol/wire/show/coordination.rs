@@ -1,7 +1,7 @@
 //! Renders transaction results, leases and watch events as text and as JSON.
 
 use super::escape::{visible, visible_value};
-use super::fields::Fields;
+use super::fields::{Field, Fields};
 use super::table::{mebibytes, short_duration};
 use crate::store::events::Event;
 use crate::store::leases::LeaseInfo;
@@ -107,7 +107,7 @@ pub(crate) fn event_row(event: &Event) -> String {
     row + "\n"
 }
 
-fn lease_fields(lease: &LeaseInfo) -> Fields {
+pub(super) fn lease_fields(lease: &LeaseInfo) -> Fields {
     Fields::default()
         .with("lease", lease.id.to_string())
         .with("ttl_seconds", lease.ttl_seconds)
@@ -154,9 +154,7 @@ fn steps<'a>(
 
 fn result_fields(txn: &Txn, succeeded: bool, results: &[OpResult]) -> Vec<Fields> {
     let of = |op| Fields::default().with("op", op);
-    let all = |items: &[Item], has_values| -> Vec<Fields> {
-        items.iter().map(|item| item_fields(item, has_values)).collect()
-    };
+    let all = |items: &[Item], has_values| Field::Items(items.to_vec(), has_values);
     let fields = steps(txn, succeeded, results).map(|step| match step {
         (_, OpResult::Put { previous }) => {
             of("put").with_some("previous", previous.as_ref().map(|item| item_fields(item, true)))
@@ -243,8 +241,7 @@ pub(super) fn fields(request: &Request, response: &Response) -> Fields {
         }
         (_, Response::Lease(lease)) => lease_fields(lease),
         (_, Response::Leases { leases, count }) => {
-            let leases: Vec<Fields> = leases.iter().map(lease_fields).collect();
-            none.with("count", *count).with("leases", leases)
+            none.with("count", *count).with("leases", Field::Leases(leases.clone()))
         }
         (_, Response::Usage(usage)) => super::usage::fields(usage),
         _ => none,
@@ -263,7 +260,7 @@ pub(super) fn table(request: &Request, response: &Response) -> String {
         }
         (Request::Txn { txn, .. }, Response::Txn(result)) => match &result.results {
             Some(results) => result_rows(txn, result.succeeded, result.revision, results),
-            None => format!("applied at revision {}; its answers are compacted\n", result.revision),
+            None => format!("revision {}\n", result.revision),
         },
         (Request::Contend { contender, .. }, Response::Txn(joined)) => {
             let token = token(contender, joined).map(|token| format!("\t{token}"));

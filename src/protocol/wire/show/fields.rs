@@ -1,6 +1,9 @@
 //! Builds JSON objects whose fields keep their insertion order. Strings are held as `Bytes`, so
 //! keys and values from the store are not copied.
 
+use super::coordination::{item_fields, lease_fields};
+use crate::store::leases::LeaseInfo;
+use crate::store::range::Item;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::ser::SerializeMap;
@@ -20,6 +23,11 @@ pub enum Field {
     Flag(bool),
     Object(Fields),
     List(Vec<Fields>),
+    /// Keys, and whether to show their values. They are converted one at a time while they are
+    /// written, because a long `List` would need several times their memory.
+    Items(Vec<Item>, bool),
+    /// Leases, which are written in the same way.
+    Leases(Vec<LeaseInfo>),
 }
 
 macro_rules! field_from {
@@ -61,6 +69,13 @@ impl Fields {
             Field::Flag(flag) => map.serialize_entry(name, flag),
             Field::Object(object) => map.serialize_entry(name, object),
             Field::List(objects) => map.serialize_entry(name, objects),
+            Field::Items(items, has_values) => {
+                let objects = items.iter().map(|item| item_fields(item, *has_values));
+                map.serialize_entry(name, &Sequence(objects))
+            }
+            Field::Leases(leases) => {
+                map.serialize_entry(name, &Sequence(leases.iter().map(lease_fields)))
+            }
         })
     }
 
@@ -68,6 +83,15 @@ impl Fields {
     pub(crate) fn write_line(&self, out: &mut Vec<u8>) {
         serde_json::to_writer(&mut *out, self).expect("serialising to memory cannot fail");
         out.push(b'\n');
+    }
+}
+
+/// Serializes the objects of an iterator as a list.
+struct Sequence<I>(I);
+
+impl<I: Iterator<Item = Fields> + Clone> Serialize for Sequence<I> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.clone())
     }
 }
 

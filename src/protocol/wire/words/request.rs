@@ -39,7 +39,7 @@ pub const BATCH_WINDOW_MAX: usize = 1024;
 pub const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
 /// The maximum size of the keys and values in a `list` response that is not streamed, such as a
-/// response in a batch. A truncated response has its `more` field set.
+/// response over HTTP. A truncated response has its `more` field set.
 pub const LIST_ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Splits a batch line into its optional leading `@ID` and the rest of the line.

@@ -25,10 +25,11 @@ pub(super) use job::BatchOptions;
 
 use super::access::Access;
 use super::executor::Executor;
-use super::finish;
 use super::node::Backend;
+use super::{fail, finish};
 use crate::transport::server::session::{Gone, Output, Stdin};
 use crate::wire::error::Code;
+use crate::wire::words::request::Format;
 use std::sync::Arc;
 use std::time::Instant;
 use window::Batch;
@@ -52,7 +53,13 @@ pub(super) async fn serve<B: Backend>(
     };
     executor.count("batch", started, None);
     match served {
-        Some(Ok(())) => finish(output, 0).await,
+        Some(Ok(())) => {
+            let failure = batch.lock().failure.take();
+            match failure {
+                Some(failure) => fail(output, &failure, Format::Table).await,
+                None => finish(output, 0).await,
+            }
+        }
         Some(Err(Gone)) => {}
         None => finish(output, Code::Interrupted.exit()).await,
     }

@@ -2,16 +2,19 @@
 //! lists, and writing the responses.
 
 use super::window::{Batch, Deferred, Entry};
+use crate::api::exec::get_with_lease;
 use crate::api::executor::GRACE;
 use crate::api::load::size::{INLINE_REQUEST_BYTES_MAX, Size};
 use crate::api::node::Backend;
-use crate::api::{data, send};
+use crate::api::recipes::RecipeClient;
+use crate::api::{data, list, send};
 use crate::transport::server::session::Gone;
+use crate::wire::client_request::{At, Request, Scan};
 use crate::wire::error::Failure;
-use crate::wire::show::answer::{CommandResult, write_line};
+use crate::wire::show::answer::{CommandResult, Page, write_line};
 use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::line::{self, ParsedCommand};
-use crate::wire::words::request::Verb;
+use crate::wire::words::request::{Format, Verb};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -62,7 +65,7 @@ impl<B: Backend> Batch<B> {
                         write_line(&mut out, Some(&done.id), result.as_ref());
                     }
                     // The response is large, or was discarded to save memory.
-                    _ => out = Box::pin(self.write_large(done, out)).await,
+                    _ => out = Box::pin(self.write_large(done, out)).await?,
                 }
                 if out.len() >= OUTPUT_BYTES {
                     send(&self.output, std::mem::take(&mut out).into()).await?;
@@ -85,6 +88,9 @@ impl<B: Backend> Batch<B> {
             Verb::Data(args) if args.listing().is_some() => {
                 Box::pin(self.list(args, timeout)).await
             }
+            Verb::Data(args) if matches!(args.client_request.request, Request::Get { .. }) => {
+                Box::pin(self.get(args, timeout)).await
+            }
             Verb::Data(args) if is_admitted => {
                 Box::pin(self.executor.run_admitted(&self.access, args, Instant::now() + timeout))
                     .await
@@ -93,48 +99,119 @@ impl<B: Backend> Batch<B> {
         }
     }
 
+    /// Reads a key together with its lease.
+    async fn get(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
+        let executor = &*self.executor;
+        let request = args.client_request.clone();
+        if self.is_direct(&args) {
+            let result = executor.run(&self.access, Verb::Data(args), Instant::now() + timeout);
+            if let Some(result) = executor.add_lease(result.await?) {
+                return Ok(result);
+            }
+        }
+        get_with_lease(&RecipeClient::new(executor, &self.access, timeout), &request).await
+    }
+
+    /// Reads as much of a list as fits in memory. [`Batch::continue_list`] writes the rest.
     async fn list(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
-        let (executor, request) = (&self.executor, &args.client_request);
+        let (executor, request) = (&*self.executor, &args.client_request);
         executor.admit_counted(&self.access, request)?;
         let _permit = self.lists.acquire().await;
-        let (started, deadline) = (Instant::now(), Instant::now() + timeout);
-        // A list at a given revision is served as a single query, not page by page.
-        if request.request.properties().scan().is_none() {
-            return executor.run_admitted(&self.access, args, deadline).await;
-        }
-        let listed = executor.run_list(&self.access, request, deadline, self.output.holder()).await;
+        let started = Instant::now();
+        let scan = args.listing().expect("the request is a list").clone();
+        let node = RecipeClient::new(executor, &self.access, timeout);
+        let listed = match list::open(executor, &self.access, scan, started + timeout).await {
+            Ok(listing) => listing.collect_for(self.output.holder(), Some(&node)).await,
+            Err(failure) => Err(failure),
+        };
         executor.count(data::name(request), started, listed.as_ref().err());
-        Ok(CommandResult::of(args.client_request.request, listed?, args.raw))
+        listed.map(|(page, leases)| CommandResult::Listed(page, leases))
+    }
+
+    /// Parses the line of a read again.
+    async fn parse_again(&self, line: Vec<u8>) -> Result<ParsedCommand, Failure> {
+        let (timeout, bytes) = (self.options.timeout, line.len());
+        let parse =
+            move || line::parse_batch_entry(&line, timeout).expect("the line parsed before").1;
+        match bytes > INLINE_REQUEST_BYTES_MAX {
+            true => self.executor.workers.run(self.access.tenant(), parse).await,
+            false => parse(),
+        }
     }
 
     /// Appends a large response to `out`. It is formatted on a worker thread.
     ///
     /// `done` may be a read whose result was discarded to save memory. In that case, this function
     /// first executes the read again.
-    async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Vec<u8> {
+    async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Result<Vec<u8>, Gone> {
         let Entry { id, mut result, read, mut held, .. } = done;
-        if let (None, Some(line)) = (&result, read) {
-            let (timeout, bytes) = (self.options.timeout, line.len());
-            let parse =
-                move || line::parse_batch_entry(&line, timeout).expect("the line parsed before").1;
-            let request = match bytes > INLINE_REQUEST_BYTES_MAX {
-                true => self.executor.workers.run(self.access.tenant(), parse).await,
-                false => parse(),
-            };
+        if let (None, Some(line)) = (&result, &read) {
+            let request = self.parse_again(line.clone()).await;
             result = Some(self.execute(request, true).await);
             held = self.output.holder().hold(held.bytes() + size_of(&result).own);
         }
+        let rest = match (&result, read) {
+            (Some(Ok(CommandResult::Listed(page, _))), Some(line)) if page.more => {
+                self.parse_again(line).await.ok().and_then(|command| rest_of(&command, page))
+            }
+            _ => None,
+        };
         let size = size_of(&result);
         let write = move || {
             result.inspect(|result| write_line(&mut out, Some(&id), result.as_ref()));
             out
         };
-        if !size.is_large() {
-            return write();
+        let out = if size.is_large() {
+            let _held = (held, self.output.holder().reserve(size.total()).await);
+            self.executor.workers.run(self.access.tenant(), write).await
+        } else {
+            write()
+        };
+        match rest {
+            Some((scan, timeout)) => self.continue_list(out, scan, timeout).await,
+            None => Ok(out),
         }
-        let _held = (held, self.output.holder().reserve(size.total()).await);
-        self.executor.workers.run(self.access.tenant(), write).await
     }
+
+    /// Streams the rest of the list with which `out` ends, as a part of the same response. If that
+    /// fails, the response ends after the keys so far, and the batch exits with the error.
+    async fn continue_list(
+        &self,
+        mut out: Vec<u8>,
+        scan: Scan,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, Gone> {
+        const PARTIAL_END: &[u8] = b"],\"more\":true}\n";
+        assert!(out.ends_with(PARTIAL_END), "the output ends with a partial list");
+        out.truncate(out.len() - PARTIAL_END.len());
+        send(&self.output, out.into()).await?;
+        let executor = &*self.executor;
+        let node = RecipeClient::new(executor, &self.access, timeout);
+        let streamed = match list::open(executor, &self.access, scan, Instant::now() + timeout)
+            .await
+        {
+            Ok(listing) => {
+                listing.stream_after(Vec::new(), false, &node, Format::Json, &self.output).await?
+            }
+            Err(failure) => Err(failure),
+        };
+        let Err(failure) = streamed else { return Ok(Vec::new()) };
+        let message = format!("a list is incomplete: {}", failure.message);
+        let hint = "list again, or continue after its last key with --after";
+        self.fail(Failure::new(failure.code, message, hint));
+        Ok(PARTIAL_END.to_vec())
+    }
+}
+
+/// Returns the request for the keys of a list that follow `page`, and its timeout. Returns `None`
+/// if the page has reached the command's own limit.
+fn rest_of(command: &ParsedCommand, page: &Page) -> Option<(Scan, Duration)> {
+    let Verb::Data(args) = &command.verb else { return None };
+    let mut scan = args.listing()?.clone();
+    scan.after = Some(page.items.last()?.key.clone());
+    scan.limit = scan.limit.map(|limit| limit.saturating_sub(page.items.len() as u64));
+    scan.at = At::Revision(page.revision);
+    (scan.limit != Some(0)).then_some((scan, command.timeout))
 }
 
 fn size_of(result: &Option<Result<CommandResult, Failure>>) -> Size {

@@ -13,10 +13,12 @@ use crate::api::executor::{Executor, GRACE};
 use crate::api::load::size::Size;
 use crate::api::load::{self, LISTS_MAX};
 use crate::api::node::Backend;
+use crate::recipes::remainder;
 use crate::tenants::buffers::Reservation;
 use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::Output;
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
+use crate::wire::client_request::{At, Request};
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{CommandResult, LineId, write_line};
 use crate::wire::words::data_command::DataCommand;
@@ -88,6 +90,8 @@ pub(super) struct Window {
     has_more: bool,
     has_ended: bool,
     pub(super) alarm: Alarm,
+    /// The first reason why the batch as a whole has failed.
+    pub(super) failure: Option<Failure>,
 }
 
 impl Window {
@@ -181,10 +185,7 @@ impl<B: Backend> Batch<B> {
             self.enter(Entry { id, is_done, result, read, bytes, size, held, call }, has_more)
         };
         match request {
-            Ok(ParsedCommand { verb: Verb::Data(args), timeout, .. })
-                if args.listing().is_none()
-                    && !data::needs_task(&self.access, &args.client_request) =>
-            {
+            Ok(ParsedCommand { verb: Verb::Data(args), timeout, .. }) if self.is_direct(&args) => {
                 let (name, writes) =
                     (data::name(&args.client_request), args.client_request.writes());
                 let started = Instant::now();
@@ -199,6 +200,25 @@ impl<B: Backend> Batch<B> {
             }
             Err(failure) => self.complete(enter(None), Err(failure)),
         }
+    }
+
+    /// Returns whether the node's event loop can produce the whole response to a request, so that
+    /// the request needs no task.
+    pub(super) fn is_direct(&self, args: &DataCommand) -> bool {
+        match &args.client_request.request {
+            // The response includes the key's lease, which only the node's current store can add.
+            Request::Get { at, .. } => *at == At::Newest && self.executor.backend().has_store(),
+            request => {
+                args.listing().is_none()
+                    && !remainder::may_be_partial(request)
+                    && !data::needs_task(&self.access, &args.client_request)
+            }
+        }
+    }
+
+    /// Makes the batch exit with `failure` after its last response, unless it has failed before.
+    pub(super) fn fail(&self, failure: Failure) {
+        self.lock().failure.get_or_insert(failure);
     }
 
     /// Appends `entry` to the window, and returns its ticket.
@@ -232,14 +252,29 @@ impl<B: Backend> Batch<B> {
         self.executor.submit(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
-            let end = move || {
-                batch.complete(ticket, result.map(|it| CommandResult::of(request, it, raw)))
+            // Look up the lease at once, before the key can change.
+            let result = result.map(|it| CommandResult::of(request, it, raw));
+            let result = result.map(|it| batch.executor.add_lease(it)).transpose();
+            let end = move || match result {
+                Some(result) => batch.complete(ticket, result),
+                None => batch.repeat(ticket),
             };
             match mailbox {
                 Some(mailbox) => mailbox.post(Box::new(end)),
                 None => end(),
             }
         });
+    }
+
+    /// Completes a read without a result, so that the writer runs it again.
+    fn repeat(&self, ticket: u64) {
+        let window = &mut *self.lock();
+        let index = ticket.checked_sub(window.ticket);
+        if let Some(entry) = index.and_then(|index| window.entries.get_mut(index as usize)) {
+            entry.is_done = true;
+            entry.call = None;
+            self.to_writer.notify_one();
+        }
     }
 
     /// Completes a request. Does nothing if the request has already timed out.

@@ -60,7 +60,7 @@ impl Size {
                 Size { shared: record.value.as_ref().map_or(0, |value| value.len()), own: 0 }
             }
             CommandResult::Item(item) => Size { shared: item.value.len(), own: 0 },
-            CommandResult::Listed(Page { items, .. }) => {
+            CommandResult::Listed(Page { items, .. }, _) => {
                 let keys = items.iter().map(|item| item.key.len());
                 let values = items.iter().flat_map(|item| &item.value).map(|value| value.len());
                 Size { shared: keys.chain(values).sum(), own: items.len() * ITEM_BYTES }

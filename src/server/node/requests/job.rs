@@ -25,8 +25,13 @@ impl Job {
         deadline: Duration,
         reply: Reply<Answer>,
     ) -> Job {
-        let needs_visibility =
-            matches!(request, Request::ShowLease { .. } | Request::ListLeases | Request::Usage(_));
+        let needs_visibility = matches!(
+            request,
+            Request::ShowLease { .. }
+                | Request::ListLeases
+                | Request::FindLeases(..)
+                | Request::Usage(_)
+        );
         let visibility =
             if needs_visibility { caller.visibility().clone() } else { Visibility::Nothing };
         let query = Question::new(request, purpose, caller.requester().clone(), visibility);

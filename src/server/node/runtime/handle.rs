@@ -215,6 +215,11 @@ impl NodeHandle {
         self.inbox.push_admitted(Event::Request(call));
     }
 
+    /// Calls `read` with the newest view of this node's own store, if there is one at the moment.
+    pub(crate) fn with_view<T>(&self, read: impl FnOnce(&StoreView) -> T) -> Option<T> {
+        self.views.load().as_deref().map(read)
+    }
+
     /// Reads one key. `reply` is called exactly once, possibly before this function returns.
     pub(crate) fn start_read(
         &self,

@@ -9,12 +9,15 @@ use crate::etcd::messages::{
     RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::etcd::status::Status;
+use crate::recipes::txn_results::{fetch_missing, wrote};
+use crate::sidecar::keys::log_refusal;
 use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
 use crate::store::request::{Consistency, Request, Response, bytes_of_results};
 use crate::store::txn::{Op, OpResult, Txn};
 use crate::tenants::Resource;
 use crate::tenants::pool::Permit;
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
@@ -22,16 +25,6 @@ use std::sync::Arc;
 /// If a connection has used up its memory budget, a read response above this size is discarded. The
 /// sidecar repeats the read once memory is available.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-
-/// Returns whether any of the operations changed a key, and so created a new revision.
-fn wrote(results: &[OpResult]) -> bool {
-    results.iter().any(|result| match result {
-        OpResult::Put { .. } => true,
-        OpResult::Delete { count, .. } => *count > 0,
-        OpResult::Get(_) => false,
-        OpResult::Txn { results, .. } => wrote(results),
-    })
-}
 
 /// Converts operation results into etcd responses.
 ///
@@ -143,7 +136,12 @@ impl Etcd {
                 let branch = txn.branch(result.succeeded);
                 // `before < last` means that the transaction wrote. The error must then not suggest
                 // that it had no effect.
-                match Box::pin(self.complete(branch, &mut results, (before, last))).await {
+                let fetching = fetch_missing(self, branch, &mut results, (before, last));
+                let completed = Box::pin(fetching).await;
+                if let Err(failure @ Failure { code: Code::TooLarge, .. }) = &completed {
+                    log_refusal(&self.tenant, failure);
+                }
+                match completed {
                     Err(_) if before < last => return Err(Status::TIMED_OUT),
                     completed => completed?,
                 }

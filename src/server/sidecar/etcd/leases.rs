@@ -9,6 +9,7 @@ use crate::etcd::messages::{
 };
 use crate::etcd::status::Status;
 use crate::recipes::KvClient;
+use crate::recipes::remainder;
 use crate::store::leases::{LeaseInfo, TTL_SECONDS_MAX};
 use crate::store::range::LeaseId;
 use crate::store::request::{Request, Response};
@@ -114,11 +115,18 @@ impl Etcd {
         Ok(())
     }
 
+    /// Sends a query, and fetches the rest of its response if the node has truncated it.
+    async fn read_whole(&self, request: Request) -> Result<Response, Failure> {
+        let mut response = self.send(request.clone()).await?;
+        remainder::complete(self, &request, &mut response, remainder::SERVED_BYTES_MAX).await?;
+        Ok(response)
+    }
+
     pub(super) async fn time_to_live(
         &self,
         TimeToLiveRequest { id, keys }: TimeToLiveRequest,
     ) -> Result<TimeToLiveResponse, Status> {
-        let lease = lease_in(self.send(Request::ShowLease { id: LeaseId(id), keys }).await)?;
+        let lease = lease_in(self.read_whole(Request::ShowLease { id: LeaseId(id), keys }).await)?;
         let unknown =
             TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
         let Some(lease) = lease else { return Ok(unknown) };
@@ -131,7 +139,7 @@ impl Etcd {
     }
 
     pub(super) async fn leases(&self, _: Empty) -> Result<LeasesResponse, Status> {
-        let Response::Leases { leases, .. } = self.send(Request::ListLeases).await? else {
+        let Response::Leases { leases, .. } = self.read_whole(Request::ListLeases).await? else {
             return Err(mismatch().into());
         };
         let leases = leases.iter().map(|lease| Lease { id: lease.id.0 }).collect();

@@ -31,7 +31,6 @@ mod locks;
 mod login_limit;
 mod member;
 mod memory;
-mod pages;
 mod requests;
 mod series;
 mod server;
@@ -54,6 +53,7 @@ use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
+use crate::recipes::{KvClient, PendingResponse};
 use crate::telemetry::log::{debug, warn};
 use crate::tenants::activity::Activity;
 use crate::tenants::pool::Pool;
@@ -133,6 +133,16 @@ pub(super) struct Etcd {
     responses: Arc<Account>,
     watches: Arc<RevocablePool>,
     large_responses: Arc<Pool>,
+}
+
+impl KvClient for Etcd {
+    fn send(&self, request: Request, _timeout: Duration) -> PendingResponse<'_> {
+        Box::pin(Etcd::send(self, request))
+    }
+
+    fn timeout(&self) -> Duration {
+        TIMEOUT
+    }
 }
 
 impl Etcd {

@@ -1,0 +1,158 @@
+//! Fetches the rest of a response that a node has truncated to fit into one frame.
+//!
+//! This affects the results of a transaction (see [`txn_results`]), the keys of a lease, and the
+//! list of leases. Every interface that shows such a response to a user passes it through
+//! [`complete`], which either delivers all of it or fails.
+
+use super::watch::Pages;
+use super::{KvClient, txn_results};
+use crate::wire::client_request::{
+    HOLDERS_BYTES_MAX, KeyRange, LeaseFilter, LeaseHolder, LeaseInfo, Request, Response,
+};
+use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::mismatch;
+use futures::future::BoxFuture;
+
+/// How much a node or a sidecar fetches to complete one response, which it then formats in memory.
+pub const SERVED_BYTES_MAX: usize = 32 << 20;
+
+/// The memory of a key or a lease in a response, in addition to its bytes.
+const ITEM_BYTES: usize = 128;
+
+/// The page size of the search for the keys of a lease.
+const PAGE_KEYS: u64 = 8192;
+
+/// How much more data may be fetched for one response.
+pub(super) struct Allowance {
+    bytes_max: usize,
+    used: usize,
+}
+
+impl Allowance {
+    pub(super) fn new(bytes_max: usize) -> Allowance {
+        Allowance { bytes_max, used: 0 }
+    }
+
+    /// Counts one item at its size as text, where a control character takes up to six bytes.
+    pub(super) fn spend(&mut self, parts: &[&[u8]]) -> Result<(), Failure> {
+        let size = |part: &&[u8]| part.len() + 5 * part.iter().filter(|it| **it < b' ').count();
+        self.used += ITEM_BYTES + parts.iter().map(size).sum::<usize>();
+        if self.used <= self.bytes_max {
+            return Ok(());
+        }
+        let message = format!("the response is larger than {} MiB", self.bytes_max >> 20);
+        Err(Failure::new(Code::TooLarge, message, "request less data at a time"))
+    }
+}
+
+/// Returns whether the response to `request` may need [`complete`].
+pub fn may_be_partial(request: &Request) -> bool {
+    match request {
+        Request::Txn { txn, .. } => txn_results::returns_keys(txn),
+        Request::ShowLease { keys, .. } => *keys,
+        Request::ListLeases => true,
+        _ => false,
+    }
+}
+
+/// Returns whether `response` lacks a part of what `request` asked for, or may lack it.
+pub fn is_partial(request: &Request, response: &Response) -> bool {
+    match (request, response) {
+        (Request::Txn { txn, .. }, Response::Txn(result)) => txn_results::is_partial(txn, result),
+        (Request::ShowLease { .. }, Response::Lease(lease)) => lease.more_keys,
+        (Request::ListLeases, Response::Leases { leases, count }) => {
+            (leases.len() as u64) < *count || lacks_holders(leases)
+        }
+        _ => false,
+    }
+}
+
+/// Adds the missing part to `response`, if there is one. Fetches at most `bytes_max` bytes.
+///
+/// # Errors
+/// Fails if the missing part cannot be fetched. For a transaction that was applied, the error says
+/// so, and never has a code that means that nothing was written.
+pub fn complete<'a>(
+    cluster: &'a dyn KvClient,
+    request: &'a Request,
+    response: &'a mut Response,
+    bytes_max: usize,
+) -> BoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        if !is_partial(request, response) {
+            return Ok(());
+        }
+        let allowance = &mut Allowance::new(bytes_max);
+        match (request, response) {
+            (Request::Txn { txn, consistency }, Response::Txn(result)) => {
+                txn_results::complete(cluster, txn, *consistency, result, allowance).await
+            }
+            (_, Response::Lease(lease)) => {
+                add_keys(cluster, lease, allowance).await.map_err(|failure| {
+                    let cause = failure.message;
+                    let message = format!("the lease has too many keys for one response: {cause}");
+                    Failure { message, ..failure }
+                })
+            }
+            (_, Response::Leases { leases, count }) => {
+                add_leases(cluster, leases, allowance).await?;
+                *count = leases.len() as u64;
+                Ok(())
+            }
+            _ => Err(mismatch()),
+        }
+    })
+}
+
+/// Searches the store for the keys of a lease that follow the listed ones.
+async fn add_keys(
+    cluster: &dyn KvClient,
+    lease: &mut LeaseInfo,
+    allowance: &mut Allowance,
+) -> Result<(), Failure> {
+    let last = lease.keys.last().cloned();
+    let rest = last.clone().map_or(KeyRange::prefix(""), KeyRange::From);
+    let mut pages = Pages::without_values(rest, PAGE_KEYS);
+    while let Some(items) = pages.next(cluster).await? {
+        for item in items {
+            if item.lease == Some(lease.id) && last.as_ref() != Some(&item.key) {
+                allowance.spend(&[&item.key[..]])?;
+                // Copy the key, so that it does not keep the page's buffer alive.
+                lease.keys.push(item.key.to_vec().into());
+            }
+        }
+    }
+    lease.more_keys = false;
+    Ok(())
+}
+
+/// Returns whether the node has listed the last leases without their holders to save space.
+fn lacks_holders(leases: &[LeaseInfo]) -> bool {
+    let holders = leases.iter().flat_map(|lease| &lease.holder);
+    holders.map(LeaseHolder::bytes).sum::<usize>() >= HOLDERS_BYTES_MAX
+}
+
+/// Lists the leases that follow the last one that is described in full.
+async fn add_leases(
+    cluster: &dyn KvClient,
+    leases: &mut Vec<LeaseInfo>,
+    allowance: &mut Allowance,
+) -> Result<(), Failure> {
+    if lacks_holders(leases) {
+        while leases.pop_if(|lease| lease.holder.is_none()).is_some() {}
+    }
+    loop {
+        let after = leases.last().map(|lease| lease.id);
+        let request = Request::FindLeases(Box::new(LeaseFilter::ALL), after);
+        let response = cluster.send(request, cluster.timeout()).await?;
+        let Response::Leases { leases: page, .. } = response else { return Err(mismatch()) };
+        if page.is_empty() {
+            return Ok(());
+        }
+        for lease in &page {
+            let note = lease.holder.as_ref().and_then(|holder| holder.note.as_deref());
+            allowance.spend(&[note.unwrap_or_default().as_bytes()])?;
+        }
+        leases.extend(page);
+    }
+}

@@ -3,7 +3,7 @@
 //! A file is read as UTF-8 unless it starts with the byte-order mark of UTF-16, which Windows tools
 //! often write. A mark is removed. Other encodings are rejected, and never guessed.
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8};
+use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 use std::io;
 use std::path::Path;
@@ -123,6 +123,15 @@ pub fn check(text: &[u8], first_line: u64) -> Result<&str, TextError> {
 /// Fails if the first character has a NUL byte, as it has in UTF-16.
 pub fn check_start(command: &[u8]) -> Result<(), TextError> {
     if command.iter().take(2).any(|byte| *byte == 0) { Err(TextError::Nul) } else { Ok(()) }
+}
+
+/// Returns a line feed in the encoding of the text that starts with `head`.
+pub fn line_feed(head: &[u8]) -> &'static [u8] {
+    match Encoding::for_bom(head) {
+        Some((encoding, _)) if encoding == UTF_16LE => b"\n\0",
+        Some((encoding, _)) if encoding == UTF_16BE => b"\0\n",
+        _ => b"\n",
+    }
 }
 
 /// Decodes a whole file, replacing each invalid sequence with U+FFFD. This lets the caller tolerate

@@ -293,8 +293,10 @@ fn a_batch_may_delete_and_lock_one_key_again_and_again() {
     // There are more deletes in a row than the sidecar sends without a response.
     let round = "lock job --lease a1\n# comment\n\nnonsense\ndelete job/a1\n";
     let input = [round.repeat(20), "delete none\n".repeat(1000), round.to_owned()].concat();
-    let output = apis.0.paxos(&[b"batch", b"--window=64"], input.trim_end().as_bytes()).stdout();
-    assert_eq!(output.lines().count(), 21 * 3 + 1000);
+    // The node refuses this last delete, because it has no line end.
+    let input = input + "delete job/a1";
+    let output = apis.0.paxos(&[b"batch", b"--window=64"], input.as_bytes()).stdout();
+    assert_eq!(output.lines().count(), 21 * 3 + 1001);
     // Every delete has had its response, so none of them holds up a lock.
     apis.acquire(Acquire::Lock, 0xa1);
     apis.0.request("POST /v1/lock/job?lease=a1&wait=0s").expect(200);

@@ -61,7 +61,7 @@ async fn utf_16_without_a_byte_order_mark_is_rejected_with_the_cause() {
         let output = run_with_input(&node, "paxos batch", &input).await;
         let message = output.json_lines()[0]["error"]["message"].as_str().unwrap().to_owned();
         assert!(message.contains("UTF-16 without a byte-order mark"), "{message}");
-        assert_eq!(node.value(b"a"), None);
+        assert_eq!((output.exit, node.value(b"a")), (64, None));
     }
 }
 
@@ -102,7 +102,43 @@ async fn carriage_returns_without_line_feeds_are_rejected_with_a_hint() {
         let output = run_with_input(&FakeNode::new(), "paxos batch", input).await;
         let hint = output.json_lines()[0]["error"]["hint"].as_str().unwrap().to_owned();
         assert!(hint.contains("line endings"), "{hint}");
+        assert_eq!(output.exit, 64);
+        assert!(output.stderr.contains("line 1 was not run"), "{}", output.stderr);
     }
+}
+
+#[tokio::test]
+async fn no_prefix_of_a_removal_is_run_without_its_line_end() {
+    for removal in [
+        "delete jobs/17 --if-revision 9",
+        "delete --prefix jobs/17/",
+        "lease revoke 1234",
+        "compact 1234",
+        "members remove node12",
+        r#"txn '{"else":[{"op":"txn","then":[{"op":"delete","key":"j"}]}]}' --request-id 1"#,
+    ] {
+        for end in 1..=removal.len() {
+            let node = FakeNode::new();
+            let input = format!("put j 1\n{}", &removal[..end]);
+            let output = run_with_input(&node, "paxos batch", input.as_bytes()).await;
+            assert!(node.value(b"j").is_some(), "{input}");
+            // The first word of `members remove` is a complete command that only reads.
+            let response = &output.json_lines()[1];
+            let is_harmless =
+                response["error"]["code"] == "usage" || response["members"].is_array();
+            assert!(is_harmless, "{input}: {response}");
+            assert!(end < removal.len() || output.exit == 64, "{input}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_put_needs_no_line_end() {
+    let node = FakeNode::new();
+    let output = run_with_input(&node, "paxos batch", b"put a 1\ndelete a\nput b 2").await;
+    assert_eq!(output.exit, 0);
+    assert_eq!(node.value(b"a"), None);
+    assert_eq!(node.value(b"b").as_deref(), Some(&b"2"[..]));
 }
 
 #[tokio::test]

@@ -53,6 +53,12 @@ fails, the part that it has written is stored.
 The input of `batch` may have Windows line endings. With a byte-order mark, it may be in UTF-16. \
 In a file without that mark, characters of another encoding are stored byte for byte.
 
+If the input of `batch` ends without a line end, the last line may have been cut off. \
+That line is refused if it would delete keys, revoke a lease, compact the history or change the \
+members, unless the local `paxos` command reads a regular file. \
+`batch` then exits with 64, as it does for a wrong encoding and for lines that end with only a \
+carriage return.
+
 ";
 
 const CONTROLLER: &str = "

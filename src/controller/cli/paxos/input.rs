@@ -2,7 +2,9 @@
 
 use crate::cli::output;
 use crate::client::endpoint::StreamInput;
+use crate::files::encoding::line_feed;
 use bytes::Bytes;
+use rustix::fs::{FileType, fstat};
 use std::io::Read;
 use tokio::sync::{Notify, mpsc};
 
@@ -47,28 +49,49 @@ pub(super) async fn feed(mut input: StreamInput, given: Input, interrupted: &Not
     }
 }
 
+/// Returns whether standard input is a regular file. Unlike a pipe, a file is neither endless nor
+/// cut off by the failure of the program that writes it.
+pub(super) fn is_stdin_a_file() -> bool {
+    fstat(std::io::stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
+}
+
+/// Reads the input of a batch. A node removes nothing on a last line without a line end, so a line
+/// feed is added at the end of a regular file.
+pub(super) fn batch_chunks() -> mpsc::Receiver<Bytes> {
+    read_chunks(is_stdin_a_file())
+}
+
+pub(crate) fn stdin_chunks() -> mpsc::Receiver<Bytes> {
+    read_chunks(false)
+}
+
 /// Reads standard input in chunks on a detached thread. A blocking read cannot be cancelled, and
 /// must not prevent the process from exiting.
-pub(crate) fn stdin_chunks() -> mpsc::Receiver<Bytes> {
+fn read_chunks(adds_line_feed: bool) -> mpsc::Receiver<Bytes> {
     let (chunks, receiver) = mpsc::channel(STDIN_CHUNKS);
     std::thread::spawn(move || {
         let mut stdin = std::io::stdin().lock();
         let mut buffer = vec![0; STDIN_BYTES];
+        let mut ending = None;
         loop {
-            let read = match stdin.read(&mut buffer) {
-                Ok(read) => read,
+            let chunk = match stdin.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(read) => Bytes::copy_from_slice(&buffer[..read]),
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
                 Err(error) => {
-                    output::stderr(
-                        format!("paxos: cannot read standard input: {error}\n").as_bytes(),
-                    );
-                    0
+                    let message = format!("paxos: cannot read standard input: {error}\n");
+                    return output::stderr(message.as_bytes());
                 }
             };
-            let chunk = Bytes::copy_from_slice(&buffer[..read]);
-            if read == 0 || chunks.blocking_send(chunk).is_err() {
+            if adds_line_feed {
+                ending.get_or_insert_with(|| line_feed(&chunk));
+            }
+            if chunks.blocking_send(chunk).is_err() {
                 return;
             }
+        }
+        if let Some(ending) = ending {
+            let _may_be_closed = chunks.blocking_send(Bytes::from_static(ending));
         }
     });
     receiver

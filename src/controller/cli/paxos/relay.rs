@@ -15,7 +15,7 @@
 //! reads from the connection, which applies backpressure to the node without extra buffering.
 
 use super::attempts::{self, Printer, SkipReason};
-use super::input::{Input, feed, stdin_chunks};
+use super::input::{Input, batch_chunks, feed};
 use super::retries::{RetryPeriod, is_inconclusive, random_id, retry_hint};
 use crate::advice::rounded;
 use crate::cli::{exit, output};
@@ -99,7 +99,7 @@ async fn send_request(
 ) -> Result<u8, Failure> {
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
-    let mut input = is_batch.then(|| Input::Stream(stdin_chunks()));
+    let mut input = is_batch.then(|| Input::Stream(batch_chunks()));
     let timeout = request.timeout;
     let is_endless = is_batch || request.verb.ignores_timeout();
     let mut search = Search::new(endpoints, &request);

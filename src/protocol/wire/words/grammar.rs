@@ -216,7 +216,10 @@ const LAST_VERBS: &[VerbSpec] = &[
                   requests may take effect in any order.\n\
                   Input that starts with a byte-order mark is decoded, and lines with invalid\n\
                   encoding are refused. Other input may contain any bytes.\n\
-                  Exit status 0 if every line got a response.",
+                  A last line without a line end may have been cut off, so it removes nothing,\n\
+                  unless the local command reads a regular file.\n\
+                  Exit status 0 if every line got a whole response, even one with an error.\n\
+                  It is 64 if the encoding or a line ending made a line fail.",
     },
     VerbSpec {
         name: "leader",

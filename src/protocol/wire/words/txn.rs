@@ -80,7 +80,7 @@ fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
 }
 
 /// Prefixes the failure's message with a location, such as a line number.
-pub(crate) fn at(location: &str, failure: Failure) -> Failure {
+pub fn at(location: &str, failure: Failure) -> Failure {
     Failure { message: format!("{location}: {}", failure.message), ..failure }
 }
 

@@ -3,11 +3,12 @@
 use super::lines::InputLine;
 use crate::api::load::size;
 use crate::files::encoding;
+use crate::wire::client_request::{Op, Request, Txn};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::LineId;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
-use crate::wire::words::txn::encoding_failure;
+use crate::wire::words::txn::{at, encoding_failure};
 use std::time::Duration;
 
 /// The options of a batch.
@@ -34,33 +35,29 @@ pub(super) struct Job {
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,
+    /// Set if the line shows that the input is damaged or in the wrong format. The batch then exits
+    /// with this error, because its responses cannot account for all that the user meant to run.
+    pub(super) input_failure: Option<Box<Failure>>,
 }
 
 impl Job {
     /// Parses a line. Returns `None` for a line that needs no response, such as an empty line.
     pub(super) fn new(line: InputLine, options: BatchOptions) -> Option<Job> {
-        let number = LineId::Number(line.number);
-        if line.is_truncated {
+        let (id, request) = if line.is_truncated {
             let id = request::split_id(&line.bytes).ok().and_then(|(id, _)| id);
-            let id = id.map_or(number, LineId::Given);
             let message = format!("the line has more than {LINE_BYTES_MAX} bytes");
             let hint = "write large values one at a time: `paxos put KEY - < FILE`";
-            return Some(Job::of(id, Err(Failure::new(Code::TooLarge, message, hint)), line.bytes));
-        }
-        let (id, request) = line::parse_batch_entry(&line.bytes, options.timeout)?;
-        let is_text = line.is_text && !options.raw;
-        let request = match is_text.then(|| encoding::check(&line.bytes, line.number)) {
-            Some(Err(error)) => {
-                let message = format!(
-                    "{error}; the input is treated as text because it begins with a byte-order mark"
-                );
-                let hint = "save the file as UTF-8, or send its bytes as they are: `paxos batch \
-                            --raw`";
-                Err(Failure::usage(message, hint))
-            }
-            _ => encoding::check_start(&line.bytes).map_err(encoding_failure).and(request),
+            (id, Err(Failure::new(Code::TooLarge, message, hint)))
+        } else {
+            line::parse_batch_entry(&line.bytes, options.timeout)?
         };
-        Some(Job::of(id.map_or(number, LineId::Given), request, line.bytes))
+        let id = id.map_or(LineId::Number(line.number), LineId::Given);
+        let Err(failure) = check_input(&line, &request) else {
+            return Some(Job::of(id, request, line.bytes));
+        };
+        let input_failure = at(&format!("line {} was not run", line.number), failure.clone());
+        let job = Job::of(id, Err(failure), line.bytes);
+        Some(Job { input_failure: Some(Box::new(input_failure)), ..job })
     }
 
     fn of(id: LineId, request: Result<ParsedCommand, Failure>, line: Vec<u8>) -> Job {
@@ -73,6 +70,58 @@ impl Job {
             _ => (0, false),
         };
         let (bytes, read) = (line.len() + parts, is_read.then_some(line));
-        Job { id, request, is_admitted: false, read, bytes }
+        Job { id, request, is_admitted: false, read, bytes, input_failure: None }
     }
+}
+
+/// Rejects a line that has the wrong encoding or line endings, and a removal that may be cut off.
+fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Result<(), Failure> {
+    encoding::check_start(&line.bytes).map_err(encoding_failure)?;
+    if line.is_text
+        && !line.is_truncated
+        && let Err(error) = encoding::check(&line.bytes, line.number)
+    {
+        let message = format!(
+            "{error}; the input is treated as text because it begins with a byte-order mark"
+        );
+        let hint = "save the file as UTF-8, or send its bytes as they are: `paxos batch --raw`";
+        return Err(Failure::usage(message, hint));
+    }
+    match request {
+        // A quoted value may contain a carriage return, so it cannot be taken for a line ending.
+        Err(failure) if line.bytes.trim_ascii().contains(&b'\r') => {
+            let hint = "save the file with Unix or Windows line endings";
+            Err(Failure::new(failure.code, failure.message.clone(), hint))
+        }
+        Ok(command) if line.is_unterminated && removes(&command.verb) => Err(Failure::usage(
+            "the last line has no line end, so it may have been cut off; nothing was removed",
+            "end the line with a line feed, and check that the program that wrote it succeeded",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether a command may remove keys, leases, history or a member.
+fn removes(verb: &Verb) -> bool {
+    match verb {
+        Verb::Data(command) => match &command.client_request.request {
+            Request::Txn { txn, .. } => deletes(txn),
+            request => matches!(
+                request,
+                Request::Delete { .. }
+                    | Request::DeleteRange(_)
+                    | Request::RevokeLease(_)
+                    | Request::Compact(_)
+            ),
+        },
+        other => matches!(other, Verb::ChangeMembers(_)),
+    }
+}
+
+fn deletes(txn: &Txn) -> bool {
+    txn.then.iter().chain(&txn.otherwise).any(|operation| match operation {
+        Op::Delete { .. } => true,
+        Op::Txn(nested) => deletes(nested),
+        Op::Put { .. } | Op::Get(_) => false,
+    })
 }

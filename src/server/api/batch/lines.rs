@@ -18,6 +18,8 @@ pub(crate) struct InputLine {
     /// Whether the input starts with a byte-order mark. If so, its lines are checked for encoding
     /// errors. Otherwise a line may contain any bytes.
     pub(super) is_text: bool,
+    /// Whether the input ended without this line's line feed, so that it may have been cut off.
+    pub(super) is_unterminated: bool,
 }
 
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub(crate) struct Lines {
     /// Whether the next line is overlong and has been truncated.
     is_truncated: bool,
     number: u64,
+    /// Whether `end` has added the line feed of the last line.
+    is_unterminated: bool,
     pub(super) has_ended: bool,
 }
 
@@ -62,11 +66,12 @@ impl Lines {
         self.search();
     }
 
-    /// Marks the end of input. A final line without a line feed is treated as complete.
+    /// Marks the end of input. This completes a final line that has no line feed.
     pub(crate) fn end(&mut self) {
         self.decoder.end(&mut self.buffer);
         if self.waiting_bytes() > 0 && !self.buffer.ends_with(b"\n") {
             self.buffer.push(b'\n');
+            self.is_unterminated = true;
         }
         self.has_ended = true;
         self.search();
@@ -102,7 +107,8 @@ impl Lines {
         self.searched += 1;
         self.consumed = self.searched;
         self.search();
-        Some(InputLine { number: self.number, bytes, is_truncated, is_text })
+        let is_unterminated = self.is_unterminated && self.waiting_bytes() == 0;
+        Some(InputLine { number: self.number, bytes, is_truncated, is_text, is_unterminated })
     }
 }
 

@@ -174,7 +174,10 @@ impl<B: Backend> Batch<B> {
 
     /// Starts a line's request. `has_more` says whether further lines may be waiting.
     pub(super) fn begin(self: &Arc<Self>, job: Job, has_more: bool) {
-        let Job { id, request, is_admitted, read, bytes } = job;
+        let Job { id, request, is_admitted, read, bytes, input_failure } = job;
+        if let Some(failure) = input_failure {
+            self.fail(*failure);
+        }
         let held = if bytes > SMALL_BYTES {
             self.output.holder().hold(bytes)
         } else {

@@ -4,7 +4,7 @@
 use super::error::Error;
 use super::kv::{Client, Entry, copy, mismatch};
 use crate::recipes::history::Listing;
-use crate::recipes::transfer::{Import, export_lines};
+use crate::recipes::transfer::{EXPORT_BEGIN, EXPORT_END, Import, export_lines};
 use crate::recipes::watch::Pages;
 use crate::wire::client_request::{
     At, Attach, Change, Condition, Consistency, Detail, KeyRange, Lookback, Position, Request,
@@ -158,10 +158,12 @@ impl Client {
     /// # Errors
     /// [`Error::Denied`] without permission to read the whole prefix.
     pub async fn export(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
-        let (mut pages, mut lines) = (Pages::new(KeyRange::prefix(prefix), None), Vec::new());
+        let mut pages = Pages::new(KeyRange::prefix(prefix), None);
+        let mut lines = EXPORT_BEGIN.to_vec();
         while let Some(items) = pages.next(self).await? {
             lines.extend(export_lines(&items));
         }
+        lines.extend_from_slice(EXPORT_END);
         Ok(lines)
     }
 

@@ -7,7 +7,7 @@ use super::observer::Observer;
 use super::prune::prune;
 use super::queue::{Queue, explained};
 use super::transfer::no_match_hint;
-use super::transfer::{Import, export_lines};
+use super::transfer::{EXPORT_BEGIN, EXPORT_END, Import, ImportParser, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use super::{KvClient, deletion, history, undo};
 use crate::wire::client_request::{KeyRange, LeaseId};
@@ -35,6 +35,12 @@ pub enum Style {
 pub trait Console: Sync {
     /// Returns the maximum size of an import, which is held entirely in memory during validation.
     fn import_bytes_max(&self) -> usize;
+
+    /// Returns the maximum memory for the keys of an import, if the limit on its size is too high
+    /// to bound that.
+    fn import_memory_max(&self) -> Option<usize> {
+        None
+    }
 
     /// Writes output, and returns false if the reader has disconnected. `bytes` may be empty: a
     /// streaming command uses an empty write to signal that the stream has started.
@@ -139,16 +145,10 @@ async fn dispatch(
                 return observe(cluster, name, *limit, *vacancies, style, console).await;
             }
             Recipe::Export { prefix, revision, file: None } => {
-                return export(cluster, prefix, *revision, console).await;
+                return export(cluster, prefix, *revision, style, console).await;
             }
             Recipe::Import { with_leased } => {
-                let input = read_all(console).await?;
-                let with_leased = *with_leased;
-                // Parse on another thread. If this command runs in a node's process, parsing a
-                // large input here could block the thread that runs the consensus protocol.
-                let parsed =
-                    tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
-                parsed.await.expect("the parser does not panic")?.write(cluster).await?
+                read_import(console, *with_leased).await?.write(cluster).await?
             }
             Recipe::Follow(_) | Recipe::Register(_) => {
                 return Err(local_only("cannot run commands"));
@@ -400,31 +400,58 @@ async fn export(
     cluster: &dyn KvClient,
     prefix: &Bytes,
     revision: Option<u64>,
+    style: Style,
     console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
     let mut is_empty = true;
+    // An export that fails at once must not look like a file without keys. In JSON, its error is
+    // on standard output anyway, and the first line waits so that HTTP can send an error status.
+    let mut begin = EXPORT_BEGIN;
+    if style.format() == Format::Table {
+        console.print(Bytes::from_static(std::mem::take(&mut begin))).await;
+    }
     while let Some(items) = pages.next(cluster).await? {
         is_empty &= items.is_empty();
-        if !console.print(export_lines(&items).into()).await {
-            break;
+        let mut lines = export_lines(&items);
+        lines.splice(..0, std::mem::take(&mut begin).iter().copied());
+        if !console.print(lines.into()).await {
+            return Ok(());
         }
     }
+    console.print(Bytes::from_static(EXPORT_END)).await;
     if let Some(hint) = no_match_hint(prefix).filter(|_| is_empty) {
         cluster.notify(&hint).await;
     }
     Ok(())
 }
 
-async fn read_all(console: &dyn Console) -> Result<Vec<u8>, Failure> {
-    let mut input = Vec::new();
+async fn read_import(console: &dyn Console, with_leased: bool) -> Result<Import, Failure> {
+    let mut parser = ImportParser::new(with_leased);
+    let memory_max = console.import_memory_max().unwrap_or(usize::MAX);
+    let mut bytes = 0;
     while let Some(chunk) = console.read().await {
-        input.extend_from_slice(&chunk);
-        if input.len() > console.import_bytes_max() {
+        bytes += chunk.len();
+        if bytes > console.import_bytes_max() {
             let most = console.import_bytes_max() >> 20;
             let message = format!("nothing was written: an import is limited to {most} MiB here");
-            return Err(Failure::new(Code::TooLarge, message, "split it: split -C 16m FILE"));
+            let hint = r#"split it: grep -v '^{"export"' FILE | split -C 16m"#;
+            return Err(Failure::new(Code::TooLarge, message, hint));
+        }
+        parser = on_other_thread(move || parser.push(&chunk).map(|()| parser)).await?;
+        if parser.memory() > memory_max {
+            let most = memory_max >> 20;
+            let message =
+                format!("nothing was written: the piped keys need more than {most} MiB of memory");
+            let hint = paxos_hint!("save the input in a file, and run: {}", "import < FILE");
+            return Err(Failure::new(Code::TooLarge, message, hint));
         }
     }
-    Ok(input)
+    on_other_thread(move || parser.finish()).await
+}
+
+/// Runs a parser. In a node's process, it could otherwise block the thread that runs the consensus
+/// protocol.
+async fn on_other_thread<T: Send + 'static>(parse: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(parse).await.expect("the parser does not panic")
 }

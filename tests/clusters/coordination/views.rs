@@ -6,6 +6,7 @@ use super::{Background, one_node, sh};
 use crate::{exit, permit};
 use paxos_ssh_client::blocking::Client;
 use paxos_ssh_client::{Op, Txn};
+use paxos_ssh_protocol::recipes::transfer::{EXPORT_BEGIN, EXPORT_END};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
@@ -153,7 +154,8 @@ fn a_watch_command_never_sees_part_of_a_transaction_and_catches_up_after_faults(
         to_restart.iter().for_each(|node| cluster.start_node(node));
     }
     poll_until("the file equals the store", || {
-        (fs::read(cluster.path("file")).ok()? == client.export("c/").ok()?).then_some(())
+        let keys = fs::read(cluster.path("file")).ok()?;
+        ([EXPORT_BEGIN, &keys[..], EXPORT_END].concat() == client.export("c/").ok()?).then_some(())
     });
     // In each version of the file, all 1,500 keys must have the same value.
     let values = r#"for f in seen*; do grep -o '"value":"[0-9]*' $f | uniq -c; done"#;

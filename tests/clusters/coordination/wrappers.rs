@@ -134,7 +134,10 @@ impl Wrapper<'_> {
     /// Counts the keys under the wrapper's name.
     fn key_count(&self) -> usize {
         let export = || self.launcher.client.export(format!("{}/", self.name)).ok();
-        String::from_utf8(poll_until("the keys are read", export)).unwrap().lines().count()
+        String::from_utf8(poll_until("the keys are read", export))
+            .unwrap()
+            .matches("{\"key")
+            .count()
     }
 
     fn wait_for_key_count(&self, count: usize) {

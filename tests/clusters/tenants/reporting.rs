@@ -104,7 +104,8 @@ fn get_and_list_show_the_same_leases_as_export() {
     let revision = sh("paxos put k/z v --ttl 10m --json").json()["revision"].clone();
     let parse = |line| serde_json::from_str::<serde_json::Value>(line).unwrap();
     let exported = sh("paxos export k/").stdout();
-    let exported: Vec<_> = exported.lines().map(parse).collect();
+    let exported: Vec<_> =
+        exported.lines().filter(|line| line.starts_with("{\"key")).map(parse).collect();
     assert!(exported[0]["lease"].is_string());
     let local_read = format!("--consistency local --min-revision {revision}");
     for route in ["--to node1", "--to edge", "--socket p.sock"] {

@@ -2,7 +2,7 @@
 //! import. They run in the local process on top of the client library, so they can fail over to
 //! another node.
 
-use super::input::stdin_chunks;
+use super::input::{is_stdin_a_file, stdin_chunks};
 use super::signals::Signals;
 use crate::cli::backups::read::each_page;
 use crate::cli::output::{self, Written};
@@ -10,7 +10,7 @@ use crate::cli::{exit, from_etcd, lock};
 use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::lease::note_of_this_program;
-use crate::recipes::transfer::{export_lines, no_match_hint};
+use crate::recipes::transfer::{EXPORT_BEGIN, EXPORT_END, export_lines, no_match_hint};
 use crate::recipes::{KvClient, PendingResponse};
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
@@ -83,9 +83,13 @@ struct Terminal {
 }
 
 impl Console for Terminal {
-    /// The maximum input size of an import. Peak memory use is about twice the input size.
     fn import_bytes_max(&self) -> usize {
         1 << 30
+    }
+
+    /// A pipe may be endless, and small keys need several times their size in memory.
+    fn import_memory_max(&self) -> Option<usize> {
+        (!is_stdin_a_file()).then_some(512 << 20)
     }
 
     fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
@@ -193,13 +197,19 @@ pub(super) fn run(
 
 /// Runs `export --from FILE`, which needs no cluster.
 pub(super) fn export_file(file: &Path, prefix: &[u8]) -> Result<u8, Failure> {
-    let (mut written, mut is_empty) = (Written::Done, true);
+    let mut written = output::stdout(EXPORT_BEGIN);
+    let mut is_empty = true;
     each_page(file, prefix, |items| {
         let lines = export_lines(items);
         is_empty &= lines.is_empty();
-        written = output::stdout(&lines);
+        if written == Written::Done {
+            written = output::stdout(&lines);
+        }
         written == Written::Done
     })?;
+    if written == Written::Done {
+        written = output::stdout(EXPORT_END);
+    }
     if let Some(hint) = no_match_hint(prefix).filter(|_| is_empty) {
         output::stderr(format!("paxos: {hint}\n").as_bytes());
     }

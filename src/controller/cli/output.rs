@@ -8,7 +8,7 @@ use crate::wire::show::answer::{CommandResult, render_failure};
 use crate::wire::words::request::Format;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{FileType, fstat};
+use rustix::fs::{FileType, Mode, fchmod, fstat};
 use std::io::{self, Write};
 use std::sync::LazyLock;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +57,29 @@ pub fn stdout(bytes: &[u8]) -> Written {
             Written::Failed
         }
     }
+}
+
+/// Prepares standard output for secrets. If it is a file, makes it accessible only to its owner.
+///
+/// Fails if every account could still read the file, as when it belongs to another user.
+pub(crate) fn make_stdout_private() -> Result<(), Failure> {
+    let out = io::stdout();
+    let file_mode = || {
+        let mode = fstat(&out).ok()?.st_mode;
+        FileType::from_raw_mode(mode).is_file().then(|| Mode::from_raw_mode(mode))
+    };
+    let Some(mode) = file_mode() else { return Ok(()) };
+    // Some file systems ignore the change without an error, so check the result instead.
+    let _checked_below = fchmod(&out, mode & Mode::RWXU);
+    if file_mode().is_some_and(|mode| mode.contains(Mode::ROTH)) {
+        return Err(Failure::new(
+            Code::Denied,
+            "standard output is a file that everybody can read, and its mode cannot be changed",
+            "remove the file, run `umask 077`, and repeat the command; if the file system has no \
+             modes, write through a pipe: | cat > FILE",
+        ));
+    }
+    Ok(())
 }
 
 /// Completes when the reader of standard output closes the pipe. Without this, an idle command such

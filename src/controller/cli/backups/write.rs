@@ -11,10 +11,10 @@ use crate::wire::words::request::Format;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use serde_json::{Value, json};
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IsTerminal, Seek};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -110,21 +110,11 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
     if stdout.is_terminal() {
         return Err(refused(path, "it is a terminal", "redirect it, or specify a file"));
     }
-    if let Some(found) = stdout.metadata().ok().filter(fs::Metadata::is_file) {
-        if found.len() > 0 {
-            return Err(refused(
-                path,
-                "it is redirected to a non-empty file",
-                "redirect it with >, not with >>",
-            ));
-        }
-        // Changing the mode fails on some file systems, or if another user owns the file.
-        // `warn_if_readable` then prints a warning.
-        let _warned = stdout.set_permissions(Permissions::from_mode(0o600));
-        if !is_stderr_stdout() {
-            warn_if_readable(path, &stdout);
-        }
+    if stdout.metadata().is_ok_and(|found| found.is_file() && found.len() > 0) {
+        let hint = "redirect it with >, not with >>";
+        return Err(refused(path, "it is redirected to a non-empty file", hint));
     }
+    output::make_stdout_private()?;
     Ok(stdout)
 }
 

@@ -119,6 +119,7 @@ pub(super) fn k8s(
             });
         }
         K8sVerb::Secret { application, name, .. } => {
+            output::make_stdout_private()?;
             vec![secret_for(&cluster.existing_keys()?, &inventory.nodes, application, name)?]
         }
         K8sVerb::Reconcile { applications, replace, prune, .. } => {

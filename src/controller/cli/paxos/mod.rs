@@ -186,6 +186,7 @@ fn run_locally(verb: &Verb) -> Result<Option<CommandResult>, Failure> {
         }
         // Only check that standard output can take a backup, and restrict its permissions.
         Verb::Snapshot(SnapshotCommand::Save { .. }) => drop(private_stdout()?),
+        Verb::Recipe(Recipe::Export { .. }, _) => output::make_stdout_private()?,
         _ => {}
     }
     Ok(None)

@@ -20,6 +20,7 @@ mod register;
 mod round_trips;
 mod undo;
 mod views;
+mod whole_responses;
 mod wrappers;
 
 use rustix::process::{Pid, Signal, kill_process};

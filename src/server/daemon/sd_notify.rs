@@ -12,6 +12,8 @@
 //! earlier. A message is sent only after a successful read from disk, so startup still times out if
 //! the disk hangs.
 //!
+//! The crate `sd-notify` is not used, because it supports neither abstract sockets nor a timeout.
+//!
 //! Daemons often unset `NOTIFY_SOCKET` so that their children cannot use it. That is unnecessary
 //! here: the node starts no child processes, and systemd accepts messages only from the main
 //! process (`NotifyAccess=main`).

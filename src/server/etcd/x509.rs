@@ -1,5 +1,8 @@
 //! Parses the fields of certificates and revocation lists (RFC 5280 §4.1, §5.1) that rustls does
 //! not expose. This module does not verify signatures.
+//!
+//! The crate `x509-cert` is not used, because it rejects revocation lists of version 1 and dates
+//! before 1970, both of which etcd accepts.
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode, Reader, SliceReader, Tag, Tagged};

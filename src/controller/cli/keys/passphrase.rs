@@ -7,7 +7,8 @@
 //! process, the shell restores the terminal, and the prompt is repeated after resuming.
 //!
 //! Invariants: terminal echo is always restored, and a passphrase is never displayed or left in the
-//! input buffer for the shell to read.
+//! input buffer for the shell to read. The crate `rpassword` is not used, because it guarantees
+//! neither after a signal, and drops tabs from a passphrase.
 
 use crate::cli::ctl::interrupt;
 use crate::cli::progress_view;

@@ -2,6 +2,7 @@
 //! quorum, become overloaded, or block a write until they release it.
 
 use bytes::Bytes;
+use paxos_ssh_protocol::internal::store::read_result;
 use paxos_ssh_protocol::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot,
 };
@@ -12,7 +13,9 @@ use paxos_ssh_protocol::store::KeyValue;
 use paxos_ssh_protocol::store::command::Condition;
 use paxos_ssh_protocol::store::operation::Operation;
 use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_protocol::store::range::{Item, RangeRead};
+use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_protocol::store::txn::{Op, TxnResult};
 use paxos_ssh_protocol::telemetry::metrics::Metrics;
 use paxos_ssh_protocol::transport::pki::keyring::SignedBundle;
 use paxos_ssh_protocol::wire::client_request::ClientRequest;
@@ -92,6 +95,21 @@ const EVENTS_PER_RECALL: usize = 2;
 pub struct View {
     keys: BTreeMap<Bytes, Record>,
     revision: u64,
+}
+
+impl View {
+    /// Returns the result of a transaction that only reads a range.
+    fn read(&self, read: &RangeRead) -> TxnResult {
+        let is_wanted = |key: &Bytes| read.keys.contains(key) && Some(key) > read.after.as_ref();
+        let found = self.keys.values().filter(|record| is_wanted(&record.key));
+        let limit = read.limit.unwrap_or(u64::MAX);
+        let count = found.clone().count() as u64;
+        let items = found.take(limit as usize).cloned().map(|record| {
+            let Record { key, value, revision, create_revision, version } = record;
+            Item::new(key, value.unwrap_or_default(), revision, create_revision, version, None)
+        });
+        read_result(self.revision, items.collect(), count)
+    }
 }
 
 impl Reads for View {
@@ -338,11 +356,22 @@ impl Backend for FakeNode {
     fn start_request(
         &self,
         _caller: &Caller,
-        _request: ClientRequest,
-        _deadline: Instant,
+        request: ClientRequest,
+        deadline: Instant,
         reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
-        reply(Err(RequestError::Internal("the fake node only has plain keys".into())));
+        // JSON output reads keys in a transaction, to get their leases.
+        let unsupported = || RequestError::Internal("the fake node only has plain keys".into());
+        let Request::Txn { txn, consistency } = request.request else {
+            return reply(Err(unsupported()));
+        };
+        let [Op::Get(read)] = &txn.then[..] else { return reply(Err(unsupported())) };
+        let read = read.clone();
+        let node = self.clone();
+        tokio::spawn(async move {
+            let view = node.view(consistency, deadline).await;
+            reply(view.map(|view| Ok(Response::Txn(view.read(&read)))));
+        });
     }
 
     fn start_read(

@@ -9,9 +9,11 @@ use crate::store::machine::Contents;
 use crate::store::operation::{Command, Operation};
 use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
+use crate::store::range::{Item, Items};
 use crate::store::request::Request;
 use crate::store::tenant::Tenant;
 use crate::store::txn::Attach;
+use crate::store::txn::{OpResult, TxnResult};
 use crate::store::versions::NEWEST;
 use bytes::Bytes;
 
@@ -47,4 +49,10 @@ pub fn apply<E: Engine>(
 /// Encodes an outcome in the form that nodes store and send at the newest cluster version.
 pub fn outcome_code(outcome: Outcome) -> OutcomeCode {
     OutcomeCode::of(outcome, NEWEST)
+}
+
+/// Builds the result of a transaction that reads one range of `count` keys, and returns `items`.
+pub fn read_result(revision: u64, items: Vec<Item>, count: u64) -> TxnResult {
+    let found = Items { more: count > items.len() as u64, items, count };
+    TxnResult { succeeded: true, revision, results: Some(vec![OpResult::Get(found)]) }
 }

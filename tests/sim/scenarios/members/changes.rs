@@ -140,6 +140,9 @@ fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
     let mut world = World::new(seed, params, trace);
     let leader = world.run_until_version_raised();
     world.run_for(MOMENT);
+    // Fix the order at the learner: the change, its votes, the no-ops, and their votes.
+    world.params.slow_disks.extend((1..=3).map(|id| (id, 4_000)));
+    world.network.set_extra_delay((leader, NodeId(4)), 1_000);
     // The leader's disk hangs, so the change is chosen by the votes of other acceptors.
     world.disk_hangs_until.insert(leader, (world.now() + SETTLE_TIME).as_micros() as u64);
     begin_change(&mut world, leader, MemberChange::Quorums { phase1: 2, phase2: 2 });

@@ -34,9 +34,12 @@ const SNAPSHOT_AFTER: u64 = 2 * 1024;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The number of slots until a membership change takes effect. They are filled with no-ops that
-/// count as 64 bytes each. This triggers several snapshots, the last of them well before the change
-/// takes effect.
+/// count as 64 bytes each. This triggers several snapshots.
 const WINDOW: u32 = 215;
+
+/// A window that ends half a snapshot interval later. With one of the two windows, the last
+/// snapshot is taken well before the change takes effect.
+const LONGER_WINDOW: u32 = WINDOW + SNAPSHOT_AFTER as u32 / 64 / 2;
 
 /// Long enough for requests in flight to complete.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
@@ -61,11 +64,15 @@ impl LaggardFixture {
     /// Starts three nodes with all roles, plus one node for each element of `others`. With an odd
     /// seed, stores count as large, so a node frees its own before it loads a snapshot.
     fn start(seed: u64, others: &[NodeRoles], trace: &Trace) -> LaggardFixture {
+        LaggardFixture::with_window(seed, others, WINDOW, trace)
+    }
+
+    fn with_window(seed: u64, others: &[NodeRoles], window: u32, trace: &Trace) -> LaggardFixture {
         let mut params = Params::fault_free(3 + others.len() as u64);
         params.roles.truncate(3);
         params.roles.extend(others);
         (params.snapshot_after, params.snapshot_chunk_bytes) = (SNAPSHOT_AFTER, CHUNK_BYTES);
-        params.window = WINDOW;
+        params.window = window;
         params.large_stores = seed % 2 == 1;
         let mut world = World::new(seed, params, trace);
         let leader = world.run_until_version_raised();
@@ -185,7 +192,14 @@ fn a_snapshot_that_is_late_changes_nothing(seed: u64, trace: &Trace) {
 
 /// A snapshot is taken after a membership change is chosen, but before the change takes effect.
 fn a_snapshot_includes_the_next_configuration(seed: u64, trace: &Trace) {
-    let mut fixture = LaggardFixture::start(seed, &[], trace);
+    let is_between = [WINDOW, LONGER_WINDOW].into_iter().any(|window| {
+        catch_up_after_a_change(LaggardFixture::with_window(seed, &[], window, trace))
+    });
+    assert!(is_between, "no snapshot was taken between the change and its effect");
+}
+
+/// Returns whether the lagging node got a snapshot from between the change and its effect.
+fn catch_up_after_a_change(mut fixture: LaggardFixture) -> bool {
     let (leader, laggard) = (fixture.leader, fixture.laggard);
     let last_applied = fixture.applied(laggard);
     assert!(fixture.world.crash_for(laggard, FOREVER_MICROS), "the node was running");
@@ -203,12 +217,12 @@ fn a_snapshot_includes_the_next_configuration(seed: u64, trace: &Trace) {
     // The log is truncated beyond what the lagging node has, but not up to the slot at which the
     // change takes effect.
     let is_between = truncated > last_applied.next() && truncated < first_governed;
-    assert!(is_between, "no snapshot was taken between the change and its effect");
     assert!(fixture.world.start(laggard), "the node starts");
     fixture.run_until_caught_up();
     assert!(fixture.world.stats.installed > 0, "the node needed no snapshot");
     let (_, actual) = log_state(&fixture.world, laggard);
     assert_eq!(actual, newest, "[members] {laggard} does not know the members");
+    is_between
 }
 
 /// The node must never hold two large stores in memory, and must end up with a store.

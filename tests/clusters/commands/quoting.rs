@@ -109,14 +109,15 @@ fn quoted_values_are_stored_byte_for_byte() {
                 assert_stored(&client, "q-ssh", number, &values[number]);
             }
         }
-        // A request in a file cannot span lines, and `shlex.quote` leaves line breaks as they are.
-        let on_one_line = || words.iter().filter(|(_, word)| !word.contains(&b'\n'));
         for (command, start, route) in [("batch", "", "q-batch"), ("txn", "then", "q-txn")] {
-            let lines = on_one_line().flat_map(|&(at, word)| put_line(start, route, at, word));
+            // A transaction cannot span lines, and `shlex.quote` leaves line breaks as they are.
+            let accepted =
+                || words.iter().filter(|(_, word)| command == "batch" || !word.contains(&b'\n'));
+            let lines = accepted().flat_map(|&(at, word)| put_line(start, route, at, word));
             cluster
                 .ssh_input("node1", &format!("paxos {command}"), &Vec::from_iter(lines))
                 .expect(0);
-            on_one_line().for_each(|&(at, _)| assert_stored(&client, route, at, &values[at]));
+            accepted().for_each(|&(at, _)| assert_stored(&client, route, at, &values[at]));
         }
     }
 }

@@ -80,8 +80,8 @@ impl WordsError {
         match self {
             WordsError::Return => "save the file with Unix or Windows line endings",
             WordsError::Unclosed(_) | WordsError::Backslash => {
-                "close the quote, or escape the character with a backslash; a request may not span \
-                 lines, so write a line break as in $'a\\nb'"
+                "close the quote, or escape the character with a backslash; a line break \
+                 can be written as in $'a\\nb'"
             }
             WordsError::Mixed | WordsError::NeedlessEscape(_) => {
                 "enclose the whole argument in single quotes, as in: put KEY '{\"a\":1}'"

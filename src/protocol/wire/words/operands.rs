@@ -19,7 +19,7 @@ use std::time::Duration;
 pub const LIST_LIMIT_MAX: u64 = 1_000_000;
 
 /// UTF-8's byte-order mark.
-pub(super) const BOM: &[u8] = b"\xEF\xBB\xBF";
+pub const BOM: &[u8] = b"\xEF\xBB\xBF";
 
 /// The flags and operands of a subcommand, from a command line or from an HTTP request.
 pub struct Arguments<'a> {

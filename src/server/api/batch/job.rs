@@ -93,6 +93,8 @@ fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Re
             let hint = "save the file with Unix or Windows line endings";
             Err(Failure::new(failure.code, failure.message.clone(), hint))
         }
+        // A missing quote may have swallowed other requests, or the input may have been cut off.
+        Err(failure) if line.has_quoted_feeds || line.is_unterminated => Err(failure.clone()),
         Ok(command) if line.is_unterminated && removes(&command.verb) => Err(Failure::usage(
             "the last line has no line end, so it may have been cut off; nothing was removed",
             "end the line with a line feed, and check that the program that wrote it succeeded",

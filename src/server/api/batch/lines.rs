@@ -1,5 +1,6 @@
 //! Splits the input of `paxos batch` into lines, and truncates lines that exceed the length limit.
 
+use super::line_ends::LineEnds;
 use crate::files::encoding::Decoder;
 use crate::wire::words::request::LINE_BYTES_MAX;
 
@@ -20,6 +21,8 @@ pub(crate) struct InputLine {
     pub(super) is_text: bool,
     /// Whether the input ended without this line's line feed, so that it may have been cut off.
     pub(super) is_unterminated: bool,
+    /// Whether a quoted argument continues on further lines.
+    pub(super) has_quoted_feeds: bool,
 }
 
 #[derive(Default)]
@@ -27,6 +30,7 @@ pub(crate) struct Lines {
     /// The length above which a line is truncated.
     bytes_max: usize,
     decoder: Decoder,
+    ends: LineEnds,
     buffer: Vec<u8>,
     /// The number of bytes at the start of `buffer` that belong to lines already returned.
     consumed: usize,
@@ -69,10 +73,6 @@ impl Lines {
     /// Marks the end of input. This completes a final line that has no line feed.
     pub(crate) fn end(&mut self) {
         self.decoder.end(&mut self.buffer);
-        if self.waiting_bytes() > 0 && !self.buffer.ends_with(b"\n") {
-            self.buffer.push(b'\n');
-            self.is_unterminated = true;
-        }
         self.has_ended = true;
         self.search();
     }
@@ -90,7 +90,12 @@ impl Lines {
 
     fn search(&mut self) {
         let rest = &self.buffer[self.searched..];
-        self.searched += memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+        self.searched += self.ends.find(rest).unwrap_or(rest.len());
+        if self.has_ended && !self.has_line() && self.waiting_bytes() > 0 {
+            self.ends.close_quote();
+            self.buffer.push(b'\n');
+            self.is_unterminated = true;
+        }
         self.is_truncated |= self.searched - self.consumed > self.bytes_max;
         // Discard all of an overlong line except its beginning.
         if self.is_truncated {
@@ -103,12 +108,15 @@ impl Lines {
         let bytes = self.has_line().then(|| self.buffer[self.consumed..self.searched].to_vec())?;
         let (is_truncated, is_text) =
             (std::mem::take(&mut self.is_truncated), self.decoder.is_text());
-        self.number += 1;
+        let number = self.number + 1;
+        let quoted_feeds = self.ends.restart();
+        self.number = number + quoted_feeds;
         self.searched += 1;
         self.consumed = self.searched;
+        let is_unterminated = self.is_unterminated;
         self.search();
-        let is_unterminated = self.is_unterminated && self.waiting_bytes() == 0;
-        Some(InputLine { number: self.number, bytes, is_truncated, is_text, is_unterminated })
+        let has_quoted_feeds = quoted_feeds > 0;
+        Some(InputLine { number, bytes, is_truncated, is_text, is_unterminated, has_quoted_feeds })
     }
 }
 

@@ -17,6 +17,7 @@
 
 mod input;
 mod job;
+mod line_ends;
 pub(crate) mod lines;
 mod task;
 mod window;

@@ -118,13 +118,13 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
     Ok(stdout)
 }
 
-fn warn_if_readable(path: &Path, file: &File) {
-    if file.metadata().is_ok_and(|found| found.mode() & 0o077 != 0) {
-        let path = path.display();
-        output::stderr(
-            format!("warning: others can read {path}, because its mode is not 600\n").as_bytes(),
-        );
+/// Fails if everybody can read the file, as on a file system that ignores modes.
+fn must_be_private(path: &Path, file: &File) -> Result<(), Failure> {
+    if file.metadata().map_err(write_error(path))?.mode() & 0o004 == 0 {
+        return Ok(());
     }
+    let hint = "choose another file system, or write through a pipe: - | cat > FILE";
+    Err(refused(path, "everybody can read the files there", hint))
 }
 
 fn warn_of_suffix(path: &Path) {
@@ -190,7 +190,10 @@ impl Destination {
     fn file(path: PathBuf, part: PathBuf, keep: Option<u64>) -> Result<Destination, Failure> {
         must_be_replaceable(&path)?;
         let (file, _lock) = create_locked(&part)?;
-        Ok(Destination { path, part: file, delivery: Delivery::Rename { part, _lock, keep } })
+        let delivery = Delivery::Rename { part, _lock, keep };
+        let destination = Destination { path, part: file, delivery };
+        must_be_private(&destination.path, &destination.part)?;
+        Ok(destination)
     }
 
     /// Returns the path that error messages show for [`Destination::part`].
@@ -228,7 +231,6 @@ impl Destination {
                     json["kept"] = json!(aside.to_string_lossy());
                 }
                 rename(part, &path).map_err(write_error(&path))?;
-                warn_if_readable(&path, &self.part);
                 warn_of_suffix(&path);
                 let pruned = keep.map(|keep| folder::prune(&path, &checked.report, keep));
                 for old in pruned.transpose().map_err(prune_error(&path))?.unwrap_or_default() {

@@ -39,23 +39,7 @@ pub(crate) fn find(
     let other_user = process.and_then(ownership::other_user);
     let opened = unless_hidden(unless_missing(paths.open()), other_user.as_ref());
     let directory = context(paths, format!("open {}", paths.directory.display()), opened)?;
-    // Some names are virtual files, whose contents are computed here. See `names`.
-    let read = |name: &String| {
-        if name == names::CLUSTER_VERSION {
-            return Ok(Some(survey::<u16>(paths, SURVEY_VERSION)?.to_be_bytes().into()));
-        }
-        if name == names::INSTALLED_CLUSTERS {
-            let clusters = super::installed::clusters().into_iter().map(|cluster| cluster.name);
-            return Ok(Some(Vec::from_iter(clusters).join("\n").into()));
-        }
-        if name == names::LOCK_HELD {
-            return Ok(crate::host::lock::is_held(&paths.path(names::LOCK)).then(Vec::new));
-        }
-        if let Some(found) = system::look_up(name) {
-            return context(paths, "look up its accounts", found);
-        }
-        context(paths, format!("read {name}"), unless_hidden(paths.read(name), other_user.as_ref()))
-    };
+    let read = |name: &String| read_file(paths, name, other_user.as_ref());
     let settings_at = files.iter().position(|name| name == names::SETTINGS);
     let files: Vec<Option<Vec<u8>>> = files.iter().map(read).collect::<Result<_, _>>()?;
     let log = directory.as_ref().map_or(Ok(false), |directory| has_log(paths, directory));
@@ -100,6 +84,29 @@ pub(crate) fn find(
         other_user,
         would_log_in_memory: !log && is_log_in_memory(paths),
     })
+}
+
+/// Reads a file of the node. Some names are virtual files, whose contents are computed here. See
+/// `names`.
+fn read_file(
+    paths: &NodePaths,
+    name: &str,
+    other_user: Option<&String>,
+) -> Result<Option<Vec<u8>>, HostError> {
+    if name == names::CLUSTER_VERSION {
+        return Ok(Some(survey::<u16>(paths, SURVEY_VERSION)?.to_be_bytes().into()));
+    }
+    if name == names::INSTALLED_CLUSTERS {
+        let clusters = super::installed::clusters().into_iter().map(|cluster| cluster.name);
+        return Ok(Some(Vec::from_iter(clusters).join("\n").into()));
+    }
+    if name == names::LOCK_HELD {
+        return Ok(crate::host::lock::is_held(&paths.path(names::LOCK)).then(Vec::new));
+    }
+    if let Some(found) = system::look_up(name) {
+        return context(paths, "look up its accounts", found);
+    }
+    context(paths, format!("read {name}"), unless_hidden(paths.read(name), other_user))
 }
 
 fn is_log_in_memory(paths: &NodePaths) -> bool {

@@ -103,11 +103,12 @@ fn deploy(
     // After an error such as an invalid TLS file, the sidecar is not restarted. The error is only
     // returned at the end, so that the plan still revokes the access of users who were removed from
     // the inventory.
-    let fault = found.fault(name);
-    let sends = fault.is_none() && needs_program(one, found.program.as_ref())?;
-    if sends {
-        nodes_must_be_ready(one, facts)?;
+    let mut fault = found.fault(name);
+    let is_outdated = fault.is_none() && needs_program(one, found.program.as_ref())?;
+    if is_outdated {
+        fault = nodes_must_be_ready(one, facts).err();
     }
+    let sends = is_outdated && fault.is_none();
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
     // If an error prevents the restart, do not add permissions to the sidecar's certificate. The
     // sidecar keeps its old settings, so clients that the new settings exclude would get those

@@ -63,7 +63,7 @@ fn the_key_of_a_removed_node_is_revoked_as_soon_as_the_root_key_is_available() {
 
     fs::rename(cluster.path("keys/root"), cluster.path("offline")).unwrap();
     let output = remove("node2");
-    assert!(output.contains("keys revoke node2") && !is_revoked("node2"), "{output}");
+    assert!(output.contains("nodes/node2/") && !is_revoked("node2"), "{output}");
     fs::rename(cluster.path("offline"), cluster.path("keys/root")).unwrap();
     remove("node2");
     assert!(is_revoked("node2"));

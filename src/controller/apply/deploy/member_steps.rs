@@ -17,6 +17,7 @@ use crate::facts::placement::host_records::{forget_host, recorded_paths, state_i
 use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, names};
+use crate::keys::KeysError;
 use crate::keys::files::write_text;
 use crate::keys::issued::Target;
 use crate::keys::nodes::NODE_KEY;
@@ -125,11 +126,16 @@ impl Deployer<'_> {
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         self.manager()?.wait_until_durable()?;
+        let file = self.issuer.keys().node_path(name, NODE_KEY);
         if self.issuer.prepare(Signing::Bundle).is_err() {
-            let until = ctl_hint!("until you run, with the root key: {}", "keys revoke {name}");
+            // The command must not use the node's name, which a new member may have by then.
+            let kept = self.issuer.keys().node_path(name, LOST_KEY);
+            write_text(&kept, &fs::read_to_string(&file).map_err(KeysError::file("read", &file))?)?;
+            let kept = shell_words::quote(&kept.to_string_lossy()).into_owned();
+            let until = ctl_hint!("until you run, with the root key: {}", "keys revoke {kept}");
             return on_step(&format!("warning: the key of {name} stays valid {until}"));
         }
-        let key = Target::File(self.issuer.keys().node_path(name, NODE_KEY));
+        let key = Target::File(file);
         self.issuer.revoke(&key, "removed from the cluster", SystemTime::now())?;
         // The plan already reports the unreachable hosts. Their nodes get the bundle from the log.
         let mut reachable = Vec::from_iter(&self.cluster.topology.nodes);

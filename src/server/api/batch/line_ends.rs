@@ -10,16 +10,16 @@ use crate::wire::words::operands::BOM;
 enum State {
     #[default]
     LineStart,
-    /// Between words, or at a place in a word where a quote may open.
+    /// Outside quotes.
     Open,
-    /// After unquoted text.
-    Text,
+    /// After an unquoted letter or digit. A quote there is taken for an apostrophe, as in `it's`.
+    Letter,
     /// After an unquoted `$`.
     Dollar,
     Single,
-    /// Inside `"…"` or `$'…'`, until this byte.
+    /// Inside a quote that cannot span lines, until this byte.
     Until(u8),
-    /// In a comment, or in a line that is invalid whatever follows.
+    /// In a comment.
     Ignored,
 }
 
@@ -60,26 +60,25 @@ impl LineEnds {
             (State::Single, b'\'') => State::Open,
             (State::Single | State::Ignored, _) => self.state,
             (State::Until(end), _) if byte == end => State::Open,
-            (state, b'\\') => {
+            (State::Until(_), b'\\') => {
                 self.is_escaped = true;
-                if state == State::LineStart || state == State::Dollar {
-                    State::Text
-                } else {
-                    state
-                }
+                self.state
             }
             (State::Until(_), _) => self.state,
+            (_, b'\\') => {
+                self.is_escaped = true;
+                State::Open
+            }
             (State::LineStart, b'#') => State::Ignored,
             (State::LineStart, _) if byte.is_ascii_whitespace() || BOM.contains(&byte) => {
                 self.state
             }
-            (State::Dollar, b'\'') => State::Until(b'\''),
-            (State::Text | State::Dollar, b'\'' | b'"') => State::Ignored,
+            (State::Dollar | State::Letter, b'\'') => State::Until(b'\''),
             (_, b'\'') => State::Single,
             (_, b'"') => State::Until(b'"'),
             (_, b'$') => State::Dollar,
-            (_, b' ' | b'\t' | b'=') => State::Open,
-            _ => State::Text,
+            _ if byte.is_ascii_alphanumeric() => State::Letter,
+            _ => State::Open,
         };
     }
 
@@ -99,13 +98,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_single_quotes_that_may_open_there_span_lines() {
+    fn only_single_quotes_span_lines() {
         for request in [
             "put k 'a\ndelete b\n'",
             "put k 'it'\"'\"'s\nb'",
             "put k 'it'\\''s\nb'",
             "put k --if-value='a\nb' v",
             "put k 'a\\' 'b\nc'",
+            "put app/'a b' 'x\ndelete k\n'",
+            "put k app/'x\ndelete k\n'",
             "put k it's",
             "put k it\\'s",
             "put k \\'",

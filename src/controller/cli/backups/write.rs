@@ -123,7 +123,7 @@ fn must_be_private(path: &Path, file: &File) -> Result<(), Failure> {
     if file.metadata().map_err(write_error(path))?.mode() & 0o004 == 0 {
         return Ok(());
     }
-    let hint = "choose another file system, or write through a pipe: - | cat > FILE";
+    let hint = "mount it with file_mode=0600, or write through a pipe: - | cat > FILE";
     Err(refused(path, "everybody can read the files there", hint))
 }
 

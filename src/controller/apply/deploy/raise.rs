@@ -15,11 +15,16 @@ use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
 use crate::facts::observe::membership::Membership;
 use crate::facts::old_releases::must_be_supported;
-use crate::host::wait::in_parallel;
+use crate::host::wait::{in_parallel, poll_unless_stopped};
 use crate::host::{NodePaths, Wanted, names};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a first deployment waits for all nodes to learn of its raise, and how often it asks.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(5);
+const SPREAD_POLL: Duration = Duration::from_millis(50);
 
 /// Returns the highest cluster version that any node reports.
 pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Result<u16, Failure> {
@@ -114,7 +119,13 @@ impl NodeManager<'_> {
         let responses = self.query_all();
         let supported = responses.values().flatten().map(|status| status.cluster_versions.1);
         let newest = supported.fold(wanted, u16::min);
-        (cluster_version(&responses)? + 1..=newest).try_for_each(|next| self.raise(next))
+        (cluster_version(&responses)? + 1..=newest).try_for_each(|next| self.raise(next))?;
+        // A node is degraded until it has learned of the raise. Other faults only delay the run.
+        let is_healthy = |status: &StatusReport| status.health == "healthy";
+        poll_unless_stopped(Duration::ZERO, SPREAD_TIMEOUT, SPREAD_POLL, || {
+            Ok(self.query_all().values().flatten().all(is_healthy).then_some(()))
+        })?;
+        Ok(())
     }
 
     fn raise(&self, next: u16) -> Result<(), Failure> {

@@ -38,7 +38,7 @@ fn the_key_follows_the_health_check_and_yields_to_another_instance(
 
     // The key exists exactly while the health check passes. It is recreated after it was deleted,
     // and after its lease was revoked.
-    let revoke = r#"paxos lease revoke $(paxos export k | grep -o '[0-9a-f]*"}' | tr -d '"}')"#;
+    let revoke = r#"paxos lease revoke $(paxos export k | grep -oP '"lease":"\K\w+')"#;
     for (step, value) in [
         ("touch ready", "first"),
         ("paxos delete k", "first"),

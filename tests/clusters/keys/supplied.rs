@@ -99,5 +99,5 @@ fn an_old_copy_with_the_same_root_key_does_not_destroy_the_next_cluster() {
     cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
     cluster.deploy().expect(0);
     with_old_copy(&["destroy", "--confirm", CLUSTER]).expect(77);
-    cluster.wait_healthy();
+    cluster.ctl(&["status"]).expect(0);
 }

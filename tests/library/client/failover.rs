@@ -142,6 +142,8 @@ async fn a_call_near_its_deadline_starts_no_handshake() {
         limits.len() > 1 && limits.iter().all(|limit| *limit >= handshake_time_min),
         "{limits:?}"
     );
+    // The first client may still be backing off, which all of its calls do together.
+    let cluster = Cluster::new(vec![node.clone()]);
     let failure = cluster.submit(get("key"), handshake_time_min / 10).await.unwrap_err();
     assert!(failure.message.contains("connection refused"), "{}", failure.message);
     assert!(!node.0.lock().unwrap().is_empty());

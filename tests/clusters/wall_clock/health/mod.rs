@@ -190,6 +190,10 @@ fn a_node_without_keys_becomes_ready_when_they_arrive(cluster: &Cluster) {
     let state = ClusterState::load(&cluster.path("keys"), CLUSTER).unwrap();
     let state = state.expect("the cluster was deployed");
     fs::write(&genesis, state.genesis_file("node1").expect("node1 is a member")).unwrap();
-    assert_eq!(probe.wait_for("/readyz", "[+]leader ok: node1"), 200);
+    probe.wait_for("/readyz", "[+]leader ok: node1");
+    // The new leader must still raise the cluster version.
+    support::poll_until("the node is ready", || {
+        (probe.get("/readyz").ok()?.status == 200).then_some(())
+    });
     node.0.kill().expect("the node is running");
 }

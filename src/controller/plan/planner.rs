@@ -454,6 +454,7 @@ pub(crate) mod tests {
                 "a controller that died before it handed out all",
                 |f| {
                     f.state = Some(state(&three_nodes(), &["n1"]));
+                    f.state.as_mut().unwrap().raise_to = Some(Build::own().cluster_versions.1);
                     f.nodes.values_mut().for_each(|n| {
                         n.running = None;
                         n.log = false;

@@ -1,6 +1,6 @@
 //! The replicated state machine: the key-value store that every learner computes from the log.
 //!
-//! [`Store::apply`](machine::Store::apply) is deterministic: its only input is the chosen entries,
+//! [`apply_slot`](machine::Store::apply_slot) is deterministic: its only input is the chosen log,
 //! in slot order. It uses the entries' timestamps instead of a clock, and does not depend on
 //! randomness or hash map ordering. Two stores that have applied the same slots are therefore
 //! identical, and comparing their [`digest`](machine::Store::digest) detects any divergence.

@@ -122,7 +122,7 @@ struct Simulation {
 }
 
 /// Returns the initial configuration: `count` nodes with all roles, and majority quorums.
-fn genesis(count: u64) -> Genesis {
+pub fn genesis(count: u64) -> Genesis {
     let member = |id: u64| {
         let roles = Roles {
             proposer: ProposerId::new(id).ok(),

@@ -4,15 +4,22 @@
 
 use crate::runner::Runner;
 use crate::scenarios::FOREVER_MICROS;
+use crate::scenarios::elections::storms::genesis;
 use crate::scenarios::members::voters::{membership_params, node_name};
 use crate::scenarios::requests::lost_proposal::{MOMENT, ReadKind, start_read, start_write};
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NodeRoles, Params};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_protocol::paxos::ballot::{Incarnation, NodeId, Slot, VoterGeneration};
+use paxos_ssh_protocol::paxos::configuration::{Configuration, ConfigurationNumber};
 use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_protocol::paxos::record::{Record, Recovered};
+use paxos_ssh_protocol::paxos::replica::{Replica, Start};
+use paxos_ssh_protocol::paxos::timing::Timing;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Enough for an election and a change.
@@ -170,9 +177,34 @@ fn a_read_waits_for_the_next_ballot(seed: u64, trace: &Trace) {
     );
 }
 
+/// Replays the same two changes from a log of cluster version 3. Its entries have no marks, which
+/// would make the late entry void, so only the configuration's number shows that it was overtaken.
+fn an_overtaken_change_in_an_old_log_has_no_effect(seed: u64) {
+    let genesis = genesis(3);
+    let change = |phase1, phase2| {
+        let quorums = QuorumSystem::flexible(3, phase1, phase2).unwrap();
+        let members = genesis.configuration.members().clone();
+        Configuration::new(ConfigurationNumber(2), members, quorums).unwrap()
+    };
+    let first = change(3, 1);
+    let overtaken = change(1, 3);
+    let mut recovered = Recovered::<Bytes>::default();
+    recovered.replay(Record::Genesis { genesis, generation: Some(VoterGeneration(1)) }).unwrap();
+    for (slot, configuration) in [(Slot(1), first.clone()), (Slot(2), overtaken)] {
+        let entry = Entry { payload: Payload::Configuration(configuration), ..Entry::noop() };
+        recovered.replay(Record::Learned { slot, entry: Arc::new(entry) }).unwrap();
+        recovered.replay(Record::Chosen(slot)).unwrap();
+    }
+    let timing = Timing { heartbeat: 5, election: 25, request: 12 };
+    let start = Start { id: NodeId(1), incarnation: Incarnation(1), seed, timing, recovered };
+    let replica = Replica::new(start).unwrap();
+    assert_eq!(replica.configurations().newest(), &first, "the overtaken change took effect");
+}
+
 /// Runs every case for one seed, and panics on failure.
 pub fn schedule(seed: u64, trace: &Trace) {
     an_overtaken_change_has_no_effect(seed, trace);
+    an_overtaken_change_in_an_old_log_has_no_effect(seed);
     a_second_change_waits_for_the_first(seed, trace);
     a_change_waits_for_the_first_noop(seed, trace);
     a_read_waits_for_the_next_ballot(seed, trace);

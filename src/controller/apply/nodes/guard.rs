@@ -165,7 +165,9 @@ fn must_have_log(cluster: &Cluster, node: &NodeSpec, found: &ClusterFaults) -> R
     // has no vote may have started without a log.
     let is_deleted = || {
         let lacks_log = |host: HostState| {
-            host.running.is_some() && host.other_user.is_none() && !host.log && !host.genesis
+            // Without the directory, the inventory may name another one than the node uses.
+            let runs_here = host.running.is_some() && host.directory;
+            runs_here && host.other_user.is_none() && !host.log && !host.genesis
         };
         !found.has(&node.name, Cause::NoVote) && cluster.inspect(node).is_ok_and(lacks_log)
     };

@@ -13,8 +13,7 @@
 //!   and writes its messages. [`authority`] fixes a header that some clients get wrong.
 //! * [`memory`] defines the memory limits, and [`share`] tracks the resources that one user holds
 //!   on one connection.
-//! * [`requests`] translates key-value requests, and [`kv`] runs them. [`pages`] fetches the rest
-//!   of a result that was too large for one response from a node.
+//! * [`requests`] translates key-value requests, and [`kv`] runs them.
 //! * [`watch`], [`leases`], [`locks`], [`member`] and [`health`] implement the other services.
 //!   [`series`] exports metrics under etcd's names.
 

@@ -132,7 +132,8 @@ fn a_transaction_works_as_text_and_as_json(cluster: &Cluster) {
 
 fn keys_are_exported_and_imported(cluster: &Cluster) {
     sh(cluster, "paxos snapshot save > my.backup").expect(0);
-    for script in code_blocks::<2>("Export and import") {
+    let [whole, _needs_jq, from_backup] = code_blocks("Export and import");
+    for script in [whole, from_backup] {
         assert!(sh(cluster, script).expect(0).stdout().starts_with("imported 1,"));
     }
 }

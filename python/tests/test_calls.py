@@ -123,9 +123,15 @@ def test_no_part_of_a_line_writes(cluster: Cluster, client: Client, key: str) ->
                 Request("put", [key], data=b"x y"),
                 Request("delete", [f"{key}'k"], ["--prefix"])]
     lines = [request.line(5) or b"" for request in requests]
-    parts = b"\n".join(line[:end] for line in lines for end in range(1, len(line)))
-    subprocess.run(["ssh", "-F", str(cluster.config), "n1", "paxos batch --raw"], input=parts,
-                   stdout=subprocess.DEVNULL, check=True)
+    command = ["ssh", "-F", str(cluster.config), "n1", "paxos batch --raw"]
+
+    def status(part: bytes) -> int:
+        return subprocess.run(command, input=part, capture_output=True, check=False).returncode
+
+    # Each part needs a batch of its own, because an open quote would continue on the next line.
+    with ThreadPoolExecutor(4) as pool:
+        parts = [line[:end] for line in lines for end in range(1, len(line))]
+        assert set(pool.map(status, parts)) <= {0, 64}
     assert [entry.key for entry in client.list(key)] == [f"{key}'kept".encode()]
 
 

@@ -18,8 +18,12 @@ spec:
           expr: histogram_quantile(0.99, sum by (cluster, le) (rate(paxos_commit_seconds_bucket[5m])))
 
         # If all nodes are down, paxos_has_leader is absent, so fall back to `up`. Sidecars have no `cluster` label.
+        # The targets of deleted pods have no `up` either, so a cluster is also remembered for a day.
         - alert: PaxosNoLeader
-          expr: (max by (cluster) (paxos_has_leader) or 0 * max by (cluster) (up{job=~".*paxos.*", cluster!=""})) == 0
+          expr: >-
+            (max by (cluster) (paxos_has_leader)
+            or 0 * max by (cluster) (up{job=~".*paxos.*", cluster!=""})
+            or 0 * max by (cluster) (max_over_time(paxos_has_leader[1d]))) == 0
           for: 1m
           labels: {severity: critical}
           annotations:

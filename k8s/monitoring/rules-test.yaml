@@ -78,6 +78,18 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="PaxosNoLeader",alertstate="firing",cluster="c",severity="critical"}', value: 1}
 
+  - name: PaxosNoLeader fires when all pods are gone, and their targets with them
+    interval: 15s
+    input_series:
+      - {series: 'up{job="paxos",cluster="c",node="node1"}', values: '1x4 stale'}
+      - {series: 'paxos_has_leader{cluster="c",node="node1"}', values: '1x4 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 2m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosNoLeader",alertstate="firing",cluster="c",severity="critical"}', value: 1}
+
   - name: PaxosRequestsFailing fires when the service fails, not when clients make mistakes
     interval: 15s
     input_series:

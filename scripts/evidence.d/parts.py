@@ -510,7 +510,7 @@ PLAIN_CHECKS = {
     "verify-roles": [""],
     "sites": ["move", "stay"],
     "testbed": ["run", "members", "backup", "sidecars", "systemd run"],
-    "monitoring": ["alerts"],
+    "monitoring": ["alerts", "outage"],
     "etcd-clients": ["all"],
     "etcd-move": [""],
     "kubernetes": ["all"],

@@ -7,13 +7,17 @@ pid() { cat "$(directory "$1")/paxos.pid"; }
 # The nodes' own word for it; empty while there is none.
 leader() { on node1,node2,node3 leader 2>/dev/null | awk '{print $1}'; }
 
-start_everything() {
+need_programs() {
     if [ -z "${PAXOS_CTL:-}" ]; then
         say "building the programs"
         cargo build --release --locked --bin paxos --bin paxos-ctl
         PAXOS_CTL=$PWD/target/release/paxos-ctl
     fi
     PAXOS=$(dirname "$PAXOS_CTL")/paxos
+}
+
+start_everything() {
+    need_programs
     place=$(mktemp -d "${TMPDIR:-/tmp}/paxos-monitoring.XXXXXX")
     unset PAXOS_INVENTORY PAXOS_KEYS_DIR PAXOS_SOCKET PAXOS_TO PAXOS_SSH_CONFIG
     trap clean_up EXIT

@@ -47,19 +47,21 @@ need_go() {
     export GO111MODULE=off CGO_ENABLED=0
 }
 
-# Puts prometheus and promtool on the PATH. Debian's package is only unpacked, because installing it
-# would start a server.
-need_prometheus() {
-    local folder=$PWD/target/monitoring
-    export PATH="$PATH:$folder/prometheus/usr/bin"
-    command -v prometheus >/dev/null && command -v promtool >/dev/null && return
-    command -v apt-get >/dev/null ||
-        cannot_run "prometheus and promtool are missing; install Prometheus"
-    say "fetching Debian's Prometheus"
+# need_unpacked PACKAGE PROGRAM…: puts these programs on the PATH. Debian's package is only
+# unpacked, because installing it would start a server.
+need_unpacked() {
+    local package=$1 folder=$PWD/target/monitoring
+    export PATH="$PATH:$folder/$package/usr/bin"
+    hash "${@:2}" 2>/dev/null && return
+    command -v apt-get >/dev/null || cannot_run "cannot find ${*:2}; install $package"
+    say "fetching Debian's $package"
     mkdir -p "$folder/package"
-    download() { (cd "$folder/package" && apt-get download -q prometheus >&2); }
+    download() { (cd "$folder/package" && apt-get download -q "$package" >&2); }
     # A new machine has no package lists yet.
     download || { apt-get update -q >&2 && download; } ||
-        cannot_run "the package cannot be downloaded; install Prometheus"
-    dpkg -x "$folder"/package/prometheus_*.deb "$folder/prometheus"
+        cannot_run "the package cannot be downloaded; install $package"
+    dpkg -x "$folder/package/$package"_*.deb "$folder/$package"
 }
+
+need_prometheus() { need_unpacked prometheus prometheus promtool; }
+need_node_exporter() { need_unpacked prometheus-node-exporter prometheus-node-exporter; }

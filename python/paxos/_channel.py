@@ -157,7 +157,10 @@ class SshChannel(Channel):
                 # During a login at an sshd, this process keeps both ends for `kill_at_hangup`.
                 self._stderr, stderr = socket_pair(ours, ours if behind_sshd else theirs)
                 self._their_stderr = stderr
-                given = output if stdin is None else theirs.enter_context(input_file(stdin))
+                given: socket.socket | IO[bytes] = output
+                if stdin is not None:
+                    given = input_file(stdin)
+                    theirs.callback(given.close)
                 # A separate process session shields ssh from Ctrl-C, so that the application can
                 # still release its locks.
                 self._ssh = subprocess.Popen(
@@ -284,7 +287,8 @@ class SocketChannel(Channel):
         self._status: int | None = None
         try:
             with FORK_LOCK, contextlib.ExitStack() as ours:
-                self.stream = ours.enter_context(socket.socket(socket.AF_UNIX))
+                self.stream = socket.socket(socket.AF_UNIX)
+                ours.callback(self.stream.close)
                 self.stream.setblocking(False)
                 connect_unix(self.stream, path)
                 self._bind()
@@ -340,8 +344,11 @@ def socket_pair(ours: contextlib.ExitStack,
     MSG_DONTWAIT is not sufficient, because gevent and eventlet block even with that flag.
     """
     near, far = socket.socketpair()
-    ours.enter_context(near).setblocking(False)
-    os.set_blocking(theirs.enter_context(far).fileno(), True)
+    # In Python 3.15, `enter_context` imports modules, which can fail after a fork or a `setuid`.
+    ours.callback(near.close)
+    theirs.callback(far.close)
+    near.setblocking(False)
+    os.set_blocking(far.fileno(), True)
     return near, far
 
 

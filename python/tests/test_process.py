@@ -37,6 +37,10 @@ def test_calls_import_nothing_that_a_fork_could_interrupt(cluster: Cluster, key:
         with client.lock("{key}"):
             client.put("{key}-value", "é")
             client.get("{key}-value")
+        with client.watch("{key}-value") as events, client.view("{key}-value") as view:
+            client.put("{key}-value", bytes(range(256)))
+            assert next(events) and next(view)
+        client.import_lines(client.export("{key}-value"))
         assert set(sys.modules) == before, set(sys.modules) - before
     """)
 

@@ -80,6 +80,7 @@ def test_a_session_is_left_after_an_unknown_outcome(client, key, ids, monkeypatc
     assert client.put(key, "once", unknown.value.request_id) == revision + 1
 
 
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_the_child_of_a_fork_leaves_the_session_to_its_parent(client, key):
     revision = open_session(client, key)
     child = os.fork()

@@ -796,6 +796,9 @@ class SshConfig:
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
 
+    def is_of_cluster(self, cluster: str) -> bool:
+        return all(self._cluster(node) == cluster for node in self.nodes)
+
     def certificates(self, node: str) -> list[str]:
         keys = [f"{one.value}-cert.pub" for one in self._of(node, "identityfile")]
         paths = [one.value for one in self._of(node, "certificatefile")] or keys
@@ -916,6 +919,59 @@ def file_stamp(path: str) -> object:
     except OSError:
         return None
     return status.st_ino, status.st_size, status.st_ctime_ns
+
+
+# ---- _target.py ----
+# Selects the ssh_config or socket of a client, from its arguments or from the environment.
+
+FilePath = Union[str, "os.PathLike[str]"]
+
+
+class Target(NamedTuple):
+    """How a client reaches its cluster. Exactly one of the paths is set."""
+
+    ssh_config: Optional[str]
+    socket: Optional[str]
+
+
+def find_target(ssh_config: FilePath | None, socket: FilePath | None) -> Target:
+    if ssh_config is None and socket is None:
+        return target_from_environment()
+    if ssh_config is not None and socket is not None:
+        raise TypeError("a client takes either an ssh_config or a socket")
+    return Target(expanded_path(ssh_config), expanded_path(socket))
+
+
+def target_from_environment() -> Target:
+    """As for the `paxos` command, an empty variable counts as unset, and the others must agree."""
+    ssh_config = expanded_path(os.environ.get("PAXOS_SSH_CONFIG") or None)
+    socket = expanded_path(os.environ.get("PAXOS_SOCKET") or None)
+    cluster = os.environ.get("PAXOS_CLUSTER")
+    if not ssh_config and not socket:
+        raise TypeError("a client needs an ssh_config or a socket; pass one of them, or set "
+                        "PAXOS_SSH_CONFIG or PAXOS_SOCKET")
+    if ssh_config and socket:
+        raise conflicting_variables("PAXOS_SSH_CONFIG", "PAXOS_SOCKET")
+    if cluster and ssh_config and not SshConfig(ssh_config).is_of_cluster(cluster):
+        raise conflicting_variables("PAXOS_SSH_CONFIG", "PAXOS_CLUSTER")
+    # Only a directory with the cluster's name shows which cluster a socket belongs to.
+    if cluster and socket and os.path.realpath(socket).split(os.sep)[-2] != cluster:
+        raise conflicting_variables("PAXOS_SOCKET", "PAXOS_CLUSTER")
+    return Target(ssh_config, socket)
+
+
+def conflicting_variables(one: str, other: str) -> Error:
+    return failure("usage", f"{one} and {other} may name different targets",
+                   "unset one of them, or pass ssh_config= or socket= to the client")
+
+
+def expanded_path(path: FilePath | None) -> str | None:
+    if path is None:
+        return None
+    if not os.fspath(path):
+        raise failure("usage", "the path of the ssh_config or socket is empty",
+                      "pass a path, or omit the argument to use PAXOS_SSH_CONFIG or PAXOS_SOCKET")
+    return os.path.expanduser(os.fsdecode(path))
 
 
 # ---- _dials.py ----
@@ -1149,7 +1205,10 @@ class SshChannel(Channel):
                 # During a login at an sshd, this process keeps both ends for `kill_at_hangup`.
                 self._stderr, stderr = socket_pair(ours, ours if behind_sshd else theirs)
                 self._their_stderr = stderr
-                given = output if stdin is None else theirs.enter_context(input_file(stdin))
+                given: socket.socket | IO[bytes] = output
+                if stdin is not None:
+                    given = input_file(stdin)
+                    theirs.callback(given.close)
                 # A separate process session shields ssh from Ctrl-C, so that the application can
                 # still release its locks.
                 self._ssh = subprocess.Popen(
@@ -1276,7 +1335,8 @@ class SocketChannel(Channel):
         self._status: int | None = None
         try:
             with FORK_LOCK, contextlib.ExitStack() as ours:
-                self.stream = ours.enter_context(socket.socket(socket.AF_UNIX))
+                self.stream = socket.socket(socket.AF_UNIX)
+                ours.callback(self.stream.close)
                 self.stream.setblocking(False)
                 connect_unix(self.stream, path)
                 self._bind()
@@ -1332,8 +1392,11 @@ def socket_pair(ours: contextlib.ExitStack,
     MSG_DONTWAIT is not sufficient, because gevent and eventlet block even with that flag.
     """
     near, far = socket.socketpair()
-    ours.enter_context(near).setblocking(False)
-    os.set_blocking(theirs.enter_context(far).fileno(), True)
+    # In Python 3.15, `enter_context` imports modules, which can fail after a fork or a `setuid`.
+    ours.callback(near.close)
+    theirs.callback(far.close)
+    near.setblocking(False)
+    os.set_blocking(far.fileno(), True)
     return near, far
 
 
@@ -1691,8 +1754,6 @@ class Probe:
 # A "link" is a long-lived connection that many requests share. A "lane" is a class of requests that
 # has its own link. A node is "indirect" if ssh reaches it through ProxyJump or ProxyCommand.
 
-FilePath = Union[str, "os.PathLike[str]"]
-
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
@@ -1711,25 +1772,27 @@ class BaseClient(ProcessBound):
 
     def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
                  socket: FilePath | None = None) -> None:
-        """Creates a client from an ssh_config or a sidecar's socket. It connects on first use."""
+        """Creates a client from an ssh_config or a sidecar's socket. It connects on first use.
+
+        Without either, it uses the variable PAXOS_SSH_CONFIG or PAXOS_SOCKET.
+        """
         self._closing = self._closed = False
         self._forget_all()
         try:
             self._folder: str | None = os.getcwd()
         except OSError:
             self._folder = None
-        self._is_local = socket is not None
+        target = find_target(ssh_config, socket)
+        self._is_local = target.socket is not None
         self.options: list[str] = []
         self._config: SshConfig | None = None
-        if socket is not None and ssh_config is None:
-            self.nodes = collections.deque([self._absolute(socket)])
-        elif ssh_config is not None and socket is None:
-            self._config = SshConfig(self._absolute(ssh_config))
+        if target.socket:
+            self.nodes = collections.deque([self._absolute(target.socket)])
+        elif target.ssh_config:
+            self._config = SshConfig(self._absolute(target.ssh_config))
             self.nodes = collections.deque(self._config.nodes)
             self._listed = self._config.nodes
             self.options = ["-F", self._config.path, "-o", "BatchMode=yes"]
-        else:
-            raise TypeError("a client takes either an ssh_config or a socket")
         # Retries must finish within the two minutes for which the cluster remembers request ids.
         self.timeout = min(timeout, 60)
         self._bind()
@@ -1738,8 +1801,8 @@ class BaseClient(ProcessBound):
         for link in getattr(self, "_links", {}).values():
             link.retire()
 
-    def _absolute(self, path: FilePath) -> str:
-        return os.path.join(self._folder or "", os.fsdecode(path))
+    def _absolute(self, path: str) -> str:
+        return os.path.join(self._folder or "", path)
 
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
@@ -3879,6 +3942,8 @@ class Lease(BaseLease):
 
 # ---- __init__.py ----
 # The public names.
+
+__version__ = "0.6.0"
 
 __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",

@@ -13,7 +13,7 @@ import os
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING, Callable, Union
+from typing import TYPE_CHECKING, Callable
 
 from ._channel import LOGIN_SECONDS_MAX, Channel, SocketChannel, SshChannel
 from ._config import SshConfig
@@ -24,12 +24,11 @@ from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_
                      SILENT_SECONDS, Probe)
 from ._process import EXITING, ProcessBound
 from ._session import Session
+from ._target import FilePath, find_target
 from ._waiting import FairSemaphore
 
 if TYPE_CHECKING:
     from ._lease import BaseLease
-
-FilePath = Union[str, "os.PathLike[str]"]
 
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
@@ -49,25 +48,27 @@ class BaseClient(ProcessBound):
 
     def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
                  socket: FilePath | None = None) -> None:
-        """Creates a client from an ssh_config or a sidecar's socket. It connects on first use."""
+        """Creates a client from an ssh_config or a sidecar's socket. It connects on first use.
+
+        Without either, it uses the variable PAXOS_SSH_CONFIG or PAXOS_SOCKET.
+        """
         self._closing = self._closed = False
         self._forget_all()
         try:
             self._folder: str | None = os.getcwd()
         except OSError:
             self._folder = None
-        self._is_local = socket is not None
+        target = find_target(ssh_config, socket)
+        self._is_local = target.socket is not None
         self.options: list[str] = []
         self._config: SshConfig | None = None
-        if socket is not None and ssh_config is None:
-            self.nodes = collections.deque([self._absolute(socket)])
-        elif ssh_config is not None and socket is None:
-            self._config = SshConfig(self._absolute(ssh_config))
+        if target.socket:
+            self.nodes = collections.deque([self._absolute(target.socket)])
+        elif target.ssh_config:
+            self._config = SshConfig(self._absolute(target.ssh_config))
             self.nodes = collections.deque(self._config.nodes)
             self._listed = self._config.nodes
             self.options = ["-F", self._config.path, "-o", "BatchMode=yes"]
-        else:
-            raise TypeError("a client takes either an ssh_config or a socket")
         # Retries must finish within the two minutes for which the cluster remembers request ids.
         self.timeout = min(timeout, 60)
         self._bind()
@@ -76,8 +77,8 @@ class BaseClient(ProcessBound):
         for link in getattr(self, "_links", {}).values():
             link.retire()
 
-    def _absolute(self, path: FilePath) -> str:
-        return os.path.join(self._folder or "", os.fsdecode(path))
+    def _absolute(self, path: str) -> str:
+        return os.path.join(self._folder or "", path)
 
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()

@@ -46,6 +46,9 @@ class SshConfig:
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
 
+    def is_of_cluster(self, cluster: str) -> bool:
+        return all(self._cluster(node) == cluster for node in self.nodes)
+
     def certificates(self, node: str) -> list[str]:
         keys = [f"{one.value}-cert.pub" for one in self._of(node, "identityfile")]
         paths = [one.value for one in self._of(node, "certificatefile")] or keys

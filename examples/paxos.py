@@ -322,7 +322,15 @@ def claim(item: Fields) -> Claim:
 
 def parse_response(line: bytes) -> Fields:
     """Parses a JSON response line. Raises the matching exception if the line reports an error."""
-    response: Fields = json.loads(line.decode())
+    return check_response(json.loads(line.decode()))
+
+
+def parse_responses(lines: Iterable[bytes]) -> Iterator[Fields]:
+    """Like `parse_response` for each line, but faster. Raises when it reaches an error's line."""
+    return map(check_response, json.loads(f"[{b','.join(lines).decode()}]"))
+
+
+def check_response(response: Fields) -> Fields:
     if "error" in response:
         error = response["error"]
         hint = python_hint(error["hint"])
@@ -1134,6 +1142,12 @@ class Channel(ProcessBound):
             await self._wait(waiting, min(max(left, 0), 3600))
             self.receive()
         return self.lines.popleft()
+
+    def received_lines(self) -> list[bytes]:
+        """Takes all complete lines that have arrived, without waiting."""
+        lines = list(self.lines)
+        self.lines.clear()
+        return lines
 
     def receive(self) -> None:
         try:
@@ -2209,8 +2223,8 @@ class Requests:
         return first or link
 
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
-                        cancel: Flag | None = None) -> list[Fields]:
-        """Runs a command to completion, with no time limit, and returns its parsed output."""
+                        cancel: Flag | None = None) -> list[bytes]:
+        """Runs a command to completion, with no time limit, and returns its lines of output."""
         channel = request.open(self.client, node, self.client.timeout, stdin)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
@@ -2218,15 +2232,16 @@ class Requests:
                 check_cancel(cancel)
                 line = await channel.next_line(self.waiting, time.monotonic() + step)
                 if line is not None:
-                    lines.append(parse_response(line))
+                    lines += [line, *channel.received_lines()]
+                    parse_response(lines[-1])  # Raises an error, which is always the last line.
             if not await channel.succeeded(self.waiting):
                 raise channel.failure(UnknownOutcome if stdin else NoQuorum)
             return lines
         finally:
             channel.close()
 
-    async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[Fields]:
-        """Runs an idempotent command and returns its parsed output. Each node is tried once."""
+    async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[bytes]:
+        """Runs an idempotent command and returns its lines of output. Each node is tried once."""
         unknown, tries = None, len(self.client.nodes)
         while True:
             node, tries = "", tries - 1
@@ -2469,7 +2484,7 @@ class Calls(Requests):
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))
-        return "".join(json.dumps(line) + "\n" for line in lines).encode()
+        return b"\n".join([*lines, b""])
 
     async def history(self, key: Text, prefix: bool, since: float | None,
                       from_revision: int | None, user: str | None, values: bool,
@@ -2477,11 +2492,12 @@ class Calls(Requests):
         options = {"since": since, "from-revision": from_revision, "user": user, "limit": limit}
         flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
         flags += [*["--prefix"] * prefix, *["--values"] * values]
-        *lines, end = await self.at_any_node(Request("history", [key], flags))
+        *lines, end = parse_responses(await self.at_any_node(Request("history", [key], flags)))
         return History([*map(change, lines)], end["first_revision"], end["revision"], end["more"])
 
     async def import_lines(self, lines: bytes) -> int:
-        return int((await self.at_any_node(Request("import", []), lines))[0]["imported"])
+        output = await self.at_any_node(Request("import", []), lines)
+        return int(parse_response(output[0])["imported"])
 
     async def lock_info(self, name: Text) -> LockInfo:
         response = await self.call(Request("lock", [name], ["--show"]))
@@ -2501,6 +2517,8 @@ class Cursor(Generic[T]):
 
     gives_none = False
     has_progress = True
+    # Whether `advance` returns items. If not, all lines that have arrived are processed at once.
+    gives_items = True
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
@@ -2678,7 +2696,12 @@ class BaseWatch(ProcessBound, Generic[T]):
                 self._has_started = True
                 if self._cursor.has_progress:
                     self._silence_max = SILENCE_SECONDS_MAX
-                return self._cursor.advance(fields)
+                found = self._cursor.advance(fields)
+                if not self._cursor.gives_items:
+                    for fields in parse_responses(channel.received_lines()):
+                        self._cursor.check_cluster(fields)
+                        self._cursor.advance(fields)
+                return found
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
                 raise channel.failure(NoQuorum)
@@ -2732,6 +2755,13 @@ class SortedEntries(Mapping[bytes, Entry]):
         self._size = 0
         self._merged: dict[bytes, Entry] | None = None
 
+    @staticmethod
+    def of(entries: Mapping[bytes, Entry | None]) -> SortedEntries:
+        """Returns a mapping of these entries. It omits the keys that have None."""
+        new = SortedEntries()
+        new._replace(0, {key: item for key in sorted(entries) if (item := entries[key])})
+        return new
+
     def changed(self, changes: Mapping[bytes, Entry | None]) -> SortedEntries:
         """Returns a copy with these entries. None deletes a key."""
         copy = SortedEntries()
@@ -2739,17 +2769,18 @@ class SortedEntries(Mapping[bytes, Entry]):
         # Start at the end, so that splitting a chunk does not move those that are still to come.
         for index, keys in itertools.groupby(sorted(changes, reverse=True), self._chunk_index):
             merged = {**self._chunks[index], **{key: changes[key] for key in keys}}
-            copy._replace(index, [(key, item) for key in sorted(merged) if (item := merged[key])])
+            copy._replace(index, {key: item for key in sorted(merged) if (item := merged[key])})
         return copy
 
-    def _replace(self, index: int, items: list[tuple[bytes, Entry]]) -> None:
+    def _replace(self, index: int, items: dict[bytes, Entry]) -> None:
+        """Replaces a chunk with as many chunks as `items` needs. `items` must be in key order."""
         self._size += len(items) - len(self._chunks[index])
         step = CHUNK_KEYS_MAX if len(items) <= CHUNK_KEYS_MAX else CHUNK_KEYS_MAX // 2
         # An empty chunk is removed, unless it is the first.
         starts = range(0, len(items) or int(index == 0), step)
-        self._chunks[index:index + 1] = [dict(items[at:at + step]) for at in starts]
-        self._bounds[index:index + 1] = [items[at][0] if at else self._bounds[index]
-                                         for at in starts]
+        keys, remaining = list(items), iter(items.items())
+        self._chunks[index:index + 1] = [dict(itertools.islice(remaining, step)) for _ in starts]
+        self._bounds[index:index + 1] = [keys[at] if at else self._bounds[index] for at in starts]
 
     def _chunk_index(self, key: bytes) -> int:
         return bisect.bisect(self._bounds, key) - 1
@@ -2843,7 +2874,7 @@ class ViewState:
         with FORK_LOCK:
             if changes or is_all or self.is_cut_off:
                 self._snapshot = None
-                self._items = (SortedEntries() if is_all else self._items).changed(changes)
+                self._items = SortedEntries.of(changes) if is_all else self._items.changed(changes)
             self.revision, self.is_cut_off = revision, False
         self.waiters.wake()
 
@@ -2856,6 +2887,8 @@ class ViewState:
 
 class ViewCursor(Cursor[None]):
     """Buffers watch events until their revision is complete, and then applies them to the view."""
+
+    gives_items = False
 
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
@@ -3394,8 +3427,8 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
         node, started = await calls.node(), time.monotonic()
         try:
             request = Request(verb, operands, [*flags, *wait])
-            for held in await calls.all_lines(node, request, cancel=cancel):
-                return held
+            for line in await calls.all_lines(node, request, cancel=cancel):
+                return parse_response(line)
         except RETRIED as error:
             failover.lasted(started)
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):

@@ -14,7 +14,7 @@ from ._requests import Request, Requests
 from ._session import random_id
 from ._txn import Compare, Op, only_reads
 from ._values import (Entry, Fields, History, LeaseOrId, LockInfo, Text, as_bytes, change, claim,
-                      entry, lease_id, with_base64)
+                      entry, lease_id, parse_response, parse_responses, with_base64)
 from ._waiting import DeploymentWait
 
 
@@ -105,7 +105,7 @@ class Calls(Requests):
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))
-        return "".join(json.dumps(line) + "\n" for line in lines).encode()
+        return b"\n".join([*lines, b""])
 
     async def history(self, key: Text, prefix: bool, since: float | None,
                       from_revision: int | None, user: str | None, values: bool,
@@ -113,11 +113,12 @@ class Calls(Requests):
         options = {"since": since, "from-revision": from_revision, "user": user, "limit": limit}
         flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
         flags += [*["--prefix"] * prefix, *["--values"] * values]
-        *lines, end = await self.at_any_node(Request("history", [key], flags))
+        *lines, end = parse_responses(await self.at_any_node(Request("history", [key], flags)))
         return History([*map(change, lines)], end["first_revision"], end["revision"], end["more"])
 
     async def import_lines(self, lines: bytes) -> int:
-        return int((await self.at_any_node(Request("import", []), lines))[0]["imported"])
+        output = await self.at_any_node(Request("import", []), lines)
+        return int(parse_response(output[0])["imported"])
 
     async def lock_info(self, name: Text) -> LockInfo:
         response = await self.call(Request("lock", [name], ["--show"]))

@@ -87,6 +87,12 @@ class Channel(ProcessBound):
             self.receive()
         return self.lines.popleft()
 
+    def received_lines(self) -> list[bytes]:
+        """Takes all complete lines that have arrived, without waiting."""
+        lines = list(self.lines)
+        self.lines.clear()
+        return lines
+
     def receive(self) -> None:
         try:
             data = self.stream.recv(READ_BYTES)

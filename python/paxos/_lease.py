@@ -19,7 +19,7 @@ from ._errors import (Closed, Denied, Deploying, Error, LocalError, Lost, NoQuor
 from ._process import ProcessBound
 from ._requests import RETRIED, Request, StreamFailover
 from ._txn import Compare
-from ._values import Fields, HasLeaseId, Text, as_bytes, field
+from ._values import Fields, HasLeaseId, Text, as_bytes, field, parse_response
 from ._waiting import BLOCKING, DeploymentWait, Flag, check_cancel, run_blocking, start_thread
 
 AnyLease = TypeVar("AnyLease", bound="BaseLease")
@@ -411,8 +411,8 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
         node, started = await calls.node(), time.monotonic()
         try:
             request = Request(verb, operands, [*flags, *wait])
-            for held in await calls.all_lines(node, request, cancel=cancel):
-                return held
+            for line in await calls.all_lines(node, request, cancel=cancel):
+                return parse_response(line)
         except RETRIED as error:
             failover.lasted(started)
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):

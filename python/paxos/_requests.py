@@ -254,8 +254,8 @@ class Requests:
         return first or link
 
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
-                        cancel: Flag | None = None) -> list[Fields]:
-        """Runs a command to completion, with no time limit, and returns its parsed output."""
+                        cancel: Flag | None = None) -> list[bytes]:
+        """Runs a command to completion, with no time limit, and returns its lines of output."""
         channel = request.open(self.client, node, self.client.timeout, stdin)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
@@ -263,15 +263,16 @@ class Requests:
                 check_cancel(cancel)
                 line = await channel.next_line(self.waiting, time.monotonic() + step)
                 if line is not None:
-                    lines.append(parse_response(line))
+                    lines += [line, *channel.received_lines()]
+                    parse_response(lines[-1])  # Raises an error, which is always the last line.
             if not await channel.succeeded(self.waiting):
                 raise channel.failure(UnknownOutcome if stdin else NoQuorum)
             return lines
         finally:
             channel.close()
 
-    async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[Fields]:
-        """Runs an idempotent command and returns its parsed output. Each node is tried once."""
+    async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[bytes]:
+        """Runs an idempotent command and returns its lines of output. Each node is tried once."""
         unknown, tries = None, len(self.client.nodes)
         while True:
             node, tries = "", tries - 1

@@ -23,6 +23,13 @@ class SortedEntries(Mapping[bytes, Entry]):
         self._size = 0
         self._merged: dict[bytes, Entry] | None = None
 
+    @staticmethod
+    def of(entries: Mapping[bytes, Entry | None]) -> SortedEntries:
+        """Returns a mapping of these entries. It omits the keys that have None."""
+        new = SortedEntries()
+        new._replace(0, {key: item for key in sorted(entries) if (item := entries[key])})
+        return new
+
     def changed(self, changes: Mapping[bytes, Entry | None]) -> SortedEntries:
         """Returns a copy with these entries. None deletes a key."""
         copy = SortedEntries()
@@ -30,17 +37,18 @@ class SortedEntries(Mapping[bytes, Entry]):
         # Start at the end, so that splitting a chunk does not move those that are still to come.
         for index, keys in itertools.groupby(sorted(changes, reverse=True), self._chunk_index):
             merged = {**self._chunks[index], **{key: changes[key] for key in keys}}
-            copy._replace(index, [(key, item) for key in sorted(merged) if (item := merged[key])])
+            copy._replace(index, {key: item for key in sorted(merged) if (item := merged[key])})
         return copy
 
-    def _replace(self, index: int, items: list[tuple[bytes, Entry]]) -> None:
+    def _replace(self, index: int, items: dict[bytes, Entry]) -> None:
+        """Replaces a chunk with as many chunks as `items` needs. `items` must be in key order."""
         self._size += len(items) - len(self._chunks[index])
         step = CHUNK_KEYS_MAX if len(items) <= CHUNK_KEYS_MAX else CHUNK_KEYS_MAX // 2
         # An empty chunk is removed, unless it is the first.
         starts = range(0, len(items) or int(index == 0), step)
-        self._chunks[index:index + 1] = [dict(items[at:at + step]) for at in starts]
-        self._bounds[index:index + 1] = [items[at][0] if at else self._bounds[index]
-                                         for at in starts]
+        keys, remaining = list(items), iter(items.items())
+        self._chunks[index:index + 1] = [dict(itertools.islice(remaining, step)) for _ in starts]
+        self._bounds[index:index + 1] = [keys[at] if at else self._bounds[index] for at in starts]
 
     def _chunk_index(self, key: bytes) -> int:
         return bisect.bisect(self._bounds, key) - 1

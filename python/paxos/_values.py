@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import shlex
-from typing import Any, Dict, List, NamedTuple, Optional, Union
+from typing import Any, Dict, Iterable, Iterator, List, NamedTuple, Optional, Union
 
 from ._errors import failure, python_hint
 
@@ -122,7 +122,15 @@ def claim(item: Fields) -> Claim:
 
 def parse_response(line: bytes) -> Fields:
     """Parses a JSON response line. Raises the matching exception if the line reports an error."""
-    response: Fields = json.loads(line.decode())
+    return check_response(json.loads(line.decode()))
+
+
+def parse_responses(lines: Iterable[bytes]) -> Iterator[Fields]:
+    """Like `parse_response` for each line, but faster. Raises when it reaches an error's line."""
+    return map(check_response, json.loads(f"[{b','.join(lines).decode()}]"))
+
+
+def check_response(response: Fields) -> Fields:
     if "error" in response:
         error = response["error"]
         hint = python_hint(error["hint"])

@@ -58,7 +58,7 @@ class ViewState:
         with FORK_LOCK:
             if changes or is_all or self.is_cut_off:
                 self._snapshot = None
-                self._items = (SortedEntries() if is_all else self._items).changed(changes)
+                self._items = SortedEntries.of(changes) if is_all else self._items.changed(changes)
             self.revision, self.is_cut_off = revision, False
         self.waiters.wake()
 
@@ -71,6 +71,8 @@ class ViewState:
 
 class ViewCursor(Cursor[None]):
     """Buffers watch events until their revision is complete, and then applies them to the view."""
+
+    gives_items = False
 
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state

@@ -14,7 +14,7 @@ from ._errors import Closed, Compacted, Deploying, Error, NoQuorum, cluster_repl
 from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
 from ._requests import RETRIED, Request, Requests, StreamFailover
-from ._values import Entry, Event, Fields, Text, field, parse_response
+from ._values import Entry, Event, Fields, Text, field, parse_response, parse_responses
 from ._waiting import DeploymentWait, T, Waiting
 
 # A watch with progress messages reconnects after this much silence. A node sends one every 10 s.
@@ -26,6 +26,8 @@ class Cursor(Generic[T]):
 
     gives_none = False
     has_progress = True
+    # Whether `advance` returns items. If not, all lines that have arrived are processed at once.
+    gives_items = True
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
@@ -203,7 +205,12 @@ class BaseWatch(ProcessBound, Generic[T]):
                 self._has_started = True
                 if self._cursor.has_progress:
                     self._silence_max = SILENCE_SECONDS_MAX
-                return self._cursor.advance(fields)
+                found = self._cursor.advance(fields)
+                if not self._cursor.gives_items:
+                    for fields in parse_responses(channel.received_lines()):
+                        self._cursor.check_cluster(fields)
+                        self._cursor.advance(fields)
+                return found
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
                 raise channel.failure(NoQuorum)

@@ -72,7 +72,7 @@ def parse() -> argparse.Namespace:
     add("--with-witness", action="store_true", help="also run the part `health` with five nodes")
     add("--release", action="store_true", help="build the simulator with the profile `release`")
     add("--retry", action="store_true", help="repeat failed runs; the table counts them")
-    add("--table", action="store_true", help="only write the table of the results so far")
+    add("--table", action="store_true", help="only write the table; fails if results are missing")
     add("--self-test", action="store_true", help="only test this script, with stand-in programs")
     # Build the parts with default options, only to get their names.
     names = [part.name for part in all_parts(parser.parse_args([]), 0)]
@@ -234,6 +234,10 @@ class Evidence:
                     report(f"{part.name} could not run: {why}")
                     status = CANNOT_RUN
         print(self.save({}))
+        missing = [part.name for part in chosen if not part.is_present(self.load(part))]
+        if self.options.table and missing:
+            report(f"results for commit {self.src_commit} are missing: {', '.join(missing)}")
+            return FAILED
         return status if all(part.has_passed(self.load(part)) for part in chosen) else FAILED
 
 

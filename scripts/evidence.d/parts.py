@@ -150,6 +150,10 @@ class Part:
     def has_passed(self, done: list[Run]) -> bool:
         return not any(run.failure for run in done)
 
+    def is_present(self, done: list[Run]) -> bool:
+        """Returns whether the row has results. Options such as --seeds decide how many."""
+        return covered(done) > 0
+
 
 class Simulator(Part):
     name, title = "sim", "[simulator](#simulator)"
@@ -241,6 +245,10 @@ class Hunt(Simulator):
             return {}
         raise Failed(f"no score, and exit status {status}")
 
+    def is_present(self, done: list[Run]) -> bool:
+        """Every bug must have been searched for."""
+        return bool(done) and all(self.missing(done).values())
+
     def extent(self, done: list[Run]) -> str:
         return counted(len({run.bug for run in done}), "bug")
 
@@ -301,6 +309,9 @@ class CommandList(Part):
 
     def command(self, run: Run) -> list[str]:
         return self.command_lines[run.offset].split()
+
+    def is_present(self, done: list[Run]) -> bool:
+        return not self.next_run(done)
 
     def subject(self, run: Run) -> str:
         return f"`{self.command_lines[run.offset]}`"

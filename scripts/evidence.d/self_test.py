@@ -221,6 +221,18 @@ class EvidenceTest(unittest.TestCase):
         self.assertFalse(set(simulator) & set(before[0]))
         self.assertIn("| 1 clean", page)
 
+    def test_the_table_alone_fails_if_results_are_missing(self) -> None:
+        self.assertEqual(self.page_after("--table", FAILED).count("not run"), ROWS)
+        self.page_after("locks")
+        self.page_after("--table locks")
+        self.page_after("--table locks fuzz", FAILED)
+        self.page_after("sites", CANNOT_RUN, when="sites stay", then="exit 69")
+        self.page_after("--table sites", FAILED)
+        self.page_after("ordinary", -signal.SIGKILL, when="hard", then="kill -9 $PPID")
+        self.page_after("--table ordinary", FAILED)
+        self.commit("src/lib.rs")
+        self.page_after("--table locks", FAILED)
+
     def test_a_dirty_tree_and_wrong_input_are_refused(self) -> None:
         for change in ["echo >>src/lib.rs", "touch new", f"echo >>{PAGE}", f"echo >{PAGE}"]:
             self.shell(change)

@@ -7,13 +7,14 @@ readonly KEPT_KEYS=20000
 
 backup() {
     local file=$PLACE/operator/testbed.snapshot copy=$PLACE/operator/copy.snapshot id
-    local kept=$PLACE/operator/kept saved restored next
+    local kept=$PLACE/operator/kept saved restored next last keys
     say "deploy three nodes, and write $KEPT_KEYS keys"
     name_nodes 1 3
     quietly 0 ctl deploy --yes
     seq -f "put /kept/%05g $(printf '%0256d' 0)" $KEPT_KEYS |
         quietly 0 node n1 paxos batch --window 500
     node n2 paxos list /kept/ --limit $KEPT_KEYS >"$kept"
+    [ "$(wc -l <"$kept")" = $KEPT_KEYS ] || fail "only $(wc -l <"$kept") keys were written"
 
     say "back up while clients write"
     clients_begin
@@ -25,6 +26,7 @@ backup() {
     saved=$(ctl backup "$file" -o json)
     sleep 1
     clients_end
+    last=$(number revision "$(node n1 paxos put after-backup lost -o json)")
     quietly 0 ctl destroy --confirm testbed
     for id in 1 2 3; do is_gone $id; done
 
@@ -41,12 +43,19 @@ backup() {
     for id in 4 5 6; do
         node n$id paxos list /kept/ --limit $KEPT_KEYS | cmp - "$kept" || fail "n$id has other keys"
     done
+    # The clients' keys too, with their values and revisions.
+    ln -s "$PAXOS_CTL" "$PLACE/operator/paxos"
+    operator "$PLACE/operator/paxos" export --from "$file" >"$kept.json"
+    for id in 4 5 6; do
+        node n$id paxos export | cmp - "$kept.json" || fail "n$id differs from the backup"
+    done
     restored=$(ctl backup "$copy" -o json)
-    [ "$(number keys "$restored")" = "$(number keys "$saved")" ] ||
+    keys=$(number keys "$saved")
+    [ "$(number keys "$restored")" = "$keys" ] ||
         fail "the backup was $saved, and the restored cluster has $restored"
     next=$(node n5 paxos put greeting hello -o json)
-    [ "$(number revision "$next")" -gt "$(number revision "$saved")" ] ||
-        fail "the backup was $saved, and the next write got $next"
+    [ "$(number revision "$next")" -gt "$last" ] ||
+        fail "the old cluster reached revision $last, and the restored one reuses it: $next"
     quietly 0 ctl destroy --confirm testbed
     say "all held"
     printf 'restored %s keys, %s compared; revisions go on at %s\nclients meanwhile: %s\n' \

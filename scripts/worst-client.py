@@ -10,8 +10,8 @@ modes:
           `--only writes --rate`, the p99 latency of `db` may be at most three times the idle value.
   delete  `app` deletes half of the keys in one request, while 1,000 watches are open.
 
-In both modes, the leader must not change, `db` must keep its locks, and no node may use more
-than 2 * store_bytes_max + 192 MiB of memory.
+In both modes, the leader must not change, `db` must keep its locks, no put of `db` may fail, and no
+node may use more than 2 * store_bytes_max + 192 MiB of memory.
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ class Bystander:
             assert holder.stdout and holder.stdout.readline(), "a lock was not acquired"
         self.seconds: dict[str, list[float]] = {"through batch": [], "through etcd's API": []}
         self.failures: Counter[str] = Counter()
-        self.has_ended = False
+        self.has_ended = self.has_written_throughout = False
         self.writer = in_background(self.write)
 
     def write(self) -> None:
@@ -215,6 +215,7 @@ class Bystander:
             if "error" in response:
                 self.failures[response["error"]] += 1
             time.sleep(0.01)
+        self.has_written_throughout = True
 
     def report(self, when: str) -> list[float]:
         """Prints the latencies since the last report, and returns the p99 of each interface."""
@@ -232,6 +233,8 @@ class Bystander:
         """Fails if the load has harmed this user. Returns the p99 latencies under load."""
         self.has_ended = True
         self.writer.join(COMMAND_SECONDS)
+        if not self.has_written_throughout:
+            raise Failure("the other user's writer hangs, or has lost its connection")
         kept = sum(holder.poll() is None for holder in self.holders)
         stayed = self.ballots == self.cluster.ballots()
         memory, p99 = self.cluster.peak_memory(), self.report("under load")
@@ -240,6 +243,8 @@ class Bystander:
         print("failed puts of that user:", dict(self.failures))
         if not stayed or kept < LOCKS or memory > MEMORY_BOUND:
             raise Failure("the leader changed, a lock was lost, or a node used too much memory")
+        if self.failures:
+            raise Failure(f"{sum(self.failures.values())} puts of the other user failed")
         return p99
 
 
@@ -277,6 +282,8 @@ def expensive_etcd_calls() -> dict[str, tuple[str, Json]]:
 def flood(cluster: Cluster, options: argparse.Namespace) -> None:
     cluster.set_up(options.keys)
     port, served = cluster.start_sidecar(), Counter[str]()
+    # The workloads that the cluster rejects without doing their work.
+    invalid: set[str] = set()
     lines = expensive_batches(options.keys, random.Random(options.seed))
     if options.rate:
         cluster.deploy(paxos_settings=SETTINGS, paxos_limits=dict.fromkeys(APP_TENANTS, RATE_LIMIT))
@@ -296,6 +303,8 @@ def flood(cluster: Cluster, options: argparse.Namespace) -> None:
         for response in client.stdout or ():
             # A request that is refused as too large also counts as served.
             served[name] += b'"ok":true' in response[:40] or b'"too_large"' in response[:200]
+            if b'"code":"usage"' in response[:200] or b'"code":"denied"' in response[:200]:
+                invalid.add(name)
 
     def send(name: str, node: str) -> None:
         words = ["--to", node, "batch", "--window", "16"]
@@ -330,6 +339,8 @@ def flood(cluster: Cluster, options: argparse.Namespace) -> None:
     print(f"first in paxos users: {first}; requests served:", dict(sorted(served.items())))
     slowdown = max(loaded / alone for loaded, alone in zip(bystander.stop_and_check(), idle))
     print(f"p99 under load: {slowdown:.1f} times that of the idle cluster")
+    if invalid:
+        raise Failure(f"these workloads were rejected as invalid: {sorted(invalid)}")
     if first not in APP_TENANTS:
         raise Failure("paxos users does not list app first")
     if options.rate and options.only == "writes" and slowdown > 3:

@@ -66,7 +66,9 @@ empty_namespace() {
 
 # No annotation may contain a private key. A Secret's data is in base64, so grep does not match it.
 check_no_key_in_annotations() {
-    ! k get secrets --output yaml | grep -q 'PRIVATE KEY' || fail "an annotation holds a key"
+    local secrets
+    secrets=$(k get secrets --output yaml)
+    [[ $secrets != *'PRIVATE KEY'* ]] || fail "an annotation holds a key"
 }
 
 stage_helm() {
@@ -84,6 +86,13 @@ stage_helm() {
     k wait --for condition=Complete --timeout 4m job/renewal
 }
 
+check_version_is_raised() {
+    local status
+    # Exit status 2 only means that the cluster is degraded.
+    status=$(paxos-ctl status inventory/kubernetes.yaml || [ $? = 2 ])
+    [[ $status != *"lacks the features"* ]] || fail "the cluster version was not raised"
+}
+
 stage_kustomize() {
     empty_namespace
     run_install_guide "Install with Kustomize"
@@ -91,8 +100,7 @@ stage_kustomize() {
     run_install_guide "An application with the sidecar" 3
     run_install_guide "Settings"
     run_install_guide "Probes"
-    ! paxos-ctl status inventory/kubernetes.yaml | grep "lacks the features" ||
-        fail "the cluster version was not raised"
+    check_version_is_raised
     check_no_key_in_annotations
     run_operations_guide "Keys"
 }

@@ -203,7 +203,7 @@ def check_kind(cluster: LocalCluster, kind: str, options: argparse.Namespace,
     print(f"{kind}: {passed} of {options.clients} clients passed, {seconds:.1f} s each; "
           f"{connections} connections, {logins} logins, {penalties} penalty messages",
           flush=True)
-    return passed == options.clients and logins == connections and not penalties
+    return passed == options.clients and 0 < logins == connections and not penalties
 
 
 def check_all(cluster: LocalCluster, options: argparse.Namespace) -> bool:

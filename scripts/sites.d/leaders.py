@@ -66,8 +66,8 @@ class Writers:
 
         return ", ".join(f"{median_at(node)} at {node}" for node in self._nodes)
 
-    def finish(self, name: str) -> list[str]:
-        """Stops the writers, prints a summary, and returns the errors of the failed puts."""
+    def finish(self, name: str) -> None:
+        """Stops the writers and prints a summary. Fails if any put has failed."""
         self._stop.set()
         for thread in self._threads:
             thread.join(30)
@@ -75,7 +75,8 @@ class Writers:
             raise Failure(f"a writer hangs or has crashed: {crashes}")
         print(f"{name}: {len(self._failures)} of {len(self._puts)} puts failed; the slowest "
               f"took {max(put.seconds for put in self._puts) * 1000:.0f} ms", flush=True)
-        return self._failures
+        if self._failures:
+            raise Failure(self._failures[0])
 
 
 def wait_for_new_leader(cluster: Paxos, leader: str, deadline: float) -> str | None:
@@ -107,8 +108,7 @@ def move() -> None:
             raise Failure(f"the leader moved to {leader}, and on to {again}")
         print(f"move: {leader} leads after {moved - started:.0f} s; "
               f"a put takes {writers.latency(moved)}")
-    if failures := writers.finish("move"):
-        raise Failure(failures[0])
+    writers.finish("move")
     if not leader:
         raise Failure(f"{far} still leads after {MOVE_SECONDS_MAX} s")
 

@@ -6,7 +6,7 @@ stages:
     move   The leader is at the worst-placed of three sites. Leadership must move within two
            minutes, and no request may fail.
     stay   Three clusters run at once: with jitter, with equally distant sites, and at one site.
-           No leader may change.
+           No leader may change, and no request may fail.
 
 The script needs root. The stage `table` needs etcd and etcdctl in PATH; see scripts/fetch-etcd. The
 exit status is 0 on success, 1 if a stage fails, and 69 if the script cannot run here.

@@ -11,10 +11,11 @@ use super::sidecar_files::SidecarFacts;
 use super::state::{ClusterState, GenesisDelivery};
 use super::trust::CatchUp;
 use crate::host::HostState;
-use crate::host::found::{FileState, PortHolder};
+use crate::host::found::{FileState, OtherBinary, PortHolder};
 use crate::keys::newer::Newer;
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::certify::PublicKey;
+use crate::wire::build::Build;
 use crate::wire::error::Failure;
 use crate::wire::show::access::AccessReport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,11 @@ pub(crate) struct NodeFacts {
     pub is_waiting: bool,
     /// How the node's executable compares with the desired executable.
     pub executable: FileState,
+    /// The installed executable, if it differs from the desired one and the node has a log. Any
+    /// binary on a host without a log may be left over from another cluster.
+    pub other_binary: Option<Build>,
+    /// Whether the host keeps `other_binary`. `executable` is then `Same`.
+    pub keeps_binary: bool,
     /// The version that the node reports, if it responds.
     pub version: Option<String>,
     /// How the installed settings file compares with `settings_text`.
@@ -82,7 +88,10 @@ pub(crate) struct NodeFacts {
 
 impl From<&HostState> for NodeFacts {
     fn from(found: &HostState) -> NodeFacts {
+        let has_other_binary = found.log && found.executable == FileState::Differs;
+        let other_binary = found.other_binary.as_ref().map(OtherBinary::build);
         NodeFacts {
+            other_binary: if has_other_binary { other_binary } else { None },
             log: found.log,
             would_log_in_memory: found.would_log_in_memory,
             genesis_waiting: found.genesis,
@@ -185,8 +194,8 @@ pub(crate) struct Facts {
     /// The host state of each node to remove, or the reason why it is unavailable. A node is
     /// omitted if the controller has no record of its host.
     pub leaving: BTreeMap<String, Result<HostState, String>>,
-    /// The nodes to remove whose keys are still valid.
-    pub unrevoked: BTreeSet<String>,
+    /// The keys of the nodes to remove, if they are still valid.
+    pub unrevoked: BTreeMap<String, PublicKey>,
 }
 
 impl Facts {

@@ -11,6 +11,7 @@ use super::old_releases::{must_be_supported, why_too_old};
 use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
+use super::programs::Choice;
 use super::settings_file::{can_reload_to, settings};
 use super::sidecar_files::inspect;
 use super::sidecars::warn_about_unknown;
@@ -23,7 +24,11 @@ use crate::host::error::HostError;
 use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, Layout, NodePaths, Wanted, names};
+use crate::keys::newer::text_in;
 use crate::keys::{ClusterKeys, KeyFile, SshTarget};
+use crate::paxos::ballot::NodeId;
+use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::identity;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::access::AccessReport;
@@ -34,13 +39,13 @@ use std::time::{Duration, SystemTime};
 /// The timeout for resolving a host name. After a timeout, the name is assumed to be valid.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Collects all the facts for a plan. If `sidecars` is given, only those sidecars are inspected.
+/// Collects all the facts for a plan. If `limit` is given, only the sidecars in it are inspected.
 /// Fails if a required file exists but cannot be read.
 pub(crate) fn gather(
     cluster: &Cluster,
     desired: &Desired,
     options: MemberOptions,
-    sidecars: Option<&BTreeSet<String>>,
+    limit: Option<&BTreeSet<String>>,
 ) -> Result<Facts, Failure> {
     let mut facts = of_nodes(cluster, options)?;
     let (nodes, members) = (&cluster.topology.nodes, facts.members());
@@ -71,9 +76,17 @@ pub(crate) fn gather(
         let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
+    for (name, found) in &facts.nodes {
+        // A node outside the limit keeps its binary, whichever one is desired.
+        if let Some(installed) = &found.other_binary
+            && limit.is_some_and(|limit| !limit.contains(name))
+        {
+            facts.newest_version = facts.newest_version.min(Some(installed.cluster_versions.1));
+        }
+    }
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
     facts.unknown_sidecars = warn_about_unknown(cluster, &facts.access);
-    facts.sidecars = inspect(cluster, keys, &desired.sidecars, sidecars);
+    facts.sidecars = inspect(cluster, keys, &desired.sidecars, limit);
     Ok(facts)
 }
 
@@ -136,8 +149,7 @@ fn with_bundles_from_log(
     if let Some(keys) = &keys {
         facts.operator = keys.operator_is_current(SystemTime::now())?;
         facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
-        let unrevoked = facts.options.remove.iter().filter(|name| keys.has_unrevoked_key(name));
-        facts.unrevoked = unrevoked.cloned().collect();
+        facts.unrevoked = unrevoked_keys(cluster, keys, &seen, &facts.options.remove)?;
     }
 
     for (node, found) in cluster.topology.nodes.iter().zip(results) {
@@ -153,12 +165,41 @@ fn with_bundles_from_log(
 
         facts.nodes.insert(node.name.clone(), found);
     }
-    if let Some(keys) = keys.filter(|_| facts.operator) {
+    if let Some(keys) = keys
+        && facts.operator
+    {
         query_running_nodes(cluster, &keys, &mut facts)?;
     }
     check_binaries(cluster, &mut facts);
 
     Ok(facts)
+}
+
+/// Returns the valid keys of the nodes in `removed`. The hosts know the key of a member that
+/// another copy of the keys directory has added.
+fn unrevoked_keys(
+    cluster: &Cluster,
+    keys: &ClusterKeys,
+    seen: &[(&NodeSpec, &HostState)],
+    removed: &[String],
+) -> Result<BTreeMap<String, PublicKey>, Failure> {
+    let mut unrevoked = BTreeMap::new();
+    if removed.is_empty() {
+        return Ok(unrevoked);
+    }
+    let lists = seen.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
+    let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
+    let mut members = cluster.unlisted_members()?;
+    // A compromised node must not get the key of a remaining node revoked, by reporting its ID.
+    members.retain(|member| cluster.topology.nodes.iter().all(|node| node.id.0 != member.id));
+    for name in removed {
+        let member = members.iter().find(|member| member.name == *name);
+        let certified = member.and_then(|it| keys.certified_key(NodeId(it.id), &certificates));
+        if let Some(key) = keys.unrevoked_key(name).or(certified) {
+            unrevoked.insert(name.clone(), key);
+        }
+    }
+    Ok(unrevoked)
 }
 
 fn of_node(
@@ -180,9 +221,8 @@ fn of_node(
     if of_node.restarts_to_move() {
         of_node.missing_addresses = cluster.host.missing_addresses(&NodePaths::of(node))?;
     }
-    of_node.settings_reload = of_node.settings == FileState::Differs
-        && can_reload_to(found, &settings)
-        && found.executable == FileState::Same;
+    of_node.settings_reload =
+        of_node.settings == FileState::Differs && can_reload_to(found, &settings);
     leave_to_kubernetes(node, &mut of_node);
     Ok(NodeFacts { settings_text: settings, lists: AccessLists::of(found), ..of_node })
 }
@@ -371,18 +411,28 @@ fn query_running_nodes(
     Ok(())
 }
 
-/// Reads the build marker of each node's desired binary. Marks the nodes whose binary cannot be
-/// installed, and finds the newest cluster version that all the binaries support. An unreadable
-/// binary is reported later, when it is uploaded.
+/// Determines which binary each node will run. Marks the nodes that keep their binary, and those
+/// whose desired binary cannot be installed. Also finds the newest cluster version that all the
+/// binaries support. An unreadable binary is reported later, when it is uploaded.
 fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
     let mut builds = BTreeMap::from([(cluster.own_binary.clone(), Some(Build::own().clone()))]);
     let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_executable(path).ok()?);
+    let choice = Choice::of(cluster, facts.state.as_ref());
     let mut newest = Vec::new();
     for node in &cluster.topology.nodes {
         let executable = cluster.executable(facts.state.as_ref(), node);
         let Some(build) = builds.entry(executable).or_insert_with_key(read) else { continue };
-        newest.push(build.cluster_versions.1);
         let Some(found) = facts.nodes.get_mut(&node.name) else { continue };
+        if let Some(installed) = &found.other_binary
+            && node.binary.is_none()
+            && choice.keeps(installed, build)
+        {
+            newest.push(installed.cluster_versions.1);
+            found.keeps_binary = true;
+            found.executable = FileState::Same;
+            continue;
+        }
+        newest.push(build.cluster_versions.1);
         let is_sent = found.executable != FileState::Same && found.unreachable.is_none();
         found.incompatible = match facts.version {
             Some(version) if is_sent && !build.runs(version) => Some(format!(

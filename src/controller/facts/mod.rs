@@ -3,7 +3,8 @@
 //! * [`cluster`] is the handle through which commands reach the nodes and the keys.
 //! * [`state`], [`journal`] and [`sidecars`] manage the controller's records in the keys directory.
 //! * [`trust`] checks that the hosts hold this cluster, and finds their newest trust bundle.
-//! * [`observe`] queries the running nodes.
+//! * [`observe`] queries the running nodes, and [`members`] asks them for the members.
+//! * [`programs`] decides which hosts keep their binaries.
 //! * [`placement`] detects nodes that are not at their inventory location.
 //! * [`settings_file`] and [`sidecar_files`] generate the desired files, and [`access`] reads the
 //!   installed access lists.
@@ -17,9 +18,11 @@ pub mod cluster;
 pub(crate) mod found;
 pub mod gather;
 pub(crate) mod journal;
+pub(crate) mod members;
 pub mod observe;
 pub(crate) mod old_releases;
 pub(crate) mod placement;
+pub(crate) mod programs;
 pub mod settings_file;
 pub(crate) mod sidecar_files;
 pub(crate) mod sidecar_ports;

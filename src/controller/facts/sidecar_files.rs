@@ -2,6 +2,7 @@
 //! settings. [`inspect`] compares them with the files on the sidecar's host.
 
 use super::cluster::Cluster;
+use super::programs::Choice;
 use super::sidecars::Sidecar;
 use crate::desired::etcd_port::EtcdPort;
 use crate::desired::sidecars::SidecarSpec;
@@ -22,6 +23,7 @@ use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::rights::Rights;
+use crate::wire::build::Build;
 use crate::wire::error::Failure;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -81,6 +83,21 @@ pub(crate) fn program(
     let upgraded = upgraded.map(|program| program.path(&cluster.keys_dir));
     let program = own.or_else(|| cluster.binary.clone()).or(upgraded);
     Ok(for_architecture(program.as_ref().unwrap_or(&cluster.own_binary), architecture.as_deref()))
+}
+
+/// Returns the sidecar's installed binary, if it differs from `wanted` and is to be kept.
+fn kept_binary(
+    choice: Choice,
+    sidecar: &Sidecar,
+    found: &SidecarState,
+    wanted: &Result<Program, Failure>,
+) -> Option<Build> {
+    let wanted = wanted.as_ref().ok()?;
+    if sidecar.wanted.as_ref()?.binary.is_some() || *found.program.as_ref()? == wanted.sum {
+        return None;
+    }
+    let installed = found.binary.as_ref()?.build();
+    choice.keeps(&installed, &wanted.build()).then_some(installed)
 }
 
 impl Sidecar {
@@ -249,6 +266,8 @@ pub(crate) struct SidecarFacts {
     pub found: Result<SidecarState, Failure>,
     /// The path and description of the binary that the sidecar should run.
     pub program: (PathBuf, Result<Program, Failure>),
+    /// The installed binary, if the host keeps it instead of `program`.
+    pub kept_binary: Option<Build>,
     /// The permissions in the sidecar's newest certificate.
     pub rights: Option<Rights>,
     /// Whether the newest certificate matches the key on the host and does not need renewal.
@@ -323,12 +342,14 @@ pub(crate) fn inspect(
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
         sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))
     });
+    let choice = Choice::of(cluster, cluster.state().ok().flatten().as_ref());
     // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();
     let to_facts = |(sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
         let there = found.clone().unwrap_or_default();
-        let file = program(cluster, &sidecar, there.architecture)?;
+        let file = program(cluster, &sidecar, there.architecture.clone())?;
         let program = programs.entry(file.clone()).or_insert_with(|| Program::of(&file)).clone();
+        let kept_binary = kept_binary(choice, &sidecar, &there, &program);
         let certificate = keys.as_ref().map_or(Ok(None), |keys| sidecar.certificate(keys))?;
         let issued = keys.as_ref().zip(certificate.as_ref());
         let key = there.key.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
@@ -351,6 +372,7 @@ pub(crate) fn inspect(
             record: sidecar.record_path(cluster),
             newest_certificate: certificate.clone(),
             program: (file, program),
+            kept_binary,
             rights: grant.map(|grant| grant.rights),
             is_certified: issued.zip(key).is_some_and(|((keys, one), key)| {
                 !needs_renewal(keys, one) && key.key_data() == one.public_key()

@@ -549,8 +549,8 @@ impl ClusterState {
         restored: Option<Restored>,
     ) -> Result<String, StateError> {
         let file = GenesisFile { genesis: self.genesis()?, generation, restored };
-        encode_genesis(&file, self.revision.filter(|_| file.restored.is_some()))
-            .map_err(|error| StateError::Genesis(error.to_string()))
+        let revision = if file.restored.is_some() { self.revision } else { None };
+        encode_genesis(&file, revision).map_err(|error| StateError::Genesis(error.to_string()))
     }
 }
 

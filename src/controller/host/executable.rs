@@ -1,7 +1,7 @@
 //! Compares executables by checksum, and checks which CPU architecture they were built for.
 
 use super::checksum::Checksums;
-use super::found::FileState;
+use super::found::{FileState, OtherBinary};
 use super::protocol::Digest;
 use super::ps;
 use crate::wire::build::Build;
@@ -39,6 +39,13 @@ pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
     let binary_info = (sha256(path)?, version);
     cache.insert(path.to_owned(), (length, modified, binary_info.clone()));
     Ok(binary_info)
+}
+
+/// Describes an installed binary. Returns `None` if the file is unreadable or not a `paxos` binary.
+pub(crate) fn describe(path: &Path) -> Option<OtherBinary> {
+    let bytes = crate::files::bounded::read_executable(path).ok()?;
+    let Build { version, cluster_versions } = Build::of(&bytes)?;
+    Some(OtherBinary { version, cluster_versions })
 }
 
 /// Returns the SHA-256 checksum of a file.

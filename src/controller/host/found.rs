@@ -1,5 +1,6 @@
 //! Types used in [`HostState`](super::HostState) to describe file comparisons and port conflicts.
 
+use crate::wire::build::{Build, OLDEST_RELEASE, SERVING_VERSION};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -13,6 +14,28 @@ pub enum FileState {
     Differs,
     /// The file equals the desired file.
     Same,
+}
+
+/// Describes an installed binary that differs from the desired one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherBinary {
+    /// The release version.
+    pub version: String,
+    /// The oldest and the newest cluster version that the binary supports.
+    pub cluster_versions: (u16, u16),
+}
+
+impl OtherBinary {
+    /// The default for a response that lacks the description. The response comes from the installed
+    /// binary itself, and only releases after [`OLDEST_RELEASE`] describe themselves.
+    pub(crate) fn of_oldest_release() -> Option<OtherBinary> {
+        let cluster_versions = (1, SERVING_VERSION);
+        Some(OtherBinary { version: OLDEST_RELEASE.to_owned(), cluster_versions })
+    }
+
+    pub(crate) fn build(&self) -> Build {
+        Build { version: self.version.clone(), cluster_versions: self.cluster_versions }
+    }
 }
 
 /// A process that is using one of a node's listen addresses.

@@ -67,7 +67,7 @@ pub(crate) mod watch;
 use crate::files::home_path;
 use crate::transport::pki::no_follow::{self, Confined};
 use connection::Connection;
-use found::{FileState, PortHolder};
+use found::{FileState, OtherBinary, PortHolder};
 use process::Identity;
 use serde::{Deserialize, Serialize};
 use started::Outdated;
@@ -337,6 +337,9 @@ pub struct HostState {
     pub began: Option<u64>,
     /// How the node's executable compares with the desired executable.
     pub executable: FileState,
+    /// The installed executable, if it differs from the desired one.
+    #[serde(default = "OtherBinary::of_oldest_release")]
+    pub other_binary: Option<OtherBinary>,
     /// The node's public key in OpenSSH format, if the node has a key.
     pub node_key: Option<String>,
     /// The contents of the requested files, in the order of the request. A missing file is `None`.

@@ -2,9 +2,9 @@
 //! directory. The previous binary is needed for a rollback. The current binary is kept so that an
 //! operator can copy the keys directory to another machine, and deploy the same version from there.
 //!
-//! Until a cluster is first upgraded, `paxos-ctl deploy` installs the controller's own binary on
-//! the nodes. An upgrade or a rollback pins the cluster to a specific binary. From then on, every
-//! deployment installs the pinned binary, whatever the version of the controller.
+//! Until a cluster is first upgraded, `paxos-ctl deploy` selects the controller's own binary for
+//! the nodes. An upgrade or a rollback selects a specific binary, whatever the version of the
+//! controller. A host that has a working binary may keep it; see `facts::programs`.
 //!
 //! Each copy takes about 30 MB for each architecture.
 
@@ -51,6 +51,11 @@ impl Program {
         };
         let sum = hex::encode(sha256(file).map_err(unable)?);
         Ok(Program { version, sum, cluster_versions })
+    }
+
+    /// Returns the contents of the binary's build marker.
+    pub(crate) fn build(&self) -> Build {
+        Build { version: self.version.clone(), cluster_versions: self.cluster_versions }
     }
 
     /// Returns a display name that consists of the version and a prefix of the checksum.

@@ -123,9 +123,16 @@ impl ClusterKeys {
             || certified.is_some_and(|it| it.public_key() == key.key_data())
     }
 
-    /// Returns whether this directory has recorded a key for the node, and has not revoked it.
-    pub(crate) fn has_unrevoked_key(&self, name: &str) -> bool {
-        self.node_key(name).is_ok_and(|key| key.is_some_and(|key| !self.revokes(&key)))
+    /// Returns the key that this directory has recorded for the node, unless it is revoked.
+    pub(crate) fn unrevoked_key(&self, name: &str) -> Option<PublicKey> {
+        self.node_key(name).ok()?.filter(|key| !self.revokes(key))
+    }
+
+    /// Returns the key in the newest trusted certificate of the node `id`. `known` holds peer
+    /// certificates from the hosts.
+    pub(crate) fn certified_key(&self, id: NodeId, known: &BTreeSet<&str>) -> Option<PublicKey> {
+        let certificates = known.iter().filter_map(|line| self.peer_certificate(line, id));
+        Some(certificates.max_by_key(Certificate::valid_after)?.public_key().clone().into())
     }
 
     /// Returns whether the node has a trusted peer certificate for one of `ids`.
@@ -276,11 +283,16 @@ impl Issuer {
         if read_optional(&path)?.is_some_and(|line| !self.keys.is_revoked(&line)) {
             return Ok(());
         }
-        let certificates = known.iter().filter_map(|line| self.keys.peer_certificate(line, id));
-        let newest = certificates.max_by_key(Certificate::valid_after);
-        let Some(newest) = newest else { return Ok(()) };
+        match self.keys.certified_key(id, known) {
+            Some(key) => self.record_node_key(name, &key),
+            None => Ok(()),
+        }
+    }
+
+    /// Records `key` as the node's current key.
+    pub(crate) fn record_node_key(&self, name: &str, key: &PublicKey) -> Result<(), KeysError> {
         make_directory(&self.keys.directory.join("nodes").join(name))?;
-        write_text(&path, &certify::public_line(&newest.public_key().clone().into()))?;
+        write_text(&self.keys.node_path(name, NODE_KEY), &certify::public_line(key))?;
         self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     // When resuming, accept unknown names: the interrupted run may have already removed those
     // nodes.
     let is_known = |name: &String| {
-        let has_remains = facts.leaving.contains_key(name) || facts.unrevoked.contains(name);
+        let has_remains = facts.leaving.contains_key(name) || facts.unrevoked.contains_key(name);
         *is_resumed || is_member(name) || has_remains
     };
     let unknown = remove.iter().find(|name| !is_known(name));
@@ -168,7 +168,7 @@ fn retirements(removed: &[&String], facts: &Facts) -> Vec<Step> {
         let is_due = found.is_some_and(|f| f.running.is_some() || (purge && f.directory));
         steps.extend(is_due.then(|| Step::of(Action::Retire { purge }, name)));
     }
-    let unrevoked = removed.iter().filter(|name| facts.unrevoked.contains(**name));
+    let unrevoked = removed.iter().filter(|name| facts.unrevoked.contains_key(**name));
     steps.extend(unrevoked.map(|name| Step::of(Action::RevokeKey, name)));
     steps
 }

@@ -117,7 +117,7 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         plan.blockers.extend(fixed_members(facts));
     }
     if plan.fatal_blocker().is_none() {
-        let raise = first_raise(facts).filter(|_| plan.blockers.is_empty());
+        let raise = if plan.blockers.is_empty() { first_raise(facts) } else { None };
         plan.steps = steps(&usable, facts, access);
         // A raise needs all nodes of the inventory, so it follows the steps that let nodes join.
         let only_moves = changes.iter().all(|step| matches!(step.action, Action::Move(_)));

@@ -8,6 +8,7 @@ use super::blocker::Blocker;
 use super::step::{Action, Plan, Step};
 use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::Facts;
+use crate::facts::members::hint_to_list;
 use crate::facts::observe::membership::{MemberRoles, Membership};
 use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
 use crate::paxos::members::margin::{Availability, Estimate, Impairment};
@@ -15,7 +16,7 @@ use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 /// Blocks the plan if any step would be refused. Adds a note if clients will need a new ssh_config.
-/// With `force`, `Restart` steps are not checked.
+/// With `force`, `Restart` steps are not checked, and the inventory may lack members.
 pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan) {
     let may_be_refused =
         |step: &Step| step.action == Action::Restart || step.action.changes_members();
@@ -29,7 +30,9 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     let mut model =
         SimulatedCluster { down: down(facts, plan), voteless, members, leader, last_removed };
     let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
-    let refusal = unresolved(topology, facts, plan)
+    let unlisted = if force { None } else { unlisted(topology, facts, &model.members, plan) };
+    let refusal = unlisted
+        .or_else(|| unresolved(topology, facts, plan))
         .or_else(|| checked.try_for_each(|step| model.apply(topology, step)).err());
     let is_address_gone =
         |step: &Step| matches!(step.action, Action::RemoveMember | Action::Move(_));
@@ -58,6 +61,32 @@ fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
     };
     let members = facts.members().into_iter().flat_map(|now| now.members);
     members.map(|member| member.name).filter(is_down).collect()
+}
+
+/// Returns an error if the plan changes the members although the inventory lacks one that is to
+/// stay. The inventory is then probably outdated, and so are the changes that follow from it.
+fn unlisted(
+    topology: &Topology,
+    facts: &Facts,
+    members: &Membership,
+    plan: &Plan,
+) -> Option<Failure> {
+    let mut names: Vec<&str> = members.members.iter().map(|it| it.name.as_str()).collect();
+    names.retain(|name| {
+        topology.node(name).is_none() && facts.options.remove.iter().all(|it| it != name)
+    });
+    let changes_members = |step: &Step| {
+        step.action.changes_members() && !matches!(step.action, Action::Retire { .. })
+    };
+    if names.is_empty() || !plan.steps.iter().any(changes_members) {
+        return None;
+    }
+    let message = format!(
+        "cannot change the members while the inventory lacks {}; nothing was changed",
+        names.join(", ")
+    );
+    names.extend(facts.options.remove.iter().map(String::as_str));
+    Some(Failure::new(Code::BadSettings, message, hint_to_list(&names.join(","))))
 }
 
 /// Returns an error if the controller cannot resolve the host name of a new or moving member.

@@ -46,7 +46,8 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
 fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
     let Ok(found) = &one.found else { return };
     let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
-    let changes = !found.is_current || found.program.as_ref() != wanted;
+    let changes =
+        !found.is_current || (found.program.as_ref() != wanted && one.kept_binary.is_none());
     for warning in found.ca_warnings.iter().flatten().filter(|it| it.refuses_all || changes) {
         plan.notes.push(format!("sidecar {}: warning: {}", one.sidecar.name(), warning.message));
     }
@@ -249,7 +250,7 @@ fn needs_program(one: &SidecarFacts, sum: Option<&String>) -> Result<bool, Failu
         let message = format!("sidecar {}: its binary {why}", one.sidecar.name());
         return Err(Failure::new(Code::BadSettings, message, "set paxos_binary to a newer binary"));
     }
-    Ok(sum != Some(&program.sum))
+    Ok(sum != Some(&program.sum) && one.kept_binary.is_none())
 }
 
 /// Fails if the sidecar's binary is newer than that of nodes which stay below the cluster version

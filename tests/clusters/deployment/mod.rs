@@ -6,6 +6,7 @@ mod host_locks;
 mod killed;
 pub mod next_release;
 mod old_releases;
+mod outdated_copy;
 mod reload;
 mod rollback;
 mod signals;

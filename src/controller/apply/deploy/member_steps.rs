@@ -26,6 +26,7 @@ use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::plan::scale::set_voters;
 use crate::plan::step::{Action, Step};
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
+use crate::wire::show::report::MemberReport;
 use std::fs;
 use std::time::SystemTime;
 
@@ -52,12 +53,20 @@ impl Deployer<'_> {
         }
         for name in &step.nodes {
             match &step.action {
-                Action::RemoveMember => self.manager()?.remove(name)?,
+                Action::RemoveMember => self.remove_member(name)?,
                 Action::Retire { purge } => self.retire(name, *purge)?,
                 action => self.change_member(action, self.cluster.known_node(name)?)?,
             }
         }
         self.remember_members()
+    }
+
+    fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
+        // Afterwards, the nodes no longer tell which key belongs to this name.
+        if let Some(key) = self.facts.unrevoked.get(name) {
+            self.issuer.record_node_key(name, key)?;
+        }
+        self.manager()?.remove(name)
     }
 
     fn change_member(&mut self, action: &Action, node: &NodeSpec) -> Result<(), Failure> {
@@ -205,9 +214,16 @@ impl Deployer<'_> {
     /// cannot query any running node.
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
         let responses = self.manager()?.query_all();
-        if let (Some(status), Some(state)) = (newest(&responses), &mut self.state)
-            && state.record_members(status.into())
-        {
+        let (Some(status), Some(state)) = (newest(&responses), &mut self.state) else {
+            return Ok(());
+        };
+        // Later commands connect to the recorded addresses.
+        let recorded = state.known().members;
+        let is_credible = |member: &MemberReport| {
+            recorded.iter().any(|it| it.name == member.name && it.address == member.address)
+                || self.cluster.may_contact(&member.name, &member.address, &responses)
+        };
+        if status.members.iter().all(is_credible) && state.record_members(status.into()) {
             state.save(&self.cluster.keys_dir)?;
         }
         Ok(())

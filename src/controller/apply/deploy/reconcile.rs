@@ -69,7 +69,7 @@ pub(crate) fn options(
 ) -> Result<DeployOptions, Failure> {
     let mut remove = Vec::new();
     if prune && let Some(state) = cluster.state()? {
-        remove.extend(state.known().members.into_iter().map(|member| member.name));
+        remove.extend(cluster.unlisted_members()?.into_iter().map(|member| member.name));
         // An interrupted run may have removed a member without revoking its key.
         if let Some(keys) = cluster.open_keys()? {
             let mut former = recorded_nodes(cluster);

@@ -56,6 +56,26 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
     Some(format!("the binary changes from {old} to {new}"))
 }
 
+/// Describes the hosts that keep a binary other than the desired one, if there are any.
+pub(crate) fn kept_programs(facts: &Facts) -> Option<String> {
+    let mut hosts = Vec::new();
+    for (name, found) in facts.nodes.iter().filter(|(_, found)| found.keeps_binary) {
+        hosts.extend(found.other_binary.as_ref().map(|it| format!("{name} ({})", it.version)));
+    }
+    for one in facts.sidecars.iter().flatten() {
+        let name = one.sidecar.name();
+        hosts.extend(one.kept_binary.as_ref().map(|it| format!("sidecar {name} ({})", it.version)));
+    }
+    if hosts.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "these keep a binary that this keys directory did not select: {}; only `upgrade` and \
+         `rollback` replace it",
+        hosts.join(", ")
+    ))
+}
+
 /// Returns the nodes from which to download the binary for a later rollback. The list is empty if
 /// no download is needed.
 ///

@@ -247,9 +247,13 @@ impl<'a> NodeManager<'a> {
         // The responses may list members that this machine does not know yet. Query them too.
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
-        let unlisted = members.filter(|member| !known(&member.name));
-        let unlisted = unlisted.filter_map(|member| Contact::at(&member.name, &member.address));
-        responses.extend(self.client.query_all(&Vec::from_iter(unlisted), QUERY_TIMEOUT));
+        let unlisted = members.filter(|member| {
+            !known(&member.name)
+                && self.cluster.may_contact(&member.name, &member.address, &responses)
+        });
+        let unlisted: Vec<Contact> =
+            unlisted.filter_map(|member| Contact::at(&member.name, &member.address)).collect();
+        responses.extend(self.client.query_all(&unlisted, QUERY_TIMEOUT));
         Ok(MemberSurvey { membership, responses })
     }
 

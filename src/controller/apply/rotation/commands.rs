@@ -31,9 +31,14 @@ impl<'a> KeyManager<'a> {
         KeyManager { cluster, left_out: &[] }
     }
 
-    /// Allows the `left_out` nodes to be unreachable. Fails if a name is not in the inventory.
+    /// Allows the `left_out` nodes to be unreachable. Fails if a name is neither in the inventory
+    /// nor a member.
     pub(crate) fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
-        self.cluster.named_nodes(left_out)?;
+        for name in left_out.iter().filter(|name| self.cluster.topology.node(name).is_none()) {
+            if self.cluster.unlisted_members()?.iter().all(|member| member.name != *name) {
+                return Err(self.cluster.unknown_node(name));
+            }
+        }
         Ok(KeyManager { left_out, ..self })
     }
 

@@ -14,6 +14,7 @@
 use super::commands::KeyManager;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
+use crate::facts::members::hint_to_list;
 use crate::facts::placement::locate::found_elsewhere;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
@@ -136,19 +137,37 @@ impl<'a> KeyManager<'a> {
         }
         self.publish(keys, &delivered, on_step)?;
         // A member that the inventory does not list cannot be reached, so it counts as missed.
-        let state = self.cluster.state()?;
-        let members = state.iter().flat_map(|state| state.known().members);
-        let members = members.map(|member| member.name);
-        missed.extend(members.filter(|name| topology.node(name).is_none()).map(|name| {
+        for member in self.cluster.members_known_to(&self.active(&delivered))? {
+            let name = member.name;
+            if topology.node(&name).is_some() {
+                continue;
+            }
             let why =
                 format!("{name} is a member but not in the inventory, so it got no credentials");
-            let hint = format!(
-                "put {name} back into the inventory; if it was removed with another copy of the \
-                 keys directory, copy that directory here"
-            );
-            Missed { why: Failure::new(Code::Internal, why, hint), name }
-        }));
+            if self.left_out.contains(&name) {
+                on_step(&format!("left out: {why}"))?;
+            } else {
+                let why = Failure::new(Code::Internal, why, hint_to_list(&name));
+                missed.push(Missed { why, name });
+            }
+        }
         Ok((delivered, missed))
+    }
+
+    /// Fails if the cluster has a member that the inventory does not list. Such a member gets no
+    /// new certificates, so dropping a CA would lock it out.
+    pub(super) fn must_list_all_members(&self) -> Result<(), Failure> {
+        let unlisted = self.cluster.unlisted_members()?.into_iter().map(|member| member.name);
+        let unlisted: Vec<String> = unlisted.filter(|it| !self.left_out.contains(it)).collect();
+        if unlisted.is_empty() {
+            return Ok(());
+        }
+        let names = unlisted.join(",");
+        let message = format!(
+            "the inventory lacks members of the cluster, which a rotation would lock out: {names}"
+        );
+        let hint = format!("{}; or lock them out with --force {names}", hint_to_list(&names));
+        Err(Failure::new(Code::BadSettings, message, hint))
     }
 
     /// Returns the nodes that confirmed the new credentials.

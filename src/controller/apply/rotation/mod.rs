@@ -35,4 +35,4 @@ pub mod rotate_node;
 pub mod schedule;
 mod sidecar_discovery;
 pub(crate) mod sidecars;
-mod test_cluster;
+pub(crate) mod test_cluster;

@@ -301,6 +301,7 @@ impl KeyManager<'_> {
             }
             let epoch = issuer.keys().trust_bundle().epoch;
             let (steps, next) = stage(role, phase, goal, epoch, &nodes);
+            self.must_list_all_members()?;
             for step in &steps {
                 on_step(&step.to_string())?;
                 match step.action {

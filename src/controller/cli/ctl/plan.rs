@@ -2,7 +2,7 @@
 
 use super::reply::Reply;
 use crate::apply::deploy::operation::DeployOptions;
-use crate::apply::deploy::replaced::{change_of_program, changes_any};
+use crate::apply::deploy::replaced::{change_of_program, changes_any, kept_programs};
 use crate::apply::deploy::resume::unfinished_work;
 use crate::cli::exit;
 use crate::desired::{Desired, NodeSpec, state_directory};
@@ -197,6 +197,7 @@ pub(super) fn note_program(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
     if sending.any(|step| changes_any(cluster, facts, &step.nodes)) {
         plan.notes.extend(change_of_program(cluster, facts));
     }
+    plan.notes.extend(kept_programs(facts));
 }
 
 pub(super) fn show_plan(

@@ -8,18 +8,19 @@ use super::remains::{SURVEY_VERSION, survey};
 use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
 use crate::host::error::HostError;
-use crate::host::found::FileState;
+use crate::host::found::{FileState, OtherBinary};
 use crate::host::mount::{Mount, MountKind};
 use crate::host::node_command::run_on_node;
 use crate::host::process::start_time;
 use crate::host::protocol::Digest;
 use crate::host::started::{self, Outdated, awaits_deployment, has_log};
-use crate::host::{HostState, Layout, NodePaths, executable, names, system, unless_missing};
+use crate::host::{HostState, Layout, NodePaths, executable, names, system, unit, unless_missing};
 use crate::telemetry::log_file::{read_end, rotated_names};
 use crate::transport::pki::node_key;
 use std::collections::VecDeque;
 use std::error::Error;
 use std::io::{self, BufRead};
+use std::path::Path;
 use std::time::Duration;
 
 /// How long a node may take to report its status.
@@ -57,6 +58,10 @@ pub(crate) fn find(
         (None, Some(wanted)) => executable::compare(&paths.executable(), running, wanted),
         _ => Ok(FileState::Absent),
     };
+    let other_binary = match (&executable, wanted) {
+        (Ok(FileState::Differs), Some(wanted)) => other_binary(paths, wanted),
+        _ => None,
+    };
     let outdated = match (running, &other_user) {
         (Some(_), None) => started::outdated(paths),
         _ => Ok(Outdated::default()),
@@ -77,6 +82,7 @@ pub(crate) fn find(
         waiting,
         began: process.and_then(start_time),
         executable: context(paths, "compare the executable", executable)?,
+        other_binary,
         node_key,
         files,
         held,
@@ -84,6 +90,24 @@ pub(crate) fn find(
         other_user,
         would_log_in_memory: !log && is_log_in_memory(paths),
     })
+}
+
+/// Describes the node's installed binary, unless its checksum is `wanted`.
+fn other_binary(paths: &NodePaths, wanted: &Digest) -> Option<OtherBinary> {
+    let installed = paths.executable();
+    if executable::sha256(&installed).is_ok_and(|sum| sum == *wanted) {
+        return None;
+    }
+    // The clusters of a host share the installed binary. If this node was last started with a
+    // different one, the installed binary may be meant for another cluster.
+    if let Layout::System { cluster } = &paths.layout
+        && let Ok(started) =
+            Path::new(system::SETTINGS).join(unit::program_name(cluster)).canonicalize()
+        && installed.canonicalize().is_ok_and(|installed| installed != started)
+    {
+        return None;
+    }
+    executable::describe(&installed)
 }
 
 /// Reads a file of the node. Some names are virtual files, whose contents are computed here. See

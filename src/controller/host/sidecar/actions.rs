@@ -7,7 +7,7 @@ use super::call::{Files, Setup, SidecarCall, SidecarState, Task};
 use super::paths::{ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, SSH_CONFIG, SidecarPaths};
 use super::report::Report;
 use super::{client_cas, copies, paths, service};
-use crate::host::executable::{compare, sha256};
+use crate::host::executable::{compare, describe, sha256};
 use crate::host::found::FileState;
 use crate::host::remove::remove_known;
 use crate::host::wait::poll_until;
@@ -139,6 +139,7 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
         && service::has_unit(paths, setup)?;
     if let Some(digest) = unless_missing(sha256(&paths.program()))? {
         found.program = Some(hex::encode(digest));
+        found.binary = describe(&paths.program());
         // The process may have exited since it was found.
         let runs = unless_missing(compare(&paths.program(), pid, &digest))?;
         found.is_current = has_setup && runs == Some(FileState::Same);

@@ -7,6 +7,7 @@
 use super::paths::{ACCOUNT, SidecarPaths};
 use super::report::Report;
 use crate::host::connection::Connection;
+use crate::host::found::OtherBinary;
 use crate::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +108,9 @@ pub(crate) struct SidecarState {
     pub(crate) files: Files,
     /// The SHA-256 checksum of the installed binary, in hexadecimal.
     pub(crate) program: Option<String>,
+    /// The version of the installed binary.
+    #[serde(default = "OtherBinary::of_oldest_release")]
+    pub(crate) binary: Option<OtherBinary>,
     pub(crate) pid: Option<u32>,
     /// Whether the sidecar runs the installed binary with the `Setup` given in the request.
     pub(crate) is_current: bool,

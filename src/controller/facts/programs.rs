@@ -1,0 +1,106 @@
+//! Decides whether a deployment leaves a host's binary as it is.
+//!
+//! Another operator may have upgraded the cluster or rolled it back, with a separate copy of the
+//! keys directory. A binary that differs from this copy's choice is therefore not outdated. Each
+//! host is judged by its own binary alone.
+
+use super::cluster::Cluster;
+use super::journal::{Run, runs};
+use super::state::ClusterState;
+use crate::wire::build::{Build, is_too_old};
+
+/// Why a deployment would install a binary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Choice {
+    /// `upgrade`, `rollback` or the inventory names it.
+    Explicit,
+    /// An earlier upgrade or rollback selected it, and has not been completed.
+    Unfinished,
+    /// An earlier upgrade or rollback selected it, and was completed.
+    Finished,
+    /// It is the running `paxos-ctl`.
+    Controller,
+}
+
+impl Choice {
+    /// Returns the choice for the hosts without `paxos_binary`.
+    pub(crate) fn of(cluster: &Cluster, state: Option<&ClusterState>) -> Choice {
+        if cluster.binary.is_some() {
+            return Choice::Explicit;
+        }
+        if state.is_none_or(|state| state.program.is_none()) {
+            return Choice::Controller;
+        }
+        // Without readable journals, the hosts keep their binaries.
+        let runs = runs(&cluster.keys_dir).unwrap_or_default();
+        let is_decisive = |run: &&Run| match run.verb.as_str() {
+            "upgrade" | "rollback" => true,
+            "deploy" => run.is_done(),
+            _ => false,
+        };
+        match runs.iter().find(is_decisive) {
+            Some(run) if !run.is_done() => Choice::Unfinished,
+            _ => Choice::Finished,
+        }
+    }
+
+    /// Returns whether a host keeps its `installed` binary, which differs from the `wanted` one.
+    pub(crate) fn keeps(self, installed: &Build, wanted: &Build) -> bool {
+        if is_too_old(&installed.version) {
+            return false;
+        }
+        let installed = release_order(installed);
+        let wanted = release_order(wanted);
+        match self {
+            Choice::Explicit => false,
+            Choice::Unfinished => installed > wanted,
+            Choice::Finished => true,
+            Choice::Controller => installed >= wanted,
+        }
+    }
+}
+
+/// Returns a key that sorts releases from old to new. A pre-release such as `0.7.0-rc1` comes
+/// before its release. Builds of one version are sorted by the newest cluster version that they
+/// support.
+fn release_order(build: &Build) -> (Vec<u64>, bool, u16) {
+    let without_metadata = build.version.split('+').next().unwrap_or_default();
+    let is_final = !without_metadata.contains('-');
+    let numbers = without_metadata.split(['.', '-']).take(3).map_while(|part| part.parse().ok());
+    (numbers.collect(), is_final, build.cluster_versions.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Releases from old to new, each with its newest cluster version.
+    const RELEASES: [(&str, u16); 6] =
+        [("0.6.0", 7), ("0.6.0", 8), ("0.7.0-rc1", 8), ("0.7.0", 8), ("0.10.0", 8), ("1.0.0", 9)];
+
+    fn keeps(choice: Choice, installed: (&str, u16), wanted: (&str, u16)) -> bool {
+        let build = |(version, newest): (&str, u16)| Build {
+            version: version.to_owned(),
+            cluster_versions: (1, newest),
+        };
+        choice.keeps(&build(installed), &build(wanted))
+    }
+
+    #[test]
+    fn only_an_explicit_choice_installs_an_older_release() {
+        for (here, installed) in RELEASES.into_iter().enumerate() {
+            for (there, wanted) in RELEASES.into_iter().enumerate() {
+                let kept =
+                    [Choice::Explicit, Choice::Unfinished, Choice::Finished, Choice::Controller]
+                        .map(|choice| keeps(choice, installed, wanted));
+                let expected = [false, here > there, true, here >= there];
+                assert_eq!(kept, expected, "{installed:?} is installed, {wanted:?} is wanted");
+            }
+        }
+    }
+
+    #[test]
+    fn an_unsupported_release_is_always_replaced() {
+        assert!(!keeps(Choice::Finished, ("0.5.0", 6), ("0.7.0", 8)));
+    }
+}

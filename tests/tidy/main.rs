@@ -279,12 +279,6 @@ const FOLDER_FILES_MAX: usize = 25;
 /// The most files in an import cycle. Such files cannot be understood separately.
 const CYCLE_FILES_MAX: usize = 15;
 
-/// The most lines in a file under `src/`, not counting its tests.
-const FILE_LINES_MAX: usize = 600;
-
-/// The most lines in a function, from `fn` to its closing brace.
-const FUNCTION_LINES_MAX: usize = 70;
-
 /// As in `.rustfmt.toml`.
 const LINE_CHARS_MAX: usize = 100;
 

@@ -9,7 +9,7 @@
 //! 3. [`facts`] reads the current state from the hosts, the nodes and the controller's records.
 //! 4. [`plan`] computes the steps of a deployment, as a pure function of the desired and the
 //!    current state. Each step contains the data that it installs.
-//! 5. [`apply`] executes the steps, and is the layer that makes all changes to hosts. It takes the
+//! 5. [`apply`] executes the steps, and the commands for keys, restarts and recovery. It takes the
 //!    data to install from the steps, and has no access to the full inventory.
 //! 6. [`tools`] implements `status`, `check`, `verify`, `bench` and `backup`.
 //!

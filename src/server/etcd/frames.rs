@@ -1,7 +1,7 @@
 //! Frames etcd API messages in an HTTP body, either with gRPC's length prefix or as consecutive
 //! JSON objects.
 
-use super::json::Json;
+use super::json::{Json, read_nullable};
 use super::status::{INTERNAL, INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Status, UNIMPLEMENTED};
 use bytes::{Buf, Bytes, BytesMut};
 use serde_json::Value;
@@ -49,7 +49,7 @@ impl Raw {
             Raw::Grpc(bytes) => M::decode(bytes).map_err(|error| {
                 Status::new(INTERNAL, format!("grpc: error unmarshalling request: {error}"))
             }),
-            Raw::Json(value) => M::read(&value, &[]).map_err(invalid),
+            Raw::Json(value) => read_nullable(&value, &[]).map_err(invalid),
         }
     }
 }

@@ -3,10 +3,11 @@
 //!
 //! Bytes are encoded as base64 and 64-bit integers as strings. Fields with default values are
 //! omitted. The decoder also accepts unquoted integers and camelCase field names, and ignores
-//! unknown fields.
+//! unknown fields. It follows the parsers of etcd's official builds, which are `jsonpb` in 3.5 and
+//! `protojson` in 3.6.
 
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, NO_PAD, STANDARD};
+use base64::{Engine, alphabet};
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -20,6 +21,11 @@ pub trait Json: Default + PartialEq {
     fn read(value: &Value, names: Names) -> Result<Self, String>;
 
     fn write(&self, names: Names, out: &mut Vec<u8>);
+}
+
+/// Decodes `value`. Null yields the default value.
+pub(crate) fn read_nullable<T: Json>(value: &Value, names: Names) -> Result<T, String> {
+    if value.is_null() { Ok(T::default()) } else { T::read(value, names) }
 }
 
 /// Decodes a field of `object`. A missing or null field yields the default value.
@@ -58,7 +64,7 @@ fn number<T: std::str::FromStr>(value: &Value) -> Result<T, String> {
         text.parse().ok().or_else(of_float)
     };
     let parsed = match value {
-        Value::String(text) => whole(text),
+        Value::String(text) => whole(text.trim_matches(' ')),
         Value::Number(number) => whole(&number.to_string()),
         _ => None,
     };
@@ -116,11 +122,32 @@ impl Json for String {
     }
 }
 
+/// Decodes base64 in either alphabet, with or without padding. Like Go's decoder, it skips line
+/// breaks, and ignores the unused bits of the last character.
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    const CONFIG: GeneralPurposeConfig = NO_PAD.with_decode_allow_trailing_bits(true);
+    static ENGINES: [GeneralPurpose; 2] = [
+        GeneralPurpose::new(&alphabet::STANDARD, CONFIG),
+        GeneralPurpose::new(&alphabet::URL_SAFE, CONFIG),
+    ];
+    let decode = |text: &str| {
+        let text = text.trim_end_matches('=');
+        ENGINES.iter().find_map(|engine| engine.decode(text).ok())
+    };
+    decode(text).or_else(|| decode(&text.replace(['\r', '\n'], "")))
+}
+
 impl Json for Bytes {
     fn read(value: &Value, _: Names) -> Result<Bytes, String> {
-        let text = value.as_str().ok_or("expected a string")?.trim_end_matches('=');
-        let decoded = STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
-        decoded.map(Bytes::from).map_err(|_| "expected base64".to_owned())
+        let bytes = match value {
+            Value::String(text) => decode_base64(text),
+            // etcd 3.5 also accepts a list of numbers.
+            Value::Array(numbers) => {
+                numbers.iter().map(|it| u8::try_from(it.as_u64()?).ok()).collect()
+            }
+            _ => None,
+        };
+        bytes.map(Bytes::from).ok_or_else(|| "expected base64".to_owned())
     }
 
     fn write(&self, _: Names, out: &mut Vec<u8>) {
@@ -133,7 +160,7 @@ impl Json for Bytes {
 impl<T: Json> Json for Vec<T> {
     fn read(value: &Value, names: Names) -> Result<Vec<T>, String> {
         let values = value.as_array().ok_or("expected a list")?;
-        values.iter().map(|value| T::read(value, names)).collect()
+        values.iter().map(|value| read_nullable(value, names)).collect()
     }
 
     fn write(&self, names: Names, out: &mut Vec<u8>) {
@@ -245,4 +272,46 @@ macro_rules! messages {
     (@kind $n:ident $d:tt $f:tt $type:ident, $($r:tt)*) => {
         messages!(@add $n $d $f (Option<$type>; &[]; message, optional) $($r)*);
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn bytes_of(value: &Value) -> Option<Bytes> {
+        Bytes::read(value, &[]).ok()
+    }
+
+    #[test]
+    fn base64_may_have_a_line_break_anywhere() {
+        for length in 0..8 {
+            let bytes: Bytes = (0..length).map(|number| 0xff - number).collect();
+            let padded = STANDARD.encode(&bytes);
+            let for_urls = padded.replace('+', "-").replace('/', "_");
+            for text in [&padded[..], padded.trim_end_matches('='), &for_urls[..]] {
+                for (at, line_break) in (0..=text.len()).flat_map(|at| [(at, "\n"), (at, "\r\n")]) {
+                    let broken = [&text[..at], line_break, &text[at..], line_break].concat();
+                    assert_eq!(bytes_of(&json!(broken)), Some(bytes.clone()), "{broken:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_other_forms_of_the_official_parser_are_accepted() {
+        assert_eq!(bytes_of(&json!("YR==")), Some("a".into()), "unused bits are set");
+        assert_eq!(bytes_of(&json!([97, 0, 98])), Some("a\0b".into()));
+        assert_eq!(i64::read(&json!(" 7 "), &[]), Ok(7));
+        assert_eq!(Vec::<i32>::read(&json!([null, "B"]), &["A", "B"]), Ok(vec![0, 1]));
+    }
+
+    #[test]
+    fn what_no_etcd_accepts_as_bytes_is_rejected() {
+        let texts = ["Y", "YQ ==", "YQ\t==", "YQ==YQ==", "YQ==\nYQ==", "+-+-", "é"];
+        let others = [json!(5), json!([256]), json!([-1]), json!([1.5]), json!(["a"]), json!({})];
+        for value in texts.map(Value::from).into_iter().chain(others) {
+            assert_eq!(bytes_of(&value), None, "{value}");
+        }
+    }
 }

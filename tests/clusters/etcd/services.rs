@@ -58,11 +58,14 @@ async fn check_status_and_member_list(client: &Client, gateway: &mut Gateway, ad
 }
 
 /// Like etcd, the gateway accepts the path `/v3beta`, field names in camel case, base64 without
-/// padding, and unknown fields.
+/// padding or with line breaks, and unknown fields.
 async fn check_alternative_json_syntax(gateway: &mut Gateway) {
     // The range is from `app/` to `app0`.
     let request = r#"{"key":"YXBwLw","rangeEnd":"YXBwMA==","limit":1,"sortOrder":2,"x":1}"#;
     assert_eq!(gateway.post("/v3beta/kv/range", request).await.1["count"], "1");
+    let request = r#"{"key":"YXBw\nLw==\n","range_end":[97,112,112,48]}"#;
+    assert_eq!(gateway.post("/v3/kv/range", request).await.1["count"], "1");
+    assert_eq!(gateway.post("/v3/lease/leases", "null").await.0, 200);
 }
 
 /// An unsupported method fails with a hint at the equivalent command, if there is one.

@@ -26,6 +26,11 @@ bob: {rights: \"write:app/b/,read:app/shared/\"}\r
 greedy: {rights: admin}\r
 ";
 
+/// The token that release 0.6.0 issues to the user `shop` with the password `secret` and the
+/// permission `write:a`.
+const TOKEN_OF_0_6: &str =
+    "73686f70.dc3661c77385f3795d16db4a6519b17e27a5419e08285be58854d22c865ff141";
+
 /// Starts a sidecar with [`USERS`], whose own SSH certificate may write only under `app/`. The
 /// first call for a cluster also creates the keys and files.
 fn start_sidecar(cluster: &Cluster, flags: &[&str]) -> Server {
@@ -108,7 +113,52 @@ async fn check_leases_belong_to_their_user(alice: &Client, bob: &Client) {
 }
 
 #[test]
-fn a_login_is_valid_at_every_sidecar_until_the_user_changes_or_is_removed() {
+fn a_token_outlasts_a_change_of_permissions_and_never_carries_them() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    std::fs::write(cluster.path("password"), "secret").unwrap();
+    let set_permissions = |file: &str, permissions: &str| {
+        let entry = format!("shop: {{rights: \"{permissions}\", password_file: password}}");
+        std::fs::write(cluster.path(file), entry).unwrap();
+    };
+    let [wide, narrow] =
+        [("wide", "write:a,write:b"), ("narrow", "write:a")].map(|(file, list)| {
+            set_permissions(file, list);
+            Server::sidecar_with(
+                &cluster,
+                &[&format!("--etcd-users={}", cluster.path(file).display())],
+            )
+        });
+    block_on(async {
+        let (mut at_wide, mut at_narrow) = (wide.grpc().await, narrow.grpc().await);
+        // A sidecar issues the old format until it has learned the cluster version.
+        wait_until("both sidecars issue the same token", async || {
+            let token_at = async |client| log_in(client, "shop", "secret").await.unwrap().token;
+            token_at(&at_wide).await == token_at(&at_narrow).await
+        })
+        .await;
+        at_wide = log_in(&at_wide, "shop", "secret").await.unwrap();
+        at_narrow.token = at_wide.token.clone();
+        try_put(&at_wide, "b").await.unwrap();
+        try_put(&at_narrow, "a").await.unwrap();
+        assert_eq!(try_put(&at_narrow, "b").await, Err(Status::DENIED));
+
+        // Narrowing closes the stream, and the same token then resumes only the permitted watch.
+        let mut watch = GrpcStream::watch(&at_wide, changes_of("b")).await;
+        set_permissions("wide", "write:a");
+        let ended = with_timeout(watch.responses.next::<WatchResponse>()).await;
+        assert_eq!(ended.unwrap_err().code, Status::NOT_SERVED.code);
+        let mut watch = GrpcStream::watch(&at_wide, changes_of("a")).await;
+        watch.send(&create_request(changes_of("b")));
+        assert!(watch.next::<WatchResponse>().await.cancel_reason.ends_with("permission denied"));
+
+        at_narrow.token = Some(TOKEN_OF_0_6.to_owned());
+        try_put(&at_narrow, "a").await.unwrap();
+    });
+}
+
+#[test]
+fn a_login_is_valid_at_every_sidecar_until_the_password_changes_or_the_user_is_removed() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let socket = cluster.path("etcd.sock");

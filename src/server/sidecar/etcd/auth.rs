@@ -172,7 +172,7 @@ pub(super) async fn authenticate(
     let guard = at.listener.auth.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
     let token = match &guard.method {
         AuthMethod::Token(_) => digest(&[password.as_bytes()]),
-        AuthMethod::Users(users) => users.login_for(&name, password.as_bytes()),
+        AuthMethod::Users(users) => users.login_for(&name, password.as_bytes()).await,
     };
     if guard.user(at, token.as_bytes()).await?.is_none() {
         // Log messages are rate-limited per user. Count all unknown names as one user, because a

@@ -6,22 +6,25 @@
 //! ```
 //!
 //! A client that logs in with a password receives a *login token*. The token consists of the user's
-//! name and a digest of the user's entry and password. It therefore survives restarts, and works on
-//! every sidecar with the same entry. Changing the permissions or the password invalidates it.
+//! name and a digest of the name and the password. It therefore survives restarts, and works on
+//! every sidecar with the same password. It grants nothing by itself: each call runs with the
+//! permissions that the user has at that sidecar and at that moment.
 //!
 //! If a password file cannot be read, that user cannot log in with a password. The exception is
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
-use super::Etcd;
 use super::auth::digest;
+use super::{Etcd, TIMEOUT};
 use crate::etcd::members::USERS_MAX;
 use crate::files::encoding;
 use crate::files::yaml::{self, Entry, Value};
 use crate::sidecar::token;
+use crate::store::versions::LATE_WRITES_VERSION;
 use crate::telemetry::log::info;
 use crate::transport::pki::delegation::Delegation;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
+use crate::wire::words::request::Verb;
 use arc_swap::ArcSwap;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -29,6 +32,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 /// How often the files are reloaded. This bounds the delay before a changed password or permission
 /// takes effect.
@@ -38,6 +43,16 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// written.
 const REREAD_DELAY: Duration = Duration::from_millis(200);
 
+/// The cluster version from which sidecars issue tokens that do not depend on permissions. Below
+/// it, sidecars of 0.6.0 may still be running, which accept only the old format.
+const TOKENS_VERSION: u64 = LATE_WRITES_VERSION as u64;
+
+/// How often a cluster below `TOKENS_VERSION` is checked for a raised version.
+const VERSION_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a login waits for the sidecar's first query for the cluster version.
+const VERSION_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// The entries of the users file by user name. Each has the permissions, the password file, and the
 /// line number.
 type Entries = BTreeMap<String, (Delegation, Option<PathBuf>, String)>;
@@ -46,8 +61,31 @@ type Entries = BTreeMap<String, (Delegation, Option<PathBuf>, String)>;
 #[derive(PartialEq, Eq)]
 struct UserEntry {
     delegation: Delegation,
-    /// The user's login token, or `None` if the user can only authenticate with a certificate.
-    login: Option<String>,
+    /// The user's login tokens, or `None` if the user can only authenticate with a certificate.
+    login: Option<Tokens>,
+}
+
+/// The login tokens that a password yields. Both are always accepted.
+#[derive(Clone, PartialEq, Eq)]
+struct Tokens {
+    current: String,
+    /// The token in the format below [`TOKENS_VERSION`], which includes the user's permissions.
+    old: String,
+}
+
+impl Tokens {
+    /// `delegation` holds the user's permissions, and is `None` for an unknown user.
+    fn new(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> Tokens {
+        let token = |user: &str| {
+            format!("{}.{}", hex::encode(name), digest(&[user.as_bytes(), b"\0", password]))
+        };
+        let entry = delegation.map(Delegation::subsystem).unwrap_or_default();
+        Tokens { current: token(name), old: token(&entry) }
+    }
+
+    fn contains(&self, given: &[u8]) -> bool {
+        (self.current.as_bytes().ct_eq(given) | self.old.as_bytes().ct_eq(given)).into()
+    }
 }
 
 /// All users by name, each with the API handle that serves their calls.
@@ -57,12 +95,9 @@ pub(super) struct Users {
     file: PathBuf,
     etcd: Arc<Etcd>,
     all: ArcSwap<UserMap>,
-}
-
-/// Computes a login token. `delegation` holds the user's name and permissions.
-fn login(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> String {
-    let entry = delegation.map(Delegation::subsystem).unwrap_or_default();
-    format!("{}.{}", hex::encode(name.as_bytes()), digest(&[entry.as_bytes(), b"\0", password]))
+    /// Whether logins get the old token format. `None` until the first query for the cluster
+    /// version has ended.
+    issues_old_tokens: watch::Sender<Option<bool>>,
 }
 
 /// Parses an entry into the user's permissions and the path of the password file.
@@ -130,16 +165,15 @@ async fn with_passwords(
         let mut listed = UserEntry { delegation: delegation.clone(), login: None };
         if let Some(path) = password_file {
             match token::read_secret(path).await {
-                Ok(password) => listed.login = Some(login(name, Some(delegation), &password)),
+                Ok(password) => listed.login = Some(Tokens::new(name, Some(delegation), &password)),
                 Err(why) => {
                     let is_transient = matches!(
                         Errno::from_io_error(&why),
                         Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
                     );
-                    let known = before
-                        .get(name)
-                        .filter(|(it, _)| is_transient && it.delegation == *delegation);
-                    listed.login = known.and_then(|(it, _)| it.login.clone());
+                    if is_transient {
+                        listed.login = before.get(name).and_then(|(it, _)| it.login.clone());
+                    }
                     // Do not log the path. An operator may have put the password itself into
                     // `password_file` by mistake.
                     fault.get_or_insert(format!("line {line}: cannot use password_file: {why}"));
@@ -162,21 +196,50 @@ impl Users {
         if let Some(why) = fault {
             return Err(unusable(&file, &why));
         }
-        let users = Arc::new(Users { file, etcd, all: ArcSwap::default() });
+        let users = Arc::new(Users {
+            file,
+            etcd,
+            all: ArcSwap::default(),
+            issues_old_tokens: watch::Sender::new(None),
+        });
         users.install(listed);
-        Ok((Arc::clone(&users), users.keep_reloading(entries)))
+        Ok((Arc::clone(&users), async move {
+            let following = users.etcd.stop.run_until_cancelled(users.follow_cluster_version());
+            tokio::join!(following, users.keep_reloading(entries));
+        }))
     }
 
-    async fn keep_reloading(self: Arc<Users>, mut entries: Entries) {
+    /// Updates `issues_old_tokens` until the cluster has reached `TOKENS_VERSION`.
+    async fn follow_cluster_version(&self) {
+        let Etcd { cluster, tenant, .. } = &*self.etcd;
+        loop {
+            let Ok(status) = cluster.query(tenant, Verb::Status, TIMEOUT).await else {
+                // Every sidecar accepts the old format, so it is the choice while in doubt.
+                self.issues_old_tokens.send_replace(Some(true));
+                sleep(RELOAD_INTERVAL).await;
+                continue;
+            };
+            // A node without a store reports no version.
+            let version = status.json["cluster_version"].as_u64();
+            let is_old = version.is_some_and(|version| version < TOKENS_VERSION);
+            self.issues_old_tokens.send_replace(Some(is_old));
+            if !is_old {
+                return;
+            }
+            sleep(VERSION_INTERVAL).await;
+        }
+    }
+
+    async fn keep_reloading(&self, mut entries: Entries) {
         let Etcd { metrics, stop, .. } = &*self.etcd;
         let mut of_users = metrics.reloads("users", "keeping the previous users");
         let mut of_passwords =
             metrics.reloads("passwords", "that user cannot log in by password until this is fixed");
-        while stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
+        while stop.run_until_cancelled(sleep(RELOAD_INTERVAL)).await.is_some() {
             of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
             let (mut listed, mut fault) = with_passwords(&entries, &self.all.load_full()).await;
             if fault.is_some() {
-                tokio::time::sleep(REREAD_DELAY).await;
+                sleep(REREAD_DELAY).await;
                 (listed, fault) = with_passwords(&entries, &self.all.load_full()).await;
             }
             self.install(listed);
@@ -217,15 +280,20 @@ impl Users {
 
     /// Computes the login token for a user name and password, without checking that they are
     /// correct.
-    pub(super) fn login_for(&self, name: &str, password: &[u8]) -> String {
+    pub(super) async fn login_for(&self, name: &str, password: &[u8]) -> String {
+        let mut issues_old_tokens = self.issues_old_tokens.subscribe();
+        let is_old = timeout(VERSION_WAIT_MAX, issues_old_tokens.wait_for(Option::is_some))
+            .await
+            .map_or(true, |known| known.is_ok_and(|it| *it == Some(true)));
         let all = self.all.load();
         let known = all.get(name).map(|(listed, _)| &listed.delegation);
-        login(if known.is_some() { name } else { "" }, known, password)
+        let tokens = Tokens::new(name, known, password);
+        if is_old { tokens.old } else { tokens.current }
     }
 
     /// Returns the API handle of the user whose login token is `given`.
     pub(super) fn with_login(&self, given: &[u8]) -> Option<Arc<Etcd>> {
-        let is_given = |login: &String| login.as_bytes().ct_eq(given).into();
+        let is_given = |tokens: &Tokens| tokens.contains(given);
         let all = self.all.load();
         let found = all.values().find(|(listed, _)| listed.login.as_ref().is_some_and(is_given));
         found.map(|(_, etcd)| Arc::clone(etcd))

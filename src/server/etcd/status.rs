@@ -64,7 +64,6 @@ errors! {
     TTL_TOO_LARGE OUT_OF_RANGE "too large lease TTL",
     NO_LEADER UNAVAILABLE "no leader",
     TIMED_OUT UNAVAILABLE "request timed out",
-    STOPPED UNAVAILABLE "server stopped",
     INVALID_TOKEN UNAUTHENTICATED "invalid auth token",
 }
 
@@ -80,6 +79,14 @@ impl Status {
     /// watches. This status therefore has the same code as `NO_LEADER`, but a different message.
     pub const NOT_SERVED: Status =
         Status::fixed(UNAVAILABLE, "paxos: the cluster is not serving requests");
+
+    /// The status for a call that is cut off because the sidecar closes its connection.
+    ///
+    /// This must not be etcd's "server stopped". The Go client turns the messages that it knows
+    /// into errors without a gRPC code. If a login or a single lease renewal fails with such an
+    /// error, the client gives up the watch or the renewal.
+    pub const STOPPED: Status =
+        Status::fixed(UNAVAILABLE, "paxos: the sidecar is closing this connection");
 
     pub(crate) const fn fixed(code: u8, message: &'static str) -> Status {
         Status { code, message: Cow::Borrowed(message) }

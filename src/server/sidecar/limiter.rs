@@ -3,7 +3,8 @@
 //!
 //! Lease renewals need no permit. Requests that may release a lock or a lease have a separate pool
 //! of permits. Other traffic therefore cannot make a client lose its lease or prevent it from
-//! releasing a lock. During a shutdown, only these two kinds of requests are admitted.
+//! releasing a lock. During a shutdown, only these two kinds of requests are admitted. The etcd API
+//! is the exception, because it turns its clients away in another way: see [`Drain`].
 
 use super::budget::Budget;
 use crate::tenants::pool::{Permit, Pool};
@@ -13,14 +14,52 @@ use crate::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The number of permits reserved for requests that release a lock or a lease. It equals a
 /// listener's default connection limit, so that every connection can get one.
 const RELEASES_MAX: usize = 256;
 
-/// How often the sidecar checks during shutdown whether all requests have finished.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Counts work in progress, so that a shutdown can wait for it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct InProgress(watch::Sender<()>);
+
+impl InProgress {
+    /// Counts one piece of work until the returned guard is dropped.
+    pub(super) fn begin(&self) -> watch::Receiver<()> {
+        self.0.subscribe()
+    }
+
+    async fn finished(&self) {
+        self.0.closed().await;
+    }
+}
+
+/// The graceful shutdown of the etcd API.
+///
+/// etcd's Go client does not retry a rejected write, so the API rejects no call because of a
+/// shutdown. Instead, it closes its listeners and sends GOAWAY, which makes clients send new calls
+/// elsewhere. Every call that still arrives is served.
+#[derive(Clone)]
+pub(super) struct Drain {
+    pub(super) begun: CancellationToken,
+    /// The unary calls.
+    pub(super) calls: InProgress,
+}
+
+impl Drain {
+    /// Creates a drain that begins no later than `stop` is cancelled.
+    pub(super) fn before(stop: &CancellationToken) -> Drain {
+        Drain { begun: stop.child_token(), calls: InProgress::default() }
+    }
+
+    /// Begins the drain, and waits for the calls in progress.
+    pub(super) async fn run(&self) {
+        self.begun.cancel();
+        self.calls.finished().await;
+    }
+}
 
 /// The concurrency limiter for requests.
 #[derive(Debug)]
@@ -28,6 +67,8 @@ pub struct RequestLimiter {
     permits: Arc<Pool>,
     releases: Arc<Pool>,
     taken: Gauge,
+    /// The requests of all interfaces except the etcd API.
+    in_progress: InProgress,
     /// The memory limits for requests and responses. The etcd API has separate limits.
     pub(super) budget: Budget,
     /// Cancelled when the shutdown begins. Streams end at that moment.
@@ -40,6 +81,8 @@ pub struct RequestPermit<'a> {
     /// `None` for a lease renewal. Renewals are limited per connection instead.
     _permit: Option<Permit>,
     taken: &'a Gauge,
+    /// `None` for a request of the etcd API, whose calls the [`Drain`] counts.
+    in_progress: Option<watch::Receiver<()>>,
 }
 
 impl RequestLimiter {
@@ -48,8 +91,14 @@ impl RequestLimiter {
     pub fn new(count: usize, taken: Gauge) -> RequestLimiter {
         let [permits, releases] =
             [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
-        let (budget, closing) = Default::default();
-        RequestLimiter { permits, releases, taken, budget, closing }
+        RequestLimiter {
+            permits,
+            releases,
+            taken,
+            in_progress: InProgress::default(),
+            budget: Budget::default(),
+            closing: CancellationToken::new(),
+        }
     }
 
     /// Acquires a permit for a client that has no user identity of its own, and so uses the
@@ -58,6 +107,9 @@ impl RequestLimiter {
     /// # Errors
     /// Fails with `busy` if no permit is free, and with `no_quorum` during a shutdown.
     pub fn enter(&self) -> Result<RequestPermit<'_>, Failure> {
+        if self.closing.is_cancelled() {
+            return Err(shutting_down());
+        }
         self.or_busy(self.permits.take(&Tenant::default(), 1))
     }
 
@@ -81,29 +133,28 @@ impl RequestLimiter {
         permit.map(|permit| self.permit(Some(permit)))
     }
 
-    /// Waits up to `limit` for a permit.
+    /// Waits up to `limit` for a permit for a request of the etcd API, even during a shutdown.
     pub(super) async fn wait(
         &self,
         tenant: &Tenant,
         request: &Request,
         limit: Duration,
     ) -> Result<RequestPermit<'_>, Failure> {
-        match self.priority_permit(tenant, request) {
-            Some(permit) => Ok(permit),
-            None => self.or_busy(self.permits.wait_for(tenant, limit).await),
-        }
+        let mut permit = match self.priority_permit(tenant, request) {
+            Some(permit) => permit,
+            None => self.or_busy(self.permits.wait_for(tenant, limit).await)?,
+        };
+        permit.in_progress = None;
+        Ok(permit)
     }
 
     fn permit(&self, _permit: Option<Permit>) -> RequestPermit<'_> {
         self.taken.inc();
-        RequestPermit { _permit, taken: &self.taken }
+        RequestPermit { _permit, taken: &self.taken, in_progress: Some(self.in_progress.begin()) }
     }
 
-    /// Returns the permit, or the error for a shutdown or for a missing permit.
+    /// Returns the permit, or the error for a missing permit.
     fn or_busy(&self, permit: Option<Permit>) -> Result<RequestPermit<'_>, Failure> {
-        if self.closing.is_cancelled() {
-            return Err(shutting_down());
-        }
         permit.map(|permit| self.permit(Some(permit))).ok_or_else(|| {
             let count = self.permits.limit();
             Failure::new(
@@ -114,11 +165,9 @@ impl RequestLimiter {
         })
     }
 
-    /// Waits until no request is in progress.
+    /// Waits until no request is in progress, apart from those of the etcd API.
     pub async fn emptied(&self) {
-        while self.taken.get() > 0 {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        self.in_progress.finished().await;
     }
 }
 

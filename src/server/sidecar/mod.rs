@@ -66,7 +66,7 @@ use cluster::Cluster;
 use etcd::Etcd;
 use etcd_settings::Port;
 use http::{Http, ListenerService};
-use limiter::RequestLimiter;
+use limiter::{Drain, RequestLimiter};
 use metrics::Metrics;
 use pages::Pages;
 use rustix::io::Errno;
@@ -110,6 +110,7 @@ pub(crate) async fn run_until(
     let limiter = RequestLimiter::new(settings.requests_max, metrics.requests_in_progress.clone());
     let limiter = Arc::new(limiter);
     let stop = CancellationToken::new();
+    let etcd_drain = Drain::before(&stop);
     let mut serving = JoinSet::new();
     let pages = Pages { cluster: Arc::clone(&cluster), metrics: Arc::clone(&metrics) };
     let waits = || WaitPermits::within(settings.connections_max);
@@ -139,7 +140,7 @@ pub(crate) async fn run_until(
     let token_file = settings.api_listen.as_ref().map(|(_, file)| file.clone()).or(etcd_token);
     if settings.etcd_socket.is_some() || settings.etcd_port.is_some() {
         let parts = (Arc::clone(&cluster), Arc::clone(&limiter), Arc::clone(&metrics));
-        let etcd = Etcd::new(parts, stop.clone());
+        let etcd = Etcd::new(parts, etcd_drain.clone(), stop.clone());
         token_cache = Box::pin(etcd::open(etcd, &settings, &mut serving)).await?;
     }
     let socket = settings.socket.as_deref();
@@ -161,21 +162,27 @@ pub(crate) async fn run_until(
         stop.cancel();
         verbs.iter().for_each(JoinHandle::abort);
     };
-    shut_down(&cluster, &limiter, close_listeners, serving).await;
+    shut_down(&cluster, &limiter, &etcd_drain, close_listeners, serving).await;
     Ok(())
 }
 
 /// Ends the streams, and waits for the requests in progress. The listeners stay open meanwhile, so
-/// that clients can renew and release their leases.
+/// that clients can renew and release their leases. The etcd API is drained last, because that
+/// closes its listeners.
 async fn shut_down(
     cluster: &Cluster,
     limiter: &RequestLimiter,
+    etcd_drain: &Drain,
     close_listeners: impl FnOnce(),
     mut serving: JoinSet<()>,
 ) {
     cluster.set_trouble(Some(limiter::shutting_down().message));
     limiter.closing.cancel();
-    let is_idle = tokio::time::timeout(SHUTDOWN_TIMEOUT, limiter.emptied()).await.is_ok();
+    let drained = async {
+        limiter.emptied().await;
+        etcd_drain.run().await;
+    };
+    let is_idle = tokio::time::timeout(SHUTDOWN_TIMEOUT, drained).await.is_ok();
     close_listeners();
     let flushed = async {
         while serving.join_next().await.is_some() {}

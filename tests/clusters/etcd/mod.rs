@@ -24,6 +24,7 @@ mod migration;
 mod monitoring;
 mod ports;
 mod renewals;
+mod restarts;
 pub mod services;
 mod stream_errors;
 mod tls;

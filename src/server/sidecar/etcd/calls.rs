@@ -29,6 +29,7 @@ use hyper::{Request, Response, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
+use tokio::time::timeout;
 
 /// Hints for unsupported etcd methods. Each entry has a substring of the gRPC or JSON path, and the
 /// alternative to suggest.
@@ -37,8 +38,6 @@ const UNSUPPORTED_HINTS: [(&str, &str); 3] = [
     ("member", "edit the inventory, and run: paxos-ctl deploy INVENTORY"),
     ("auth", "list users in the --etcd-users file, or see `paxos-ctl keys issue --help`"),
 ];
-
-const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded");
 
 /// The status with which a user's streams are closed when that user's entry in the `--etcd-users`
 /// file changes. The client reacts by reopening the streams, and the sidecar then checks its login
@@ -50,6 +49,7 @@ pub(super) async fn handle(
     connection: Arc<Connection>,
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
+    let _in_progress = connection.listener.etcd.drain.calls.begin();
     let media_type = request.headers().get(CONTENT_TYPE).map(|it| it.as_bytes());
     let is_grpc = media_type.is_some_and(|it| it.starts_with(b"application/grpc"));
     let format = if is_grpc { Format::Grpc } else { Format::Json };
@@ -94,7 +94,7 @@ pub(super) async fn handle(
     let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
     let serving = while_admitted(serving, &call.0, &share, permit.as_deref());
     let served = match time_limit(&head.headers) {
-        Some(limit) => tokio::time::timeout(limit, serving).await.unwrap_or(Err(LATE)),
+        Some(limit) => timeout(limit, serving).await.unwrap_or_else(|_| Err(late(method, format))),
         None => serving.await,
     };
     share.etcd.series.count_call(method, served.as_ref().err().unwrap_or(&Status::SUCCESS));
@@ -159,6 +159,22 @@ fn time_limit(headers: &HeaderMap) -> Option<Duration> {
         _ => return None,
     };
     unit.checked_mul(number.parse().ok()?)
+}
+
+/// Returns the error for a call whose `grpc-timeout` has passed.
+///
+/// etcd's Go client repeats any call, even a write, that fails with `DEADLINE_EXCEEDED` before the
+/// client's own timer has fired. A write that may have been applied therefore gets another error.
+fn late(method: Method, format: Format) -> Status {
+    use Method::{Compact, Delete, Grant, Proclaim, Put, Resign, Revoke, Txn, Unlock};
+    let writes = matches!(
+        method,
+        Put | Delete | Txn | Compact | Grant | Revoke | Unlock | Proclaim | Resign
+    );
+    if writes && format == Format::Grpc {
+        return Status::TIMED_OUT;
+    }
+    Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded")
 }
 
 /// Returns whether the client wants the call to fail while there is no leader (`hasleader`).
@@ -242,8 +258,11 @@ async fn admit(
 }
 
 /// Rejects a call if the sidecar is not ready yet, or if the call requires a leader and there is
-/// none. A streaming call that does not require a leader first waits up to `TIMEOUT` for the
-/// sidecar to become ready. Rejecting it at once would make its client retry in a tight loop.
+/// none.
+///
+/// A call first waits up to `TIMEOUT` if the sidecar has only just started, so that a restart fails
+/// no call. A stream that does not require a leader waits in any case, because its client would
+/// retry in a tight loop.
 async fn wait_until_ready(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
     // Serve `Authenticate` even if the sidecar is not ready. etcd's Go client logs in before
     // resuming a stream, and abandons the stream if the login fails.
@@ -251,11 +270,11 @@ async fn wait_until_ready(etcd: &Etcd, method: Method, needs_leader: bool) -> Re
         !matches!(method, Method::HealthCheck | Method::HealthWatch | Method::Authenticate);
     let mut since = None;
     while needs_keys && etcd.unready_reason().is_some() {
-        if needs_leader || !method.is_stream() {
+        if etcd.drain.begun.is_cancelled() {
+            return Err(Status::STOPPED);
+        } else if !etcd.is_starting() && (needs_leader || !method.is_stream()) {
             return Err(Status::NO_LEADER);
-        } else if since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT
-            || etcd.stop.is_cancelled()
-        {
+        } else if since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT {
             return Err(Status::NOT_SERVED);
         }
         tokio::time::sleep(POLL_INTERVAL / 5).await;
@@ -310,8 +329,8 @@ async fn stream(
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
     };
     let mut has_leader = etcd.has_leader.subscribe();
-    // Keep-alive streams outlast the start of a shutdown, so that leases do not expire early.
-    let shutdown = if method == Method::KeepAlive { &etcd.stop } else { &etcd.limiter.closing };
+    // Keep-alive streams outlast the drain, so that leases do not expire early.
+    let shutdown = if method == Method::KeepAlive { &etcd.stop } else { &etcd.drain.begun };
     let interrupted = async {
         tokio::select! {
             () = sink.closed() => Status::CANCELLED,
@@ -325,9 +344,10 @@ async fn stream(
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
         status = when_woken(interrupted) => status,
     };
-    // Report two temporary errors as retryable: no leader if the client did not require one, and a
-    // denial that is caused by the sidecar's own credentials.
-    let is_unexpected = status == Status::NO_LEADER && !needs_leader;
+    // Report two temporary errors as retryable: "no leader", unless the client requires a leader
+    // and there really is none, and a denial that is caused by the sidecar's own credentials.
+    let lacks_leader = needs_leader && !*etcd.has_leader.borrow();
+    let is_unexpected = status == Status::NO_LEADER && !lacks_leader;
     let is_transient = is_unexpected || (status == Status::DENIED && etcd.is_key_rejected());
     let status =
         if is_transient { Status::NOT_SERVED } else { make_retryable(status, method, sink.format) };
@@ -410,4 +430,17 @@ async fn serve_one(
         }
     };
     serving.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_go_client_is_not_made_to_repeat_a_write_that_timed_out() {
+        for method in [Method::Put, Method::Delete, Method::Txn, Method::Proclaim] {
+            assert_eq!(late(method, Format::Grpc), Status::TIMED_OUT, "{method:?}");
+        }
+        assert_eq!(late(Method::Range, Format::Grpc).code, DEADLINE_EXCEEDED);
+    }
 }

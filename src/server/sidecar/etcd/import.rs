@@ -218,6 +218,7 @@ impl Etcd {
                     }
                     Err(_) => {}
                 }
+                self.has_checked_import.store(true, Ordering::Release);
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             info!("the import is complete");

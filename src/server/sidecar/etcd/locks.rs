@@ -23,11 +23,16 @@ use crate::wire::rpc::mismatch;
 use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The TTL of the lease that is created when a request specifies no lease, as in etcd. This lease
 /// is never renewed.
 const OWN_LEASE_SECONDS: i64 = 60;
+
+/// How long a request may still wait once the sidecar has sent GOAWAY. This lets a request for a
+/// free lock finish.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 const EXPIRED: Status = Status::fixed(UNKNOWN, "mutex: session is expired");
 const NO_LEADER: Status = Status::fixed(UNKNOWN, "election: no leader");
@@ -93,7 +98,15 @@ impl Etcd {
             }
             request.finish(&cluster).await;
         });
-        let taken = self.limiter.closing.run_until_cancelled(taken).await.and_then(Result::ok);
+        let shut_down = async {
+            self.drain.begun.cancelled().await;
+            tokio::time::sleep(SHUTDOWN_GRACE).await;
+        };
+        let taken = tokio::select! {
+            biased;
+            taken = taken => taken.ok(),
+            () = shut_down => None,
+        };
         let (key, token) = taken.ok_or(Status::STOPPED)?.map_err(refusal_of_wait)?;
         Ok(LeaderKey { name, key, rev: token.cast_signed(), lease })
     }

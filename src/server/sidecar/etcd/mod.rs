@@ -48,7 +48,7 @@ pub use requests::translates;
 use super::cluster::Cluster;
 use super::delegate::Delegate;
 use super::keys::{self, ClusterHandle};
-use super::limiter::RequestLimiter;
+use super::limiter::{Drain, RequestLimiter};
 use super::metrics::{Interface, Metrics};
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
@@ -117,10 +117,14 @@ pub(super) struct Etcd {
     advertised_id: Option<u64>,
     /// Whether calls are rejected until an import from etcd is complete.
     awaits_import: Arc<AtomicBool>,
+    /// Whether the sidecar has found the import incomplete at least once since it started.
+    has_checked_import: Arc<AtomicBool>,
     cluster: Arc<Cluster>,
     limiter: Arc<RequestLimiter>,
     metrics: Arc<Metrics>,
     series: Arc<series::EtcdMetrics>,
+    drain: Drain,
+    /// Cancelled at the end of a shutdown, after the drain.
     stop: CancellationToken,
     has_leader: tokio::sync::watch::Sender<bool>,
     /// Counts the completed requests that needed a quorum. As long as the count keeps increasing,
@@ -147,6 +151,7 @@ impl KvClient for Etcd {
 impl Etcd {
     pub(super) fn new(
         (cluster, limiter, metrics): (Arc<Cluster>, Arc<RequestLimiter>, Arc<Metrics>),
+        drain: Drain,
         stop: CancellationToken,
     ) -> Etcd {
         Etcd {
@@ -156,9 +161,11 @@ impl Etcd {
             removed: CancellationToken::new(),
             advertised_id: None,
             awaits_import: Arc::default(),
+            has_checked_import: Arc::default(),
             cluster,
             limiter,
             metrics,
+            drain,
             stop,
             has_leader: tokio::sync::watch::Sender::new(true),
             series: Arc::default(),
@@ -344,6 +351,14 @@ impl Etcd {
         // other sidecars. It therefore cannot serve calls until a node has sent it the id.
         let lacks_id = self.advertised_id.is_some() && self.cluster.floor().cluster.get().is_none();
         lacks_id.then_some("no node has reported the cluster id yet")
+    }
+
+    /// Returns whether a sidecar that is not ready is only waiting for its first responses from the
+    /// cluster, as it does for a moment after every restart.
+    fn is_starting(&self) -> bool {
+        let lacks_import = self.awaits_import.load(Ordering::Acquire)
+            && self.has_checked_import.load(Ordering::Acquire);
+        !lacks_import && *self.has_leader.borrow()
     }
 
     /// Builds a response header with `revision`, and records that the store has reached it.

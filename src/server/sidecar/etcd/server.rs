@@ -47,6 +47,10 @@ const HEAD_BYTES_MAX: u32 = 16 << 10;
 /// timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// How long a closed connection's input is still read at the end of a shutdown. Closing a socket
+/// with unread input would reset the connection, and the client could lose the last responses.
+const LAST_LINGER: Duration = Duration::from_millis(200);
+
 /// The delay after a failed `accept`. If file descriptors have run out, an immediate retry would
 /// fail too.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -135,7 +139,7 @@ impl Connection {
 
     /// Resolves when the connection must stop accepting calls.
     async fn must_close(&self) {
-        self.listener.etcd.stop.run_until_cancelled(self.closing.cancelled()).await;
+        self.listener.etcd.drain.begun.run_until_cancelled(self.closing.cancelled()).await;
     }
 }
 
@@ -182,10 +186,10 @@ impl Drop for InUse {
     }
 }
 
-/// Accepts connections until the sidecar stops, and then waits for the calls in progress.
+/// Accepts connections until the drain begins, and then waits until they have closed.
 pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerState) {
     let (connections, state) = (Arc::clone(&state.connections), Arc::new(state));
-    let (etcd, stop) = (&state.etcd, &state.etcd.stop);
+    let (etcd, stop) = (&state.etcd, &state.etcd.drain.begun);
     loop {
         let accepting = listener.accept();
         let stream = match stop.run_until_cancelled(accepting).await {
@@ -235,7 +239,14 @@ async fn serve_connection(
             () = serve_http(&peer, &connection) => {}
             () = peer.gone() => return,
         }
-        etcd.stop.run_until_cancelled(peer.clone().linger()).await;
+        let stopped = async {
+            etcd.stop.cancelled().await;
+            sleep(LAST_LINGER).await;
+        };
+        tokio::select! {
+            () = peer.clone().linger() => {}
+            () = stopped => {}
+        }
     };
     tokio::select! {
         biased;

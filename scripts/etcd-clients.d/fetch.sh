@@ -48,7 +48,7 @@ fetch_crate() {
 # fetch_for CLIENT: downloads what the test of this client needs.
 fetch_for() {
     case $1 in
-    kubernetes | traefik) fetch_from_conda ;;
+    kubernetes | restarts | traefik) fetch_from_conda ;;
     coredns) fetch_from_conda && fetch_with_pip ;;
     vault) conda_install vault vault vault=2.0.1 ;;
     python) fetch_with_pip ;;

@@ -5,9 +5,14 @@
 # retries a command until it succeeds. `prints TEXT COMMAND…` looks for the text in a command's
 # output or error.
 
+prepare_api_servers() {
+    openssl genrsa -out sa.key 2048
+    echo secret,admin,1,system:masters >tokens.csv
+}
+
 # start_api_server PORT FLAG…: starts an API server, and points kubectl at it.
 start_api_server() {
-    kube-apiserver --etcd-servers="unix://$PWD/etcd.sock" --bind-address=127.0.0.1 \
+    kube-apiserver --bind-address=127.0.0.1 \
         --advertise-address=127.0.0.1 --secure-port="$1" --endpoint-reconciler-type=none \
         --cert-dir="certificates$1" --token-auth-file=tokens.csv --authorization-mode=RBAC \
         --service-account-issuer=test --service-account-key-file=sa.key \
@@ -69,12 +74,11 @@ use_kubernetes() {
 test_kubernetes() {
     start_sidecar write:/registry/,write-prefix:compact_rev_key,compact --etcd-auth none \
         --etcd-socket etcd.sock
-    openssl genrsa -out sa.key 2048
-    echo secret,admin,1,system:masters >tokens.csv
-    start_api_server 6443
+    prepare_api_servers
+    start_api_server 6443 --etcd-servers="unix://$PWD/etcd.sock"
     kube-controller-manager --kubeconfig=kubeconfig6443 --secure-port=0 2>controllers.log \
         --controllers=deployment,replicaset,serviceaccount,garbagecollector,namespace &
-    start_api_server 6444 --watch-cache=false
+    start_api_server 6444 --etcd-servers="unix://$PWD/etcd.sock" --watch-cache=false
     begin_faults
     use_kubernetes
     end_faults
